@@ -232,27 +232,13 @@ class NonGrpcHealthChecker(Generic[TargetKeyT]):
     async def _check_periodically(
         self, key: TargetKeyT, target: NonGrpcProbeTarget, check: HealthCheckFunction
     ) -> None:
-        probe = PeriodicHealthCheck(
-            target=target,
-            check=partial(self._run_check_with_concurrency_limit, key, check),
-            phase_offset=_compute_stagger_fraction(key),
-            on_result=partial(self._report_health_if_changed, key),
-        )
-        await probe.run()
+        limited = partial(self._run_check_with_concurrency_limit, key, check)
+        report = partial(self._report_health_if_changed, key)
+        await check_periodically(target, limited, report, _compute_stagger_fraction(key))
 
     def _build_check(self, target: NonGrpcProbeTarget) -> HealthCheckFunction:
         if target.probe_spec.kind is ProbeKind.EXEC:
-            command = CommandProbe(
-                target.probe_spec.command,
-                host_name=target.host_name,
-                port=target.port,
-                environment=target.environment,
-                working_directory=target.working_directory,
-                links=target.links,
-                number=target.member_number,
-                value=target.member_value,
-            )
-            return partial(command.run_check, timeout_s=target.timeout_s)
+            return partial(CommandProbe(target).run_check, timeout_s=target.timeout_s)
         # PlainTarget ensures that there is a port.
         port = target.port or 0
         if target.probe_spec.kind is ProbeKind.TCP:
@@ -285,57 +271,31 @@ class NonGrpcHealthChecker(Generic[TargetKeyT]):
             self._on_health_changed(report)
 
 
-class PeriodicHealthCheck:
-    """Checks the health of one target periodically, on one asyncio loop."""
+async def check_periodically(
+    target: NonGrpcProbeTarget, check: HealthCheckFunction, on_result: Callable[[CheckResult], None], phase: float
+) -> None:
+    """Check often until the target serves for the first time, then at its interval.
 
-    def __init__(
-        self,
-        *,
-        target: NonGrpcProbeTarget,
-        check: HealthCheckFunction,
-        phase_offset: float,
-        on_result: Callable[[CheckResult], None],
-    ) -> None:
-        """Store the target and the callbacks, without checking anything until `run` is called.
-
-        Args:
-            target: What to check, and how often.
-            check: Checks once.
-            phase_offset: The share of the interval, 0 to 1, before the first check after the target has begun to serve.
-            on_result: Called with every verdict.
-        """
-        self._target = target
-        self._check = check
-        self._stagger_fraction = phase_offset
-        self._on_result = on_result
-
-    async def run(self) -> None:
-        """Check often until the target serves for the first time, then at its interval."""
-        await self._check_until_serving()
-        await asyncio.sleep(self._target.interval_s * self._stagger_fraction)
-        while True:
-            verdict = await self._check()
-            self._on_result(verdict)
-            await asyncio.sleep(self._choose_next_delay(verdict))
-
-    async def _check_until_serving(self) -> None:
-        is_command = self._target.probe_spec.kind is ProbeKind.EXEC
-        delay_s = MIN_STARTUP_COMMAND_CHECK_DELAY_S if is_command else MIN_STARTUP_CHECK_DELAY_S
-        max_delay_s = min(
-            MAX_STARTUP_COMMAND_CHECK_DELAY_S if is_command else MAX_STARTUP_CHECK_DELAY_S, self._target.interval_s
-        )
-        while True:
-            verdict = await self._check()
-            self._on_result(verdict)
-            if verdict.health is Health.SERVING:
-                return
-            await asyncio.sleep(delay_s)
-            delay_s = grow_delay(delay_s, max_s=max_delay_s)
-
-    def _choose_next_delay(self, verdict: CheckResult) -> float:
-        if verdict.health is Health.UNREACHABLE:
-            return min(self._target.interval_s, MAX_UNREACHABLE_RECHECK_DELAY_S)
-        return self._target.interval_s
+    Args:
+        target: What to check, and how often.
+        check: Checks once.
+        on_result: Called with every verdict.
+        phase: The share of the interval, 0 to 1, before the first check after the target has begun to serve.
+    """
+    is_command = target.probe_spec.kind is ProbeKind.EXEC
+    delay_s = MIN_STARTUP_COMMAND_CHECK_DELAY_S if is_command else MIN_STARTUP_CHECK_DELAY_S
+    max_delay_s = min(MAX_STARTUP_COMMAND_CHECK_DELAY_S if is_command else MAX_STARTUP_CHECK_DELAY_S, target.interval_s)
+    while True:
+        on_result(verdict := await check())
+        if verdict.health is Health.SERVING:
+            break
+        await asyncio.sleep(delay_s)
+        delay_s = grow_delay(delay_s, max_s=max_delay_s)
+    await asyncio.sleep(target.interval_s * phase)
+    recheck_s = min(target.interval_s, MAX_UNREACHABLE_RECHECK_DELAY_S)
+    while True:
+        on_result(verdict := await check())
+        await asyncio.sleep(recheck_s if verdict.health is Health.UNREACHABLE else target.interval_s)
 
 
 async def _check_process_on_shared_port(
@@ -478,35 +438,14 @@ a global, because the probe object of a failing member is created anew for each 
 class CommandProbe:
     """Runs one command for each check, never twice at the same time. Belongs to one asyncio loop."""
 
-    def __init__(
-        self,
-        command: str,
-        *,
-        host_name: str,
-        port: int | None,
-        environment: Mapping[str, str],
-        working_directory: str | None,
-        links: tuple[tuple[str, str], ...] = (),
-        number: int | None = None,
-        value: str | None = None,
-    ) -> None:
-        """Store the command line and the settings to run it with.
+    def __init__(self, target: NonGrpcProbeTarget) -> None:
+        """Prepare the target's command, which is split like in a shell but run without one.
 
-        Args:
-            command: The command line, split like in a shell but run without one.
-            host_name: Replaces `{HostName}`, also in the environment.
-            port: Replaces `{Port}`; None: the placeholder becomes empty.
-            environment: Added to the environment of this process, without its secrets.
-            working_directory: None: that of this process.
-            links: as in `NonGrpcProbeTarget`.
-            number: Replaces `{MemberNumber}`.
-            value: Replaces `{MemberValue}`.
+        Placeholders are also replaced in the target's variables. These are added to the environment of this process,
+        without its secrets.
         """
-        self._command = command
-        self._fill_placeholders = partial(fill_placeholders, host_name=host_name, port=port, number=number, value=value)
-        self._environment = {name: self._fill_placeholders(text) for name, text in environment.items()}
-        self._working_directory = working_directory
-        self._pinned_symlink_targets = links
+        self._target, self._command = target, target.probe_spec.command
+        self._environment = {name: self._fill_placeholders(text) for name, text in target.environment.items()}
         self._running_command: _RunningCommand | None = None
         self._is_starting = False
         self._last_path_accessed_for_start = ""
@@ -541,7 +480,7 @@ class CommandProbe:
 
         A start left from an earlier check is awaited first, so that none pile up.
         """
-        key, self._is_starting = (self._command, self._working_directory), True
+        key, self._is_starting = (self._command, self._target.working_directory), True
         if (late := _hanging_probe_command_starts.get(key)) is not None:
             self._last_path_accessed_for_start = late[1]
             await _wait_for_background_call(late[0])
@@ -560,18 +499,23 @@ class CommandProbe:
         self._is_starting = False
         return call.get_result()
 
+    def _fill_placeholders(self, text: str) -> str:
+        target = self._target
+        return fill_placeholders(
+            text, host_name=target.host_name, port=target.port, number=target.member_number, value=target.member_value
+        )
+
     def _spawn_command(self) -> subprocess.Popen[bytes]:
-        self._last_path_accessed_for_start = next((link for link, _ in self._pinned_symlink_targets), self._command)
-        moved = find_retargeted_links(self._pinned_symlink_targets)
+        self._last_path_accessed_for_start = next((link for link, _ in self._target.links), self._command)
+        moved = find_retargeted_links(self._target.links)
         arguments = [
             replace_symlinks_with_targets(self._fill_placeholders(argument), moved)
             for argument in shlex.split(self._command)
         ]
         if not arguments:
             raise ValueError("it is empty")
-        directory = (
-            None if self._working_directory is None else replace_symlinks_with_targets(self._working_directory, moved)
-        )
+        given = self._target.working_directory
+        directory = None if given is None else replace_symlinks_with_targets(given, moved)
         for path in filter(None, (directory, arguments[0])):
             self._last_path_accessed_for_start = path
             if spawning.POPEN_BLOCKS_THREADS or path is directory:

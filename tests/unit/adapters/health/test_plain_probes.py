@@ -20,8 +20,8 @@ from quaestor_actors.adapters.health.plain_probes import (
     MAX_CONCURRENT_CHECKS,
     CheckResult,
     NonGrpcProbeTarget,
-    PeriodicHealthCheck,
     _compute_stagger_fraction,
+    check_periodically,
 )
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
@@ -120,9 +120,8 @@ class Script:
 
     def play(self, target: NonGrpcProbeTarget) -> list[float]:
         """Return the pauses in seconds, until the last verdict."""
-        probe = PeriodicHealthCheck(target=target, check=self._check, phase_offset=0.25, on_result=Heard())
         with pytest.raises(asyncio.CancelledError):
-            asyncio.run(probe.run())
+            asyncio.run(check_periodically(target, self._check, Heard(), 0.25))
         return self.pauses
 
     async def _check(self) -> CheckResult:

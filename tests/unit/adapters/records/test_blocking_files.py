@@ -44,6 +44,7 @@ from quaestor_actors.core.changes.plan import are_added_prerequisites_available
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.state import Health
+from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.errors import ConfigError, SpawnError
@@ -244,7 +245,9 @@ def test__new_probes_of_a_command_that_cannot_be_opened__start_no_further_proces
     script.chmod(0o700)
 
     def check(timeout_s):
-        probe = plain_probes.CommandProbe(str(script), host_name="", port=None, environment={}, working_directory=None)
+        spec = ProbeSpec(kind=ProbeKind.EXEC, command=str(script))
+        target = plain_probes.NonGrpcProbeTarget(probe_spec=spec, host_name="", interval_s=1, timeout_s=timeout_s)
+        probe = plain_probes.CommandProbe(target)
         return asyncio.run(probe.run_check(timeout_s=timeout_s))
 
     with leased(script):
