@@ -14,6 +14,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import partial
 
 import psutil
 
@@ -156,6 +157,19 @@ def _find_target_process(cluster: ChaosCluster, action: PlannedFault) -> Observe
     return cluster.find_process(action.target_role, action.target_or_variant_index)
 
 
+def _run_in_background(work: Callable[[threading.Event], None]) -> Callable[[], None]:
+    """Run `work` on a thread. Return a function that sets the event that `work` gets, and waits for its end."""
+    stop_event = threading.Event()
+    thread = threading.Thread(target=work, args=(stop_event,))
+    thread.start()
+
+    def stop() -> None:
+        stop_event.set()
+        thread.join()
+
+    return stop
+
+
 def _send_signal(cluster: ChaosCluster, target: ObservedProcess, number: signal.Signals) -> None:
     if not cluster.signal(target, number):
         raise FaultNotPossibleError(f"{target} has just ended")
@@ -166,9 +180,7 @@ def _send_signal(cluster: ChaosCluster, target: ObservedProcess, number: signal.
 
 def fill_disk(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     """Fill the disk that holds state and logs, and kill a process whose replacement needs space there."""
-    victim = (
-        None if action.target_role is None else cluster.find_process(action.target_role, action.target_or_variant_index)
-    )
+    victim = None if action.target_role is None else _find_target_process(cluster, action)
     how = cluster.disk.fill()
     if victim is not None:
         cluster.signal(victim, signal.SIGKILL)
@@ -186,9 +198,7 @@ def shift_wall_clock(cluster: ChaosCluster, action: PlannedFault) -> InjectedFau
 
     This tests that the member's restart does not depend on the wall clock.
     """
-    victim = (
-        None if action.target_role is None else cluster.find_process(action.target_role, action.target_or_variant_index)
-    )
+    victim = None if action.target_role is None else _find_target_process(cluster, action)
     ahead_s = random.Random(action.seed).choice(_CLOCK_OFFSETS_S)  # noqa: S311 - to be repeated
     cluster.clock.set_offset(ahead_s)
     if victim is not None:
@@ -284,9 +294,8 @@ def replace_configuration(cluster: ChaosCluster, action: PlannedFault) -> Inject
     rng = random.Random(action.seed)  # noqa: S311 - to be repeated
     path, good = cluster.config_copy.path, cluster.config_copy.intact_config_file_text
     text = _build_config_variant_text(cluster.config_copy, action.config_variant, rng)
-    stop_event = threading.Event()
 
-    def swap_test_and_intact_config() -> None:
+    def swap_test_and_intact_config(stop_event: threading.Event) -> None:
         until = time.monotonic() + action.duration_s
         while not stop_event.wait(rng.uniform(0.01, 0.3)) and time.monotonic() < until:
             if action.config_variant is ConfigVariant.HALF:
@@ -300,12 +309,10 @@ def replace_configuration(cluster: ChaosCluster, action: PlannedFault) -> Inject
             if rng.random() < 0.5:  # noqa: PLR2004 - half of the time
                 cluster.request_config_reload()
 
-    writing = threading.Thread(target=swap_test_and_intact_config)
-    writing.start()
+    stop_swapping = _run_in_background(swap_test_and_intact_config)
 
     def restore_configuration() -> None:
-        stop_event.set()
-        writing.join()
+        stop_swapping()
         write_atomically(cluster.config_copy.path, good)
         cluster.request_config_reload()
 
@@ -336,18 +343,10 @@ def _build_config_variant_text(copy: ConfigurationCopy, variant: ConfigVariant, 
 def send_garbage(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     """Send malformed data to every port on which the test cluster listens."""
     found = list_listening_ports(cluster)
-    stop_event = threading.Event()
-    sending = threading.Thread(target=_send_garbage_streams, args=(cluster, action, stop_event))
-    sending.start()
-
-    def stop_sending_garbage() -> None:
-        stop_event.set()
-        sending.join()
-
     return InjectedFault(
         description=f"garbage on {len(found)} ports for {action.duration_s:g} s",
         duration_s=action.duration_s,
-        undo_fault=stop_sending_garbage,
+        undo_fault=_run_in_background(partial(_send_garbage_streams, cluster, action)),
     )
 
 
@@ -366,13 +365,10 @@ def open_slow_connections(cluster: ChaosCluster, action: PlannedFault) -> Inject
     connections = [
         each for port, count in counts.items() for _ in range(count) if (each := _connect_to_local_port(port))
     ]
-    stop_event = threading.Event()
-    sending = threading.Thread(target=_send_bytes_slowly, args=(connections, rng, stop_event))
-    sending.start()
+    stop_sending = _run_in_background(partial(_send_bytes_slowly, connections, rng))
 
     def close_slow_connections() -> None:
-        stop_event.set()
-        sending.join()
+        stop_sending()
         for each in connections:
             each.close()
 

@@ -79,6 +79,18 @@ def split_after_expansion(
     return settings.consume_and_parse(name, split_text)
 
 
+def consume_words(
+    agent: ImportedAgent, settings: SourceSettings, name: str, split: Callable[[str], list[str]] = split_command
+) -> list[str] | None:
+    """Return the words of a setting that is a list of them or one text, or None if it is missing or untranslatable."""
+    node = settings.consume_setting_node(name)
+    if node is None or not isinstance(node.value, list):
+        return split_after_expansion(agent, settings, name, split)
+    with settings.catch_translation_errors(name, node.origin):
+        return [settings.expand_node_to_text(item) for item in node.value]
+    return None
+
+
 def convert_shell_command_to_argv(command: str, shell: Sequence[str] = ("sh", "-c")) -> list[str]:
     """Convert a shell command into an argument list, which invokes a shell only if the command needs one."""
     command = command.strip()

@@ -33,9 +33,7 @@ def die_when_launcher_dies(launcher: int) -> None:
     makes the admin the launcher's child.
     """
     wait_until_reparented(launcher)
-    _call_prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
-    if os.getppid() != launcher:
-        os._exit(1)
+    die_with_parent_pid(launcher)
 
 
 def wait_until_reparented(parent: int) -> None:

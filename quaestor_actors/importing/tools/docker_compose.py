@@ -15,9 +15,9 @@ from quaestor_actors.core.spec import UNLIMITED
 from quaestor_actors.importing import quantities
 from quaestor_actors.importing.agents import ImportedAgent, ImportedDependency, ImportedValue, ImportResult
 from quaestor_actors.importing.commands import (
+    consume_words,
     convert_shell_command_to_argv,
     set_agent_command_keys,
-    split_after_expansion,
 )
 from quaestor_actors.importing.formats.dockerfile import DockerImage, read_dockerfile
 from quaestor_actors.importing.formats.yaml_file import add_override_file, merge_setting_trees, read_yaml
@@ -154,16 +154,6 @@ def _resolve_extends(
     return SettingNode(whole.value, node.origin)
 
 
-def _consume_command_words(agent: ImportedAgent, settings: SourceSettings, name: str) -> list[str] | None:
-    """Return a service's command or entrypoint as a list of words, or None if it is not set."""
-    node = settings.consume_setting_node(name)
-    if node is None or not isinstance(node.value, list):
-        return split_after_expansion(agent, settings, name)
-    with settings.catch_translation_errors(name, node.origin):
-        return [settings.expand_node_to_text(item) for item in node.value]
-    return None
-
-
 def _read_service_dockerfile(
     agent: ImportedAgent, settings: SourceSettings, directory: Path, result: ImportResult
 ) -> tuple[DockerImage, str]:
@@ -263,7 +253,7 @@ def _translate_command(
         if (file := _resolve_env_file(item, settings, working_directory))
     ]:
         agent.set_key("envFile", tuple(files), settings.find_origin("env_file"))
-    entrypoint, command = (_consume_command_words(agent, settings, name) for name in ("entrypoint", "command"))
+    entrypoint, command = (consume_words(agent, settings, name) for name in ("entrypoint", "command"))
     for name, given in (("entrypoint", entrypoint), ("command", command)):
         if given is None and settings.consume_setting_node(name):
             settings.add_warning(name, "was left out, so the agent has no program; write its command by hand")
@@ -319,7 +309,7 @@ def _consume_health_check_command(agent: ImportedAgent, check: SourceSettings) -
     """Return the `test` of a service's health check as a list of words that begins with CMD or NONE."""
     node = check.consume_setting_node("test")
     if node is not None and isinstance(node.value, list):
-        words = _consume_command_words(agent, check, "test") or []
+        words = consume_words(agent, check, "test") or []
     else:
         words = ["CMD-SHELL", check.consume_setting_text("test") or ""]
     script = " ".join(words[1:]) if words[:1] == ["CMD-SHELL"] else None

@@ -18,9 +18,9 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.importing import quantities
 from quaestor_actors.importing.agents import ImportedAgent, ImportedValue, ImportResult
 from quaestor_actors.importing.commands import (
+    consume_words,
     convert_shell_command_to_argv,
     set_agent_command_keys,
-    split_after_expansion,
 )
 from quaestor_actors.importing.directories import StartDirectory, find_start_directory, list_program_paths
 from quaestor_actors.importing.formats.yaml_file import read_yaml
@@ -325,15 +325,6 @@ def _split_arguments(text: str) -> list[str]:
     return [word for word in words if word.strip()]
 
 
-def _consume_argument_list_setting(agent: ImportedAgent, settings: SourceSettings, name: str) -> list[str]:
-    node = settings.consume_setting_node(name)
-    if node is None or not isinstance(node.value, list):
-        return split_after_expansion(agent, settings, name, _split_arguments) or []
-    with settings.catch_translation_errors(name, node.origin):
-        return [settings.expand_node_to_text(item) for item in node.value]
-    return []
-
-
 def _translate_command(agent: ImportedAgent, settings: SourceSettings, start: StartDirectory) -> None:
     directory = start.set_working_directory(agent, settings, "cwd")
     script = settings.consume_setting_text("script") or ""
@@ -351,7 +342,7 @@ def _translate_command(agent: ImportedAgent, settings: SourceSettings, start: St
     elif script:
         words = [
             *_build_script_command(agent, settings, script, interpreter, directory),
-            *_consume_argument_list_setting(agent, settings, "args"),
+            *(consume_words(agent, settings, "args", _split_arguments) or []),
         ]
         set_agent_command_keys(agent, words, settings.find_origin("script"), settings.find_origin("args"))
     if user := settings.consume_setting_text("user"):
@@ -368,7 +359,7 @@ def _build_script_command(
     pm2 looks for the script in the working directory, then in PATH.
     """
     is_here = not has_placeholders(directory + script) and Path(directory, script).is_file()
-    options = _consume_argument_list_setting(agent, settings, "node_args")
+    options = consume_words(agent, settings, "node_args", _split_arguments) or []
     if interpreter == "none" and ("node_modules/" in script or (is_here and _is_node_script(Path(directory, script)))):
         # pm2 runs any text file with node, whatever its shebang line says.
         interpreter = "none" if "interpreter" in settings or ".bin/" in script else "node"
