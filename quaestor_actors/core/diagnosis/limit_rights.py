@@ -29,11 +29,6 @@ class EnclosingSystemdUnit:
     is_user_unit: bool
     """Whether the unit belongs to a user's own service manager, and not to the system's."""
 
-    @property
-    def is_service(self) -> bool:
-        """Whether the unit is a service, and not a scope."""
-        return self.name.endswith(".service")
-
 
 def find_systemd_unit_of_cgroup(group: PurePath) -> EnclosingSystemdUnit | None:
     """Return the innermost systemd unit that contains a cgroup, or None if there is none."""

@@ -45,15 +45,3 @@ def plan_host_rollout(requested_hosts: Iterable[str], hosts: Mapping[str, bool],
         unreachable_hosts=tuple(name for name in names if hosts.get(name) is False),
         unknown_hosts=tuple(name for name in names if name not in hosts),
     )
-
-
-def find_next_host_to_get_config(order: Iterable[str], errors: Mapping[str, str]) -> str | None:
-    """Return the next host to get the configuration, or None if all have it or one has failed.
-
-    Args:
-        order: the hosts that get it.
-        errors: for each host that was tried, why it has failed; empty: it has not.
-    """
-    if any(errors.values()):
-        return None
-    return next((host for host in order if host not in errors), None)

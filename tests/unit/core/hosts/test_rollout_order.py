@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from itertools import product
-
 import pytest
 
 from quaestor_actors.core.hosts.rollout_order import (
     ConfigRolloutHostOrder,
-    find_next_host_to_get_config,
     plan_host_rollout,
 )
 
@@ -35,14 +32,3 @@ def test__host_is_called_all__the_name_means_that_host() -> None:
     assert plan_host_rollout(["all"], {"a1": True, "all": True}, own="a1") == ConfigRolloutHostOrder(
         ordered_hosts=("all",)
     )
-
-
-@pytest.mark.parametrize("outcomes", list(product(["", "it exits"], repeat=3)))
-def test__hosts_have_their_turns__each_once__until_one_fails(outcomes: tuple[str, ...]) -> None:
-    order = ("a1", "a2", "a3")
-    faults: dict[str, str] = {}
-    while (host := find_next_host_to_get_config(order, faults)) is not None:
-        assert host not in faults
-        faults[host] = outcomes[order.index(host)]
-    had = outcomes.index("it exits") + 1 if any(outcomes) else 3
-    assert list(faults) == list(order[:had])
