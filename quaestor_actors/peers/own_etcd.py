@@ -28,6 +28,7 @@ from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.peers.etcd_process import STANDALONE_ETCD_PLAN, EtcdLaunchPlan, spawn_etcd
 from quaestor_actors.util import system_calls
 from quaestor_actors.util.backoff import grow_delay
+from quaestor_actors.util.signal_names import format_signal_name
 
 STANDALONE_ETCD_SPEC = StoreSpec(endpoints=((f"{UNIX_SOCKET_PREFIX}localhost:1", 0),))
 """The connection settings of the single-machine etcd that the peers daemon runs.
@@ -154,7 +155,7 @@ class DaemonManagedEtcd:
                 code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
         self._pid = None
         if not self._is_stopping:
-            was_killed = f"it was ended by {signal.Signals(-code).name}" if code < 0 else ""
+            was_killed = f"it was ended by {format_signal_name(-code)}" if code < 0 else ""
             self._schedule_restart(was_killed or f"it has ended{_read_last_error(self._log_file)}")
 
     def _schedule_restart(self, reason: str) -> None:

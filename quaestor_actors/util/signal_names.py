@@ -30,3 +30,11 @@ def parse_signal_name(text: str) -> str:
     if (name := _NAMES_BY_SPELLING.get(text.upper().removeprefix("SIG"))) is None:
         raise ValueError(f"{text!r} is no signal; write one such as HUP, SIGUSR1 or 15, as `kill -l` lists them")
     return name
+
+
+def format_signal_name(number: int) -> str:
+    """Return `SIGHUP` for 1, and `signal 40` for a number that Python has no name for."""
+    try:
+        return signal.Signals(number).name
+    except ValueError:
+        return f"signal {number}"

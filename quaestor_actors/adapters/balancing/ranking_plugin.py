@@ -8,10 +8,7 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Callable, Iterable
-from difflib import get_close_matches
-from functools import reduce
-from importlib import import_module
+from collections.abc import Callable
 from itertools import permutations
 from typing import Any, Final
 
@@ -28,6 +25,13 @@ from quaestor_actors.core.balancing.ranking import (
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.errors import ConfigError, ConfigFault
+from quaestor_actors.util.user_code import (
+    UserImportError,
+    UserModuleMissingError,
+    import_by_path,
+    suggest_close_name,
+    summarize_exception,
+)
 
 ENTRY_POINT_GROUP: Final = "quaestor_actors.rankings"
 RANKING_CONFIG_KEY: Final = "loadBalancerConfig.ranking"
@@ -77,7 +81,7 @@ def load_ranking(name: str, *, recently_used_timeout_s: float, seed: int = 0) ->
     try:
         ranking = factory()
     except (Exception, SystemExit) as error:
-        raise _build_config_error(f"{name} cannot be made without arguments: {_summarize_exception(error)}") from error
+        raise _build_config_error(f"{name} cannot be made without arguments: {summarize_exception(error)}") from error
     _validate_ranking(name, ranking)
     usable: Ranking = ranking
     return usable
@@ -102,23 +106,10 @@ def load_ranking_or_default(spec: BalancerSpec, *, seed: int = 0) -> Ranking:
 
 
 def _load_by_import_path(name: str) -> Callable[[], Any]:
-    module_name, _, attribute = name.partition(":")
     try:
-        module = import_module(module_name)
-    except ModuleNotFoundError as error:
-        if error.name is not None and f"{module_name}.".startswith(f"{error.name}."):
-            remedy = "install it beside quaestor-actors, or add its directory to PYTHONPATH"
-            raise _build_config_error(f"there is no module {error.name}; {remedy}", may_pass=True) from error
-        raise _build_config_error(f"{module_name} cannot be imported: {_summarize_exception(error)}") from error
-    except (Exception, SystemExit) as error:
-        raise _build_config_error(f"{module_name} cannot be imported: {_summarize_exception(error)}") from error
-    try:
-        return _require_callable(name, reduce(getattr, attribute.split("."), module))
-    except AttributeError as error:
-        public = [each for each, value in vars(module).items() if isinstance(value, type) and not each.startswith("_")]
-        raise _build_config_error(
-            f"{module_name} has no {attribute}{_suggest_close_name(attribute, public)}"
-        ) from error
+        return _require_callable(name, import_by_path(name))
+    except UserImportError as error:
+        raise _build_config_error(str(error), may_pass=isinstance(error, UserModuleMissingError)) from error
 
 
 def _load_by_entry_point(name: str) -> Callable[[], Any]:
@@ -128,14 +119,14 @@ def _load_by_entry_point(name: str) -> Callable[[], Any]:
     installed = {point.name: point for point in entry_points(group=ENTRY_POINT_GROUP)}
     if name not in installed:
         known = (*BUILT_IN_RANKINGS, *sorted(installed))
-        remedy = _suggest_close_name(name, known) or f" (known are {', '.join(known)}; or use package.module:Class)"
+        remedy = suggest_close_name(name, known) or f" (known are {', '.join(known)}; or use package.module:Class)"
         raise _build_config_error(f"there is no ranking {name}{remedy}")
     point = installed[name]
     try:
         found = point.load()
     except (Exception, SystemExit) as error:
         raise _build_config_error(
-            f"the entry point {name} ({point.value}) cannot be loaded: {_summarize_exception(error)}"
+            f"the entry point {name} ({point.value}) cannot be loaded: {summarize_exception(error)}"
         ) from error
     return _require_callable(name, found)
 
@@ -157,7 +148,7 @@ def _validate_ranking(name: str, ranking: Any) -> None:
         if isinstance(ranking, KeyedRanking):
             answers.append(_rank_incrementally(ranking))
     except (Exception, SystemExit) as error:
-        raise _build_config_error(f"{name} cannot rank four locations: {_summarize_exception(error)}") from error
+        raise _build_config_error(f"{name} cannot rank four locations: {summarize_exception(error)}") from error
     if any(
         len(answer) != len(_TEST_CANDIDATES) or any(each not in answer for each in _TEST_CANDIDATES)
         for answer in answers
@@ -173,16 +164,6 @@ def _rank_incrementally(ranking: KeyedRanking) -> list[Candidate]:
     order = IncrementalRanking(ranking)
     order.update([RankingUpdate(candidate.location, candidate) for candidate in _TEST_CANDIDATES], now=0.0)
     return order.list_best_candidates(0, now=0.0)
-
-
-def _suggest_close_name(word: str, known: Iterable[str]) -> str:
-    close = get_close_matches(word, list(known), n=1)
-    return f" (did you mean {close[0]}?)" if close else ""
-
-
-def _summarize_exception(error: BaseException) -> str:
-    first_line = str(error).partition("\n")[0][:200]
-    return f"{type(error).__name__}: {first_line}" if first_line else type(error).__name__
 
 
 def _build_config_error(message: str, *, may_pass: bool = False) -> ConfigError:

@@ -52,6 +52,7 @@ from quaestor_actors.util.backoff import grow_delay
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.directory_names import find_retargeted_links, replace_symlinks_with_targets
+from quaestor_actors.util.signal_names import format_signal_name
 
 MAX_CONCURRENT_CHECKS = 32
 """The maximum number of health checks that run at the same time.
@@ -638,7 +639,4 @@ def _explain_start_failure(error: OSError | ValueError) -> str:
 def _describe_exit(exit_code: int) -> str:
     if exit_code > 0:
         return f"exited with code {exit_code}"
-    try:
-        return f"was killed by {signal.Signals(-exit_code).name}"
-    except ValueError:
-        return f"was killed by signal {-exit_code}"
+    return f"was killed by {format_signal_name(-exit_code)}"

@@ -15,14 +15,11 @@ import json
 import os
 import sys
 from collections.abc import Mapping
-from difflib import get_close_matches
-from functools import reduce
-from importlib import import_module
-from types import ModuleType
 from typing import TYPE_CHECKING, TypedDict
 
 from quaestor_actors.actor import Actor, required_by
 from quaestor_actors.errors import ActorClassError, ActorModuleMissingError
+from quaestor_actors.util.user_code import UserImportError, UserModuleMissingError, import_by_path
 
 
 def load_actor_class(class_name: str, *, directory: str | None, settings: Mapping[str, object]) -> type[Actor]:
@@ -36,18 +33,17 @@ def load_actor_class(class_name: str, *, directory: str | None, settings: Mappin
     Raises:
         ActorClassError: the class cannot be imported, is not an actor, or takes other settings.
     """
-    module_name, _, attribute = class_name.partition(":")
     if directory is not None and directory not in sys.path:
         # At the end, so that no file there hides another module.
         sys.path.append(directory)
-    module = _import_actor_module(module_name, directory)
     try:
-        found: object = reduce(getattr, attribute.split("."), module)
-    except AttributeError as error:
-        public = [name for name, value in vars(module).items() if isinstance(value, type) and not name.startswith("_")]
-        close = get_close_matches(attribute, public, n=1)
-        hint = f" (did you mean {close[0]}?)" if close else ""
-        raise ActorClassError(f"{module_name} has no {attribute}{hint}") from error
+        found = import_by_path(
+            class_name, first_remedy="" if directory is None else "put it beside the configuration, "
+        )
+    except UserModuleMissingError as error:
+        raise ActorModuleMissingError(str(error)) from error
+    except UserImportError as error:
+        raise ActorClassError(str(error)) from error
     if not (isinstance(found, type) and issubclass(found, Actor)):
         raise ActorClassError(f"{class_name} is not a subclass of quaestor_actors.actor.Actor")
     try:
@@ -55,24 +51,6 @@ def load_actor_class(class_name: str, *, directory: str | None, settings: Mappin
     except TypeError as error:
         raise ActorClassError(f"{class_name} does not take these settings: {error}") from error
     return found
-
-
-def _import_actor_module(module_name: str, directory: str | None) -> ModuleType:
-    try:
-        return import_module(module_name)
-    except ModuleNotFoundError as error:
-        if error.name is not None and f"{module_name}.".startswith(f"{error.name}."):
-            local_remedy = "" if directory is None else "put it beside the configuration, "
-            remedy = f"{local_remedy}install it beside quaestor-actors, or add its directory to PYTHONPATH"
-            raise ActorModuleMissingError(f"there is no module {error.name}; {remedy}") from error
-        raise ActorClassError(f"{module_name} cannot be imported: {_summarize_exception(error)}") from error
-    except (Exception, SystemExit) as error:
-        raise ActorClassError(f"{module_name} cannot be imported: {_summarize_exception(error)}") from error
-
-
-def _summarize_exception(error: BaseException) -> str:
-    first_line = str(error).partition("\n")[0][:200]
-    return f"{type(error).__name__}: {first_line}" if first_line else type(error).__name__
 
 
 if TYPE_CHECKING:

@@ -30,6 +30,7 @@ from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.util import system_calls
 from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.process_stat import TICKS_PER_S, read_stat
+from quaestor_actors.util.signal_names import format_signal_name
 
 MEMBER_TAG_VARIABLE = environment_tags.MEMBER_TAG_VARIABLE
 find_tagged_processes = environment_tags.find_tagged_processes
@@ -192,7 +193,7 @@ def reap(watched: WatchedProcess, *, ends_group: bool = True) -> ProcessExit:
             reason=f"exited with code {code}", normal=code == 0, peak_bytes=_compute_peak_bytes(usage), code=code
         )
     return ProcessExit(
-        reason=f"killed by {_format_signal_name(-code)}",
+        reason=f"killed by {format_signal_name(-code)}",
         normal=False,
         peak_bytes=_compute_peak_bytes(usage),
         cpu_s=cpu_s,
@@ -231,13 +232,6 @@ def _compute_peak_bytes(usage: resource.struct_rusage) -> int | None:
     """
     own = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     return usage.ru_maxrss * _KILOBYTE if usage.ru_maxrss > own else None
-
-
-def _format_signal_name(number: int) -> str:
-    try:
-        return signal.Signals(number).name
-    except ValueError:
-        return f"signal {number}"
 
 
 def rss_bytes(pid: int) -> int | None:
