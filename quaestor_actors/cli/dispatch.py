@@ -9,8 +9,9 @@ import inspect
 import os
 import sys
 import textwrap
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from enum import StrEnum
+from importlib import import_module
 from io import TextIOWrapper
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
@@ -39,359 +40,71 @@ class HelpSection(StrEnum):
     SERVICES = "Services"
 
 
-_CommandImportFunction = Callable[[], click.Command]
+class Subcommand(NamedTuple):
+    """What is known of a subcommand without importing it."""
 
-
-class LazyCommandDeclaration(NamedTuple):
-    """A subcommand's summary, help section and import function, available without importing it."""
-
+    place: str
+    """Its module in `cli.commands` and its name there, as `MODULE:NAME`."""
     summary: str
-    section: HelpSection | None
-    import_command: _CommandImportFunction
-
-
-COMMANDS: dict[str, LazyCommandDeclaration] = {}
-"""All subcommands by name, in the order in which a new user needs them.
-
-That is the order of their declarations.
-"""
-
-
-def _declare_command(
-    name: str, summary: str, section: HelpSection | None = None
-) -> Callable[[_CommandImportFunction], None]:
-    """Return a decorator that registers a subcommand's import function in `COMMANDS`."""
-    return lambda import_command: COMMANDS.update({name: LazyCommandDeclaration(summary, section, import_command)})
-
-
-@_declare_command("init", "Write a configuration for your program.", HelpSection.BEGIN)
-def _import_init_command() -> click.Command:
-    from quaestor_actors.cli.commands.init import init
-
-    return init
-
-
-@_declare_command("import", "Translate the files of supervisord, pm2, systemd and others.")
-def _import_import_command() -> click.Command:
-    from quaestor_actors.cli.commands.importing import import_
-
-    return import_
-
-
-@_declare_command("check", "Check the configuration for errors.", HelpSection.BEGIN)
-def _import_check_command() -> click.Command:
-    from quaestor_actors.cli.commands.check import check
-
-    return check
-
-
-@_declare_command("cluster", "Run a cluster until Ctrl+C, or in the background.", HelpSection.BEGIN)
-def _import_cluster_command() -> click.Command:
-    from quaestor_actors.cli.commands.launch import cluster
-
-    return cluster
-
-
-@_declare_command("status", "Show the members of a running cluster.", HelpSection.BEGIN)
-def _import_status_command() -> click.Command:
-    from quaestor_actors.cli.commands.status import status
-
-    return status
-
-
-@_declare_command("down", "Stop a running cluster.", HelpSection.BEGIN)
-def _import_down_command() -> click.Command:
-    from quaestor_actors.cli.commands.down import down
-
-    return down
-
-
-@_declare_command("api", "Print the API's address, or with --page a link to the web page.", HelpSection.INSPECT)
-def _import_api_command() -> click.Command:
-    from quaestor_actors.cli.commands.api import api
-
-    return api
-
-
-@_declare_command("logs", "Show or search the output of members.", HelpSection.INSPECT)
-def _import_logs_command() -> click.Command:
-    from quaestor_actors.cli.commands.logs import logs
-
-    return logs
-
-
-@_declare_command("explain", "Show why a member is in its state, and what to do.", HelpSection.INSPECT)
-def _import_explain_command() -> click.Command:
-    from quaestor_actors.cli.commands.explain import explain
-
-    return explain
-
-
-@_declare_command("events", "Show the events of a running or stopped cluster.", HelpSection.INSPECT)
-def _import_events_command() -> click.Command:
-    from quaestor_actors.cli.commands.events import events
-
-    return events
-
-
-@_declare_command("top", "Watch the members, with CPU, memory and load.", HelpSection.INSPECT)
-def _import_top_command() -> click.Command:
-    from quaestor_actors.cli.commands.top import top
-
-    return top
-
-
-@_declare_command("tree", "Show the actors and members as a tree.", HelpSection.INSPECT)
-def _import_tree_command() -> click.Command:
-    from quaestor_actors.cli.commands.status import tree
-
-    return tree
-
-
-@_declare_command("hosts", "Show the hosts of a cluster.", HelpSection.INSPECT)
-def _import_hosts_command() -> click.Command:
-    from quaestor_actors.cli.commands.hosts import hosts
-
-    return hosts
-
-
-@_declare_command("wait", "Wait until members are serving, or have stopped.", HelpSection.INSPECT)
-def _import_wait_command() -> click.Command:
-    from quaestor_actors.cli.commands.wait import wait
-
-    return wait
-
-
-@_declare_command("doctor", "Find problems with the clusters on this machine.", HelpSection.INSPECT)
-def _import_doctor_command() -> click.Command:
-    from quaestor_actors.cli.commands.doctor import doctor
-
-    return doctor
-
-
-@_declare_command("notify", "Show the receivers of incidents, or send a test message.")
-def _import_notify_command() -> click.Command:
-    from quaestor_actors.cli.commands.notify import notify
-
-    return notify
-
-
-@_declare_command("silence", "Hold back the alerts about agents or hosts for a time.")
-def _import_silence_command() -> click.Command:
-    from quaestor_actors.cli.commands.silence import silence
-
-    return silence
-
-
-@_declare_command("restart", "Stop members gracefully, and start them again.", HelpSection.CHANGE)
-def _import_restart_command() -> click.Command:
-    from quaestor_actors.cli.commands.control import restart
-
-    return restart
-
-
-@_declare_command("stop", "Stop members until you start them again.", HelpSection.CHANGE)
-def _import_stop_command() -> click.Command:
-    from quaestor_actors.cli.commands.control import stop
-
-    return stop
-
-
-@_declare_command("start", "Start members, or put drained ones back into discovery.", HelpSection.CHANGE)
-def _import_start_command() -> click.Command:
-    from quaestor_actors.cli.commands.control import start
-
-    return start
-
-
-@_declare_command("drain", "Take members out of discovery, and keep them running.", HelpSection.CHANGE)
-def _import_drain_command() -> click.Command:
-    from quaestor_actors.cli.commands.control import drain
-
-    return drain
-
-
-@_declare_command("run-now", "Run a job now, and wait for its result.")
-def _import_run_now_command() -> click.Command:
-    from quaestor_actors.cli.commands.control import run_now
-
-    return run_now
-
-
-@_declare_command("signal", "Send a signal to members, such as HUP.")
-def _import_signal_command() -> click.Command:
-    from quaestor_actors.cli.commands.signals import signal
-
-    return signal
-
-
-@_declare_command("exec", "Run a command with an agent's user, directory and variables.")
-def _import_exec_command() -> click.Command:
-    from quaestor_actors.cli.commands.execute import execute
-
-    return execute
-
-
-@_declare_command("scale", "Change the number of members of an agent.", HelpSection.CHANGE)
-def _import_scale_command() -> click.Command:
-    from quaestor_actors.cli.commands.scale import scale
-
-    return scale
-
-
-@_declare_command("plan", "Show what the configuration files would change.", HelpSection.CHANGE)
-def _import_plan_command() -> click.Command:
-    from quaestor_actors.cli.commands.plan import plan
-
-    return plan
-
-
-@_declare_command("apply", "Read the configuration again, and wait until it is in force.", HelpSection.CHANGE)
-def _import_apply_command() -> click.Command:
-    from quaestor_actors.cli.commands.apply import apply
-
-    return apply
-
-
-@_declare_command("promote", "Give the canaries' configuration to all members.", HelpSection.CHANGE)
-def _import_promote_command() -> click.Command:
-    from quaestor_actors.cli.commands.trial import promote
-
-    return promote
-
-
-@_declare_command("abort", "Roll back a configuration that is on trial.", HelpSection.CHANGE)
-def _import_abort_command() -> click.Command:
-    from quaestor_actors.cli.commands.trial import abort
-
-    return abort
-
-
-@_declare_command("history", "Show the configurations that were in force.", HelpSection.CHANGE)
-def _import_history_command() -> click.Command:
-    from quaestor_actors.cli.commands.history import history
-
-    return history
-
-
-@_declare_command("rollback", "Roll back to a previous configuration.", HelpSection.CHANGE)
-def _import_rollback_command() -> click.Command:
-    from quaestor_actors.cli.commands.rollback import rollback
-
-    return rollback
-
-
-@_declare_command("backup", "Write shared states and the records of jobs to a file.")
-def _import_backup_command() -> click.Command:
-    from quaestor_actors.cli.commands.backup import backup
-
-    return backup
-
-
-@_declare_command("restore", "Restore a backup, and raise all fencing tokens.")
-def _import_restore_command() -> click.Command:
-    from quaestor_actors.cli.commands.backup import restore
-
-    return restore
-
-
-@_declare_command("discover", "Ask the balancer where a service is.", HelpSection.SERVICES)
-def _import_discover_command() -> click.Command:
-    from quaestor_actors.cli.commands.discover import discover
-
-    return discover
-
-
-@_declare_command("health", "Ask a server whether it is serving.")
-def _import_health_command() -> click.Command:
-    from quaestor_actors.cli.commands.health import health
-
-    return health
-
-
-@_declare_command("load", "Ask a server how busy it is.")
-def _import_load_command() -> click.Command:
-    from quaestor_actors.cli.commands.load import load
-
-    return load
-
-
-@_declare_command("registry", "Show the registered services, or remove an entry.", HelpSection.SERVICES)
-def _import_registry_command() -> click.Command:
-    from quaestor_actors.cli.commands.registry import registry
-
-    return registry
-
-
-@_declare_command("xds", "Show the xDS clients, and what each has received.")
-def _import_xds_command() -> click.Command:
-    from quaestor_actors.cli.commands.xds import xds
-
-    return xds
-
-
-@_declare_command("xds-bootstrap", "Print what gRPC clients need to use xDS.")
-def _import_xds_bootstrap_command() -> click.Command:
-    from quaestor_actors.cli.commands.xds_bootstrap import xds_bootstrap
-
-    return xds_bootstrap
-
-
-@_declare_command("peers", "Show groups of services, their members and leaders.", HelpSection.SERVICES)
-def _import_peers_command() -> click.Command:
-    from quaestor_actors.cli.commands.peers import peers
-
-    return peers
-
-
-@_declare_command("load-balancer", "Run only the balancer, for services that run elsewhere.")
-def _import_load_balancer_command() -> click.Command:
-    from quaestor_actors.cli.commands.launch import load_balancer
-
-    return load_balancer
-
-
-@_declare_command("join", "Join a running cluster as a new host.")
-def _import_join_command() -> click.Command:
-    from quaestor_actors.cli.commands.joining import join
-
-    return join
-
-
-@_declare_command("install-service", "Write the systemd unit file for a cluster.")
-def _import_install_service_command() -> click.Command:
-    from quaestor_actors.cli.commands.install_service import install_service
-
-    return install_service
-
-
-@_declare_command("chaos", "Inject faults into a test cluster, and check that it recovers.")
-def _import_chaos_command() -> click.Command:
-    from quaestor_actors.cli.commands.chaos import chaos
-
-    return chaos
-
-
-@_declare_command("schema", "Print the JSON schema of a configuration file, for editors.")
-def _import_schema_command() -> click.Command:
-    from quaestor_actors.cli.commands.schema import schema
-
-    return schema
-
-
-@_declare_command("completion", "Print the completion script for a shell.")
-def _import_completion_command() -> click.Command:
-    from quaestor_actors.cli.commands.completion import completion
-
-    return completion
-
-
-@_declare_command("version", "Show the versions of quaestor and its libraries.")
-def _import_version_command() -> click.Command:
-    from quaestor_actors.cli.commands.version import version
-
-    return version
-
+    section: HelpSection | None = None
+
+
+COMMANDS = {
+    "init": Subcommand("init:init", "Write a configuration for your program.", HelpSection.BEGIN),
+    "import": Subcommand("importing:import_", "Translate the files of supervisord, pm2, systemd and others."),
+    "check": Subcommand("check:check", "Check the configuration for errors.", HelpSection.BEGIN),
+    "cluster": Subcommand("launch:cluster", "Run a cluster until Ctrl+C, or in the background.", HelpSection.BEGIN),
+    "status": Subcommand("status:status", "Show the members of a running cluster.", HelpSection.BEGIN),
+    "down": Subcommand("down:down", "Stop a running cluster.", HelpSection.BEGIN),
+    "api": Subcommand(
+        "api:api", "Print the API's address, or with --page a link to the web page.", HelpSection.INSPECT
+    ),
+    "logs": Subcommand("logs:logs", "Show or search the output of members.", HelpSection.INSPECT),
+    "explain": Subcommand("explain:explain", "Show why a member is in its state, and what to do.", HelpSection.INSPECT),
+    "events": Subcommand("events:events", "Show the events of a running or stopped cluster.", HelpSection.INSPECT),
+    "top": Subcommand("top:top", "Watch the members, with CPU, memory and load.", HelpSection.INSPECT),
+    "tree": Subcommand("status:tree", "Show the actors and members as a tree.", HelpSection.INSPECT),
+    "hosts": Subcommand("hosts:hosts", "Show the hosts of a cluster.", HelpSection.INSPECT),
+    "wait": Subcommand("wait:wait", "Wait until members are serving, or have stopped.", HelpSection.INSPECT),
+    "doctor": Subcommand("doctor:doctor", "Find problems with the clusters on this machine.", HelpSection.INSPECT),
+    "notify": Subcommand("notify:notify", "Show the receivers of incidents, or send a test message."),
+    "silence": Subcommand("silence:silence", "Hold back the alerts about agents or hosts for a time."),
+    "restart": Subcommand("control:restart", "Stop members gracefully, and start them again.", HelpSection.CHANGE),
+    "stop": Subcommand("control:stop", "Stop members until you start them again.", HelpSection.CHANGE),
+    "start": Subcommand("control:start", "Start members, or put drained ones back into discovery.", HelpSection.CHANGE),
+    "drain": Subcommand("control:drain", "Take members out of discovery, and keep them running.", HelpSection.CHANGE),
+    "run-now": Subcommand("control:run_now", "Run a job now, and wait for its result."),
+    "signal": Subcommand("signals:signal", "Send a signal to members, such as HUP."),
+    "exec": Subcommand("execute:execute", "Run a command with an agent's user, directory and variables."),
+    "scale": Subcommand("scale:scale", "Change the number of members of an agent.", HelpSection.CHANGE),
+    "plan": Subcommand("plan:plan", "Show what the configuration files would change.", HelpSection.CHANGE),
+    "apply": Subcommand(
+        "apply:apply", "Read the configuration again, and wait until it is in force.", HelpSection.CHANGE
+    ),
+    "promote": Subcommand("trial:promote", "Give the canaries' configuration to all members.", HelpSection.CHANGE),
+    "abort": Subcommand("trial:abort", "Roll back a configuration that is on trial.", HelpSection.CHANGE),
+    "history": Subcommand("history:history", "Show the configurations that were in force.", HelpSection.CHANGE),
+    "rollback": Subcommand("rollback:rollback", "Roll back to a previous configuration.", HelpSection.CHANGE),
+    "backup": Subcommand("backup:backup", "Write shared states and the records of jobs to a file."),
+    "restore": Subcommand("backup:restore", "Restore a backup, and raise all fencing tokens."),
+    "discover": Subcommand("discover:discover", "Ask the balancer where a service is.", HelpSection.SERVICES),
+    "health": Subcommand("health:health", "Ask a server whether it is serving."),
+    "load": Subcommand("load:load", "Ask a server how busy it is."),
+    "registry": Subcommand(
+        "registry:registry", "Show the registered services, or remove an entry.", HelpSection.SERVICES
+    ),
+    "xds": Subcommand("xds:xds", "Show the xDS clients, and what each has received."),
+    "xds-bootstrap": Subcommand("xds_bootstrap:xds_bootstrap", "Print what gRPC clients need to use xDS."),
+    "peers": Subcommand("peers:peers", "Show groups of services, their members and leaders.", HelpSection.SERVICES),
+    "load-balancer": Subcommand("launch:load_balancer", "Run only the balancer, for services that run elsewhere."),
+    "join": Subcommand("joining:join", "Join a running cluster as a new host."),
+    "install-service": Subcommand("install_service:install_service", "Write the systemd unit file for a cluster."),
+    "chaos": Subcommand("chaos:chaos", "Inject faults into a test cluster, and check that it recovers."),
+    "schema": Subcommand("schema:schema", "Print the JSON schema of a configuration file, for editors."),
+    "completion": Subcommand("completion:completion", "Print the completion script for a shell."),
+    "version": Subcommand("version:version", "Show the versions of quaestor and its libraries."),
+}
+"""All subcommands by name, in the order in which a new user needs them."""
 
 ALIASES = {
     "ps": "status",
@@ -422,14 +135,16 @@ class Dispatcher:
         Imported objects live until the process exits, so they are also excluded from later collections. Scanning them
         would take a fifth of the time of a command such as `status`.
         """
+        module, _, attribute = COMMANDS[name].place.partition(":")
         module_count = len(sys.modules)
         gc.disable()
         try:
-            return COMMANDS[name].import_command()
+            command: click.Command = getattr(import_module(f"quaestor_actors.cli.commands.{module}"), attribute)
         finally:
             if len(sys.modules) != module_count:
                 gc.freeze()
             gc.enable()
+        return command
 
     def run_command(self, arguments: Sequence[str]) -> NoReturn:
         """Make sure that Python uses UTF-8 and has its standard streams, then run a command and exit."""
@@ -633,9 +348,7 @@ def _invoke_command(arguments: Sequence[str]) -> int | None:
     """Run one command, and return its exit code.
 
     After an unexpected `OSError`, check whether this machine lacks a system call that quaestor needs. If so, report
-    that
-
-    as the cause.
+    that as the cause.
     """
     try:
         exit_code: int | None = quaestor.main(list(arguments), prog_name="quaestor", standalone_mode=False)
