@@ -13,6 +13,7 @@ every message. Third, Thespian's timers cannot be cancelled, and under load one 
 from __future__ import annotations
 
 import logging
+import os
 import traceback
 from collections.abc import Callable
 from dataclasses import replace
@@ -31,6 +32,8 @@ from quaestor_actors.actors.environment import ActorEnvironment
 from quaestor_actors.actors.messages.supervision import (
     ActorCrashed,
     ActorIdentity,
+    ActorReady,
+    ActorStopped,
     CarriedActorAddress,
     CarriedActorMessage,
     LivenessCheck,
@@ -123,6 +126,15 @@ class TreeActor:
     def end(self) -> None:
         """End this actor as soon as its messages are delivered."""
         raise NotImplementedError
+
+    def report_ready(self) -> None:
+        """Tell the parent that this actor has started, and handles messages."""
+        self.send(self.parent, ActorReady(identity=self.identity, pid=os.getpid()))
+
+    def finish(self) -> None:
+        """End this actor gracefully: tell the parent that it has stopped, and has not crashed."""
+        self.send(self.parent, ActorStopped(identity=self.identity))
+        self.end()
 
     def to_wall_clock_time(self, at: float) -> float:
         """Convert a time of the monotonic clock to seconds since the epoch."""

@@ -6,7 +6,6 @@ actor. The carrier does not supervise these actors: its parent creates them, and
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Hashable, Mapping
 from functools import partial
 from types import MappingProxyType
@@ -18,8 +17,6 @@ from quaestor_actors.actors.base import ProcessActor, TreeActor
 from quaestor_actors.actors.messages.supervision import (
     ActorCrashed,
     ActorIdentity,
-    ActorReady,
-    ActorStopped,
     CarriedActorAddress,
     CarriedActorEnded,
     CarriedActorMessage,
@@ -160,7 +157,7 @@ class Carrier(ProcessActor):
             case StartCarrier():
                 self.begin(message.identity, sender)
                 file_limit.raise_open_file_limit()
-                self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
+                self.report_ready()
             case CreateCarriedActor():
                 actor = message.actor_class()
                 actor.attach_to_carrier(self, message.identity)
@@ -174,8 +171,7 @@ class Carrier(ProcessActor):
                 if found is not None and found.identity.incarnation == incarnation:
                     self.end_carried_actor(found)
             case StopActor():
-                self.send(self.parent, ActorStopped(identity=self.identity))
-                self.end()
+                self.finish()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 

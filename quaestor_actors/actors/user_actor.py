@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -10,7 +9,7 @@ from thespian.actors import ActorAddress, ThespianWatch
 
 from quaestor_actors.actor import Actor, Sender, Undelivered, made
 from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
+from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.messages.user_actor import (
     ActorAnswer,
     ActorEnvelope,
@@ -91,7 +90,7 @@ class UserActor(ProcessActor):
         directory = choose_release_or_symlinked_dir(spec.folder, spec.release)
         actor_class = load_actor_class(spec.class_name, directory=directory, settings=spec.settings)
         self._user_class_instance = made(actor_class, dict(spec.settings), self)
-        self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
+        self.report_ready()
 
     def _deliver_envelope(self, envelope: ActorEnvelope, address: ActorAddress) -> None:
         if envelope.to != self.name:
@@ -164,11 +163,6 @@ class UserActor(ProcessActor):
 
     def _wake_user_actor(self, key: str) -> None:
         self._user_class_instance.on_wake(key)
-
-    def finish(self) -> None:
-        """End this actor gracefully; see `Actor.finish`."""
-        self.send(self.parent, ActorStopped(identity=self.identity))
-        self.end()
 
     # Messages to other actors
 

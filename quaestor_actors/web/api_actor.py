@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import os
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any
 
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor
+from quaestor_actors.actors.mailbox import Mailbox
 from quaestor_actors.actors.messages.api import StartApi
 from quaestor_actors.actors.messages.hosts import ConfigureHosts
-from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
+from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.port_listener import PortListener
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.web.observer import HostObserver
 
 if TYPE_CHECKING:
@@ -33,10 +32,8 @@ class ApiActor(ProcessActor):
     def __init__(self) -> None:
         """Create the actor. The server is created when the `StartApi` message arrives."""
         super().__init__()
-        self._mailbox_from_server_threads: PollableQueue[Any] = self.env.create_adapter(PollableQueue)
-        self._server_loop_thread = self.env.create_adapter(
-            LoopThread, name="api", on_crash=self._mailbox_from_server_threads.post
-        )
+        self._mailbox = Mailbox(self, self._handle_posted_item)
+        self._server_loop_thread = self.env.create_adapter(LoopThread, name="api", on_crash=self._mailbox.post)
         self._pending_replies: dict[str, Future[Any]] = {}
         """The futures on which server threads wait for the root actor's replies, by request id."""
         self._is_collecting_host_facts = False
@@ -52,8 +49,7 @@ class ApiActor(ProcessActor):
             case StopActor():
                 self._server_loop_thread.call(self._server.stop()).result(HTTP_SERVER_STOP_TIMEOUT_S)
                 self._server_loop_thread.stop()
-                self.send(self.parent, ActorStopped(identity=self.identity))
-                self.end()
+                self.finish()
             case _ if (
                 pending_reply := self._pending_replies.pop(getattr(message, "request_id", ""), None)
             ) is not None:
@@ -67,14 +63,13 @@ class ApiActor(ProcessActor):
 
     def _handle_start_message(self, message: StartApi, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
-        self.watch(self._mailbox_from_server_threads.fd, self._drain_mailbox)
         self._server_loop_thread.start()
         # Only this process needs the server. The root imports this module, and all actors are forked from the root.
         from quaestor_actors.web.api.server import ApiServer
 
         self._server = ApiServer(message, ask=self._ask_root)
         PortListener(self, self._start_server, self._server.url).listen()
-        self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
+        self.report_ready()
         self._observer = HostObserver(self, message.log_directory, self._collect_host_facts)
 
     def _collect_host_facts(self) -> None:
@@ -82,12 +77,12 @@ class ApiActor(ProcessActor):
         if not self._is_collecting_host_facts:
             self._is_collecting_host_facts = True
             facts_future = self._server_loop_thread.call(self._server.collect_host_facts())
-            facts_future.add_done_callback(self._mailbox_from_server_threads.post)
+            facts_future.add_done_callback(self._mailbox.post)
 
     def _ask_root(self, request: Any, timeout_s: float) -> Any:
         """Send a server thread's request to the root actor, and return the reply or None on timeout."""
         pending_reply = self._pending_replies[request.request_id] = Future[Any]()
-        self._mailbox_from_server_threads.post(request)
+        self._mailbox.post(request)
         try:
             return pending_reply.result(timeout_s)
         except TimeoutError:
@@ -95,12 +90,9 @@ class ApiActor(ProcessActor):
         finally:
             self._pending_replies.pop(request.request_id, None)
 
-    def _drain_mailbox(self) -> None:
-        for item in self._mailbox_from_server_threads.drain():
-            if isinstance(item, BaseException):
-                raise item
-            if isinstance(item, Future):
-                self._is_collecting_host_facts = False
-                self._observer.handle_message(item.result())
-            else:
-                self.send(self.parent, item)
+    def _handle_posted_item(self, item: object) -> None:
+        if isinstance(item, Future):
+            self._is_collecting_host_facts = False
+            self._observer.handle_message(item.result())
+        else:
+            self.send(self.parent, item)

@@ -8,7 +8,6 @@ Each decision is on disk before anything is sent. So a message may arrive twice 
 from __future__ import annotations
 
 import math
-import os
 import platform
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -31,7 +30,7 @@ from quaestor_actors.actors.messages.status import (
     StatusRequest,
     TreeDifference,
 )
-from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
+from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.tree_versions import TreeCopy, apply_hosts_reply, list_versions
 from quaestor_actors.actors.wakeups import CallWith
 from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
@@ -147,7 +146,7 @@ class NotifierActor(ProcessActor):
                     last_sequence_number=max((each.sequence_number for each in saved.notifications), default=0),
                 ),
             )
-        self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
+        self.report_ready()
         self.send(sender, self._own_tree.request_next())
         self._send_due_notifications()
 
@@ -482,5 +481,4 @@ class NotifierActor(ProcessActor):
                 name for name in self._expected_hosts if alert_conditions.format_host_subject(name) in reported
             )
             self._save_state()
-        self.send(self.parent, ActorStopped(identity=self.identity))
-        self.end()
+        self.finish()

@@ -6,7 +6,6 @@ It owns the threads that watch all locations and answer clients.
 from __future__ import annotations
 
 import gc
-import os
 import resource
 import sys
 from collections.abc import Callable
@@ -22,7 +21,7 @@ from quaestor_actors.actors.messages.loads import ALL_EJECTED_ADDRESSES, LoadsRe
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import XdsClientsReply
 from quaestor_actors.actors.messages.registry import RegistryChanged
-from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
+from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.messages.view import LoadView, LocationUpdateView
 from quaestor_actors.adapters.balancing.balancer import (
     BalancerBecameReady,
@@ -96,8 +95,7 @@ class BalancerActor(ProcessActor):
             case StopActor():
                 self._balancer.drain(DRAIN_GRACE_S)
                 self._balancer.stop()
-                self.send(self.parent, ActorStopped(identity=self.identity))
-                self.end()
+                self.finish()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
@@ -138,7 +136,7 @@ class BalancerActor(ProcessActor):
 
             self._xds_reporter = XdsClientReporter(self._balancer)
         self.send(sender, BalancerChanged(address=self._address))
-        self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
+        self.report_ready()
 
     def _raise_file_limit(self) -> None:
         """Raise the limit of open files to its maximum.

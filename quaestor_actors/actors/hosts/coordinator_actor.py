@@ -16,11 +16,11 @@ from typing import Any
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor
+from quaestor_actors.actors.mailbox import Mailbox
 from quaestor_actors.actors.messages.coordinator import ConfigureCoordinator, CoordinationReported, StartCoordinator
-from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
+from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.messages.view import CoordinationView, PlaceView
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
-from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.adapters.members import fencing_watchdog
 from quaestor_actors.adapters.members.floating_processes import FloatingMemberKiller
@@ -69,7 +69,7 @@ class CoordinatorActor(ProcessActor):
     def __init__(self) -> None:
         """Create the actor without state; StartCoordinator brings the settings."""
         super().__init__()
-        self._store_events: PollableQueue[Event | BaseException] = self.env.create_adapter(PollableQueue)
+        self._store_events = Mailbox(self, self._apply_event)
         # Unlike the actor's own timer, this one also counts the time for which the machine sleeps.
         self._deadline_timer = self.env.create_adapter(Timer, clock=time.CLOCK_BOOTTIME)
         self._saved_term: SavedLeaseTerm | None = None
@@ -110,10 +110,9 @@ class CoordinatorActor(ProcessActor):
         self._state = coordination.create_coordination_state(now=now, term=term, granted_tokens=granted)
         self._store_thread = self._create_etcd_thread(message)
         self._store_thread.start()
-        self.watch(self._store_events.fd, self._handle_store_events)
         self.watch(self._deadline_timer.fd, self._handle_deadline)
         self._apply_event(ClockAdvanced())
-        self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
+        self.report_ready()
 
     def _configure(self, message: ConfigureCoordinator) -> None:
         self._rules = replace(
@@ -152,12 +151,6 @@ class CoordinatorActor(ProcessActor):
         )
 
     # From events to effects
-
-    def _handle_store_events(self) -> None:
-        for event in self._store_events.drain():
-            if isinstance(event, BaseException):
-                raise event
-            self._apply_event(event)
 
     def _handle_deadline(self) -> None:
         self._deadline_timer.clear()
@@ -314,8 +307,7 @@ class CoordinatorActor(ProcessActor):
             self._term_file.remove()
             if self._watchdog is not None:
                 self.env.processes.kill(self._watchdog)
-        self.send(self.parent, ActorStopped(identity=self.identity))
-        self.end()
+        self.finish()
 
 
 def _build_coordination_rules(message: StartCoordinator) -> HostCoordinationSettings:

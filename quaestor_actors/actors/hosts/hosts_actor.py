@@ -6,7 +6,6 @@ another. An unresponsive host delays only the requests that are sent to it, and 
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping
 from dataclasses import field, replace
 from pathlib import Path
@@ -38,7 +37,7 @@ from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, 
 from quaestor_actors.actors.messages.signals import SignalReply
 from quaestor_actors.actors.messages.silences import SilenceRequest
 from quaestor_actors.actors.messages.status import NO_TREE_VERSION, StatusDifferenceReply, StatusReply, StatusRequest
-from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
+from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.messages.user_actor import FindActorOnOtherHosts, FindActorOnThisHost, FindActorReply
 from quaestor_actors.actors.messages.view import HostView, TreeView
 from quaestor_actors.actors.tree_versions import TreeCopy, VersionedTree
@@ -158,8 +157,7 @@ class HostsActor(ProcessActor):
             ):
                 self._handle_answer(message)
             case StopActor():
-                self.send(self.parent, ActorStopped(identity=self.identity))
-                self.end()
+                self.finish()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
@@ -185,7 +183,7 @@ class HostsActor(ProcessActor):
         self._runtime_directory, self._log_directory = message.directory, message.log_directory
         self._event_recorder = EventRecorder(self, message.log_directory / EVENT_LOG_FILE_NAME)
         self._output_searches = OutputSearches(self, message.directory, message.log_directory)
-        self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
+        self.report_ready()
         self._set_hosts(message.hosts)
         self.call_in(self._poll_hosts, POLL_INTERVAL_S)
 

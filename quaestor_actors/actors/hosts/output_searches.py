@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import threading
-from functools import cached_property
 from pathlib import Path
 
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.hosts.record_replies import answer_selection_request
+from quaestor_actors.actors.mailbox import Mailbox
 from quaestor_actors.actors.messages.records import OutputReply, OutputRequest
-from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.core.member.search_places import MAX_CONCURRENT_SEARCHES
 from quaestor_actors.errors import QuaestorError
@@ -24,12 +23,7 @@ class OutputSearches:
         """Prepare to send replies as an actor."""
         self._actor, self._runtime_directory, self._log_directory = actor, runtime_directory, log_directory
         self._running_count = 0
-
-    @cached_property
-    def _replies(self) -> PollableQueue[tuple[ActorAddress, OutputReply]]:
-        mailbox: PollableQueue[tuple[ActorAddress, OutputReply]] = PollableQueue()
-        self._actor.watch(mailbox.fd, self._send_replies)
-        return mailbox
+        self._replies = Mailbox(actor, self._send_reply)
 
     def start(self, request: OutputRequest, reply_to: ActorAddress) -> None:
         """Begin to answer a request, or refuse it if too many are being answered."""
@@ -38,10 +32,9 @@ class OutputSearches:
             self._actor.send(reply_to, _build_refusal(request, busy))
             return
         secrets = kept_secrets.read_secret_values(self._runtime_directory)
-        replies = self._replies
         try:
             threading.Thread(
-                target=lambda: replies.post((reply_to, self._answer(request, secrets))), daemon=True
+                target=lambda: self._replies.post((reply_to, self._answer(request, secrets))), daemon=True
             ).start()
         except RuntimeError as error:
             self._actor.send(reply_to, _build_refusal(request, str(error)))
@@ -57,10 +50,9 @@ class OutputSearches:
             self._actor.log.exception("a search has failed")
             return _build_refusal(request, f"this is a bug in quaestor: {type(error).__name__}")
 
-    def _send_replies(self) -> None:
-        for reply_to, reply in self._replies.drain():
-            self._running_count -= 1
-            self._actor.send(reply_to, reply)
+    def _send_reply(self, addressed: tuple[ActorAddress, OutputReply]) -> None:
+        self._running_count -= 1
+        self._actor.send(*addressed)
 
 
 def _build_refusal(request: OutputRequest, reason: str) -> OutputReply:

@@ -13,17 +13,17 @@ from typing import TYPE_CHECKING, Any
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor
+from quaestor_actors.actors.mailbox import Mailbox
 from quaestor_actors.actors.messages.hosts import HostsReply, HostsRequest
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.metrics import StartMetrics
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
-from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
+from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.metrics.families import BuildInfo, HostMeasurements, build_metric_families
 from quaestor_actors.actors.port_listener import PortListener
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.metrics_server import MetricsServer, start_server, stop_server
 from quaestor_actors.adapters.machine.host_usage import measure_host_usage
-from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.machine.package_version import get_package_version
 from quaestor_actors.adapters.members.usage import UsageMeter
 from quaestor_actors.adapters.records.counter_file import read_counters
@@ -67,7 +67,7 @@ class MetricsActor(ProcessActor):
     def __init__(self) -> None:
         """Create the actor without a server; StartMetrics brings the specification."""
         super().__init__()
-        self._mailbox: PollableQueue[MetricsRequested | BaseException] = self.env.create_adapter(PollableQueue)
+        self._mailbox = Mailbox(self, self._request_cluster_state)
         self._event_loop_thread = self.env.create_adapter(LoopThread, name="metrics", on_crash=self._mailbox.post)
         self._pending_metrics_page: asyncio.Future[str] | None = None
         """The future for the next metrics page, which all current HTTP clients wait for.
@@ -92,8 +92,7 @@ class MetricsActor(ProcessActor):
             case StopActor():
                 stop_server(self._event_loop_thread, self._server)
                 self._event_loop_thread.stop()
-                self.send(self.parent, ActorStopped(identity=self.identity))
-                self.end()
+                self.finish()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
@@ -101,7 +100,6 @@ class MetricsActor(ProcessActor):
         self.begin(message.identity, sender)
         self._start_message = message
         self._build_info = BuildInfo(version=get_package_version(), python=platform.python_version())
-        self.watch(self._mailbox.fd, self._request_cluster_state)
         self._event_loop_thread.start()
         spec = message.spec
         self._server = MetricsServer(
@@ -110,7 +108,7 @@ class MetricsActor(ProcessActor):
         address = f"http://{join_address(spec.host, spec.port)}/metrics"
         self._port_listener = PortListener(self, lambda: start_server(self._event_loop_thread, self._server), address)
         self._port_listener.listen()
-        self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
+        self.report_ready()
 
     async def _render_metrics_page(self) -> str:
         """Return the complete metrics page, including the metrics of peer groups if there are any.
@@ -151,18 +149,15 @@ class MetricsActor(ProcessActor):
         if page is not None and not page.done():
             page.set_result(text)
 
-    def _request_cluster_state(self) -> None:
-        for item in self._mailbox.drain():
-            if isinstance(item, BaseException):
-                raise item
-            self._last_request_number += 1
-            self._replies_by_type = {}
-            request_id = str(self._last_request_number)
-            self.send(self.parent, StatusRequest(request_id=request_id))
-            self.send(self.parent, LoadsRequest(request_id=request_id))
-            # The states of the hosts alone: each of them has metrics of its own.
-            self.send(self.parent, HostsRequest(request_id=request_id, asks=()))
-            self.call_in(self._publish_without_late_answers, BALANCER_ANSWER_TIMEOUT_S)
+    def _request_cluster_state(self, _notice: MetricsRequested) -> None:
+        self._last_request_number += 1
+        self._replies_by_type = {}
+        request_id = str(self._last_request_number)
+        self.send(self.parent, StatusRequest(request_id=request_id))
+        self.send(self.parent, LoadsRequest(request_id=request_id))
+        # The states of the hosts alone: each of them has metrics of its own.
+        self.send(self.parent, HostsRequest(request_id=request_id, asks=()))
+        self.call_in(self._publish_without_late_answers, BALANCER_ANSWER_TIMEOUT_S)
 
     def _handle_answer(self, answer: StatusReply | LoadsReply | HostsReply) -> None:
         if answer.request_id != str(self._last_request_number):

@@ -13,11 +13,11 @@ from typing import Any
 
 from thespian.actors import ActorAddress
 
+from quaestor_actors.actors.mailbox import Mailbox
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
 from quaestor_actors.actors.messages.view import RegistryView
 from quaestor_actors.actors.registry.registry_actor import RegistryActor
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
-from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.records.lease_file import LeaseFile, SavedLease
 from quaestor_actors.adapters.records.takeovers import may_reuse_lease_after_restart
 from quaestor_actors.core.etcd.space import DatabaseSpace, describe_space_warning
@@ -55,15 +55,12 @@ class EtcdRegistryActor(RegistryActor):
         """Create the actor without a store; StartRegistry brings the settings."""
         super().__init__()
         self._registrar = RegistrarState()
-        self._store_events: PollableQueue[Event | DatabaseSpace | BaseException] = self.env.create_adapter(
-            PollableQueue
-        )
+        self._store_events = Mailbox(self, self._handle_store_event)
         self._saved_lease: SavedLease | None = None
         self._has_lease_save_failed = False
         """Whether the last attempt to save the lease has failed, so that the failure is logged only once."""
         self._space: DatabaseSpace | None = None
         self._is_stopping = False
-        self._has_ended = False
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         """Also answer for the balancers that follow etcd, and that nobody can ask."""
@@ -93,7 +90,6 @@ class EtcdRegistryActor(RegistryActor):
         )
         self._lease_file = LeaseFile(start.directory)
         self._registrar = self._restore_registrar()
-        self.watch(self._store_events.fd, self._handle_store_events)
         self._store = self._create_store()
         self._store.start()
         self._store.spawn(self._watch_space)
@@ -152,15 +148,12 @@ class EtcdRegistryActor(RegistryActor):
     def _tick(self) -> None:
         self._apply(ClockAdvanced())
 
-    def _handle_store_events(self) -> None:
-        for event in self._store_events.drain():
-            if isinstance(event, BaseException):
-                raise event
-            if isinstance(event, DatabaseSpace):
-                self._space = event
-                self._report_changes()
-            else:
-                self._apply(event)
+    def _handle_store_event(self, event: Event | DatabaseSpace) -> None:
+        if isinstance(event, DatabaseSpace):
+            self._space = event
+            self._report_changes()
+        else:
+            self._apply(event)
 
     def _apply(self, event: Event) -> None:
         now, had_view = self.env.clock(), self._registrar.view is not None
@@ -230,9 +223,8 @@ class EtcdRegistryActor(RegistryActor):
             self._finish_stop()
 
     def _finish_stop(self) -> None:
-        if self._has_ended:
+        if self._is_ending:
             return
-        self._has_ended = True
         # Members that keep running stay registered until the lease ends, or the next registry reuses the lease.
         self._store.stop()
-        super()._stop()
+        self.finish()

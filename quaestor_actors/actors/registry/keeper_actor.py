@@ -11,10 +11,10 @@ from typing import Any
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor
+from quaestor_actors.actors.mailbox import Mailbox
 from quaestor_actors.actors.messages.keeper import EtcdUnavailabilityReported, RestartEtcd, StartKeeper
-from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
+from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.members.launching import look_up_account
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.etcd.agent import read_etcd_flags
@@ -33,9 +33,7 @@ class KeeperActor(ProcessActor):
     def __init__(self) -> None:
         """Create the actor, which stays idle until `StartKeeper` brings its settings."""
         super().__init__()
-        self._mailbox: PollableQueue[EtcdUnavailabilityReported | RestartEtcd | BaseException] = (
-            self.env.create_adapter(PollableQueue)
-        )
+        self._mailbox = Mailbox(self, self._send_to_parent)
         self._event_loop_thread = self.env.create_adapter(LoopThread, name="keeper", on_crash=self._mailbox.post)
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
@@ -43,22 +41,17 @@ class KeeperActor(ProcessActor):
         match message:
             case StartKeeper():
                 self.begin(message.identity, sender)
-                self.watch(self._mailbox.fd, self._drain_mailbox)
                 self._event_loop_thread.start()
                 self._event_loop_thread.post(lambda: self._spawn_keeper(message))
-                self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
+                self.report_ready()
             case StopActor():
                 self._event_loop_thread.stop()
-                self.send(self.parent, ActorStopped(identity=self.identity))
-                self.end()
+                self.finish()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
-    def _drain_mailbox(self) -> None:
-        for item in self._mailbox.drain():
-            if isinstance(item, BaseException):
-                raise item
-            self.send(self.parent, item)
+    def _send_to_parent(self, message: EtcdUnavailabilityReported | RestartEtcd) -> None:
+        self.send(self.parent, message)
 
     def _spawn_keeper(self, message: StartKeeper) -> None:
         self._event_loop_thread.spawn(self._run_keeper(message))

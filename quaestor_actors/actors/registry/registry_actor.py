@@ -6,7 +6,6 @@ a process with the agents' supervisors, which saves 8 MB. `etcd_registry_actor` 
 
 from __future__ import annotations
 
-import os
 from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
@@ -27,7 +26,7 @@ from quaestor_actors.actors.messages.registry import (
     StartRegistry,
     SubscribeToRegistry,
 )
-from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
+from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.messages.view import RegistrationView, RegistryView
 from quaestor_actors.actors.registry.peer_services import (
     PeerGroupServiceWatcher,
@@ -77,11 +76,11 @@ class _RegistryActorBase(TreeActor):
         self._reported_view: RegistryView | None = None
         self._is_report_scheduled = False
 
-    def receive(self, message: Any, sender: ActorAddress) -> None:
+    def receive(self, message: Any, _sender: ActorAddress) -> None:
         """Handle a message from the root, or registrations from an agent's supervisor."""
         match message:
             case StartRegistry():
-                self._start(message, sender)
+                self._start(message)
             case AnnounceRegistrations() | RegisterLocations() | DeregisterLocations() if (
                 self._is_from_replaced_supervisor(message)
             ):
@@ -106,7 +105,7 @@ class _RegistryActorBase(TreeActor):
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
-    def _start(self, message: StartRegistry, sender: ActorAddress) -> None:
+    def _start(self, message: StartRegistry) -> None:
         self._start_message = message
         self._begin_publishing()
         self._peers = PeerGroupServiceWatcher(self, tls=message.tls, on_change=self._on_peer_services_changed)
@@ -118,11 +117,10 @@ class _RegistryActorBase(TreeActor):
         self._update_local_registry(
             local_registry.replace_registrations(self._registry, STATIC_REGISTRATIONS_OWNER, static)
         )
-        self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
+        self.report_ready()
 
     def _stop(self) -> None:
-        self.send(self.parent, ActorStopped(identity=self.identity))
-        self.end()
+        self.finish()
 
     # Registrations of this machine
 
