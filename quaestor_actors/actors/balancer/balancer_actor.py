@@ -16,8 +16,9 @@ from typing import TYPE_CHECKING, Any
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.messages.balancer import BalancerChanged, ListLoads, ListXdsClients, StartBalancer
-from quaestor_actors.actors.messages.loads import ALL_EJECTED_ADDRESSES, LoadsReply
+from quaestor_actors.actors.messages.balancer import BalancerChanged, ListXdsClients, StartBalancer
+from quaestor_actors.actors.messages.hosts import ForwardedRequest
+from quaestor_actors.actors.messages.loads import ALL_EJECTED_ADDRESSES, LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import XdsClientsReply
 from quaestor_actors.actors.messages.registry import RegistryChanged
@@ -85,9 +86,9 @@ class BalancerActor(ProcessActor):
                 self._start(message, sender)
             case RegistryChanged():
                 self._apply_registry_change(message)
-            case ListLoads():
-                loads, queues = self._list_loads(message), self._balancer.measure_queues()
-                self.send(message.reply_to, LoadsReply(request_id=message.request_id, loads=loads, queues=queues))
+            case ForwardedRequest(request=LoadsRequest() as request):
+                loads, queues = self._list_loads(request), self._balancer.measure_queues()
+                self.send(message.reply_to, LoadsReply(request_id=request.request_id, loads=loads, queues=queues))
             case ListXdsClients():
                 self._list_xds_clients(message)
             case OffersRequest():
@@ -160,8 +161,8 @@ class BalancerActor(ProcessActor):
         else:
             self._balancer.change_registrations(added=added, removed=parts[0].removed_locations)
 
-    def _list_loads(self, request: ListLoads) -> tuple[LoadView, ...]:
-        addresses = request.addresses
+    def _list_loads(self, request: LoadsRequest) -> tuple[LoadView, ...]:
+        addresses = frozenset(request.addresses)
         if ALL_EJECTED_ADDRESSES in addresses:
             addresses = self._balancer.list_ejected_addresses()
         wanted = self._balancer.build_status(addresses).locations if addresses else ()

@@ -39,15 +39,6 @@ class BalancerChanged:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ListLoads:
-    """The root's request that a balancer send an operator the loads of the locations at some addresses."""
-
-    request_id: str
-    reply_to: ActorAddress
-    addresses: frozenset[str]
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class ListXdsClients:
     """A request for the list of xDS clients, which the balancer processes extend and pass on in turn.
 

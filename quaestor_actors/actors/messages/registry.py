@@ -86,14 +86,6 @@ class SubscribeToRegistry:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ListRegistrations:
-    """The root's request that the registry send an operator the list of all registrations."""
-
-    request_id: str
-    reply_to: ActorAddress
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryChanged:
     """The registry's update to a subscriber, with the registrations to add, replace or remove."""
 

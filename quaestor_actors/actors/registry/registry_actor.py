@@ -14,12 +14,12 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor, TreeActor
 from quaestor_actors.actors.carrier import CarriedActor
-from quaestor_actors.actors.messages.operator import RegistryReply
+from quaestor_actors.actors.messages.hosts import ForwardedRequest
+from quaestor_actors.actors.messages.operator import RegistryReply, RegistryRequest
 from quaestor_actors.actors.messages.registry import (
     STATIC_REGISTRATIONS_OWNER,
     AnnounceRegistrations,
     DeregisterLocations,
-    ListRegistrations,
     RegisterLocations,
     RegistryChanged,
     RegistryStatusReported,
@@ -72,7 +72,7 @@ class _RegistryActorBase(TreeActor):
         self._is_publishing = False
         self._has_sent_snapshot = False
         self._subscribers: list[ActorAddress] = []
-        self._pending_list_requests: list[ListRegistrations] = []
+        self._pending_list_requests: list[ForwardedRequest] = []
         self._reported_view: RegistryView | None = None
         self._is_report_scheduled = False
 
@@ -97,7 +97,7 @@ class _RegistryActorBase(TreeActor):
                 )
             case SubscribeToRegistry():
                 self._add_subscriber(message.follower)
-            case ListRegistrations():
+            case ForwardedRequest(request=RegistryRequest()):
                 self._pending_list_requests.append(message)
                 self._answer_list_requests()
             case StopActor():
@@ -261,8 +261,8 @@ class _RegistryActorBase(TreeActor):
         if not self._pending_list_requests or (known := self._published) is None:
             return
         views = tuple(self._build_registration_view(each) for each in sorted(known, key=_get_service_sort_key))
-        for request in self._pending_list_requests:
-            self.send(request.reply_to, RegistryReply(request_id=request.request_id, registrations=views))
+        for each in self._pending_list_requests:
+            self.send(each.reply_to, RegistryReply(request_id=each.request.request_id, registrations=views))
         self._pending_list_requests.clear()
 
     def _build_registration_view(self, registration: Registration) -> RegistrationView:

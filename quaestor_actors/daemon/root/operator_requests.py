@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.messages.balancer import ListLoads, ListXdsClients
+from quaestor_actors.actors.messages.balancer import ListXdsClients
 from quaestor_actors.actors.messages.configuration import (
     ConfigurationReply,
     ConfigurationRequest,
@@ -106,8 +106,7 @@ def request_loads(root: RootContext, request: LoadsRequest, sender: ActorAddress
         root.send(hosts, ForwardedRequest(request=replace(request, addresses=addresses), reply_to=sender))
     elif running := root.children.list_addresses(root.plans.balancers):
         # All frontends know the same.
-        ask = ListLoads(request_id=request_id, reply_to=sender, addresses=frozenset(addresses))
-        root.send(running[0], ask)
+        root.send(running[0], ForwardedRequest(request=replace(request, addresses=addresses), reply_to=sender))
     else:
         root.send(sender, LoadsReply(request_id=request_id, loads=(), is_complete=not root.plans.balancers))
 

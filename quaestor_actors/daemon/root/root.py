@@ -16,7 +16,13 @@ from quaestor_actors.actors.messages.balancer import BalancerChanged
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.actors.messages.coordinator import CoordinationReported
 from quaestor_actors.actors.messages.host_drain import DrainRequest, RunningCallsRequest
-from quaestor_actors.actors.messages.hosts import ForwardedReply, HostsChanged, HostsRequest, LauncherRequest
+from quaestor_actors.actors.messages.hosts import (
+    ForwardedReply,
+    ForwardedRequest,
+    HostsChanged,
+    HostsRequest,
+    LauncherRequest,
+)
 from quaestor_actors.actors.messages.keeper import EtcdUnavailabilityReported, RestartEtcd
 from quaestor_actors.actors.messages.launcher import (
     ApplyClusterSpec,
@@ -41,7 +47,7 @@ from quaestor_actors.actors.messages.operator import (
 )
 from quaestor_actors.actors.messages.parts import MessageAssembler, MessagePart
 from quaestor_actors.actors.messages.records import EventsRequest, OutputRequest
-from quaestor_actors.actors.messages.registry import ListRegistrations, RegistryStatusReported
+from quaestor_actors.actors.messages.registry import RegistryStatusReported
 from quaestor_actors.actors.messages.signals import SignalReply, SignalRequest
 from quaestor_actors.actors.messages.silences import SilenceRequest
 from quaestor_actors.actors.messages.spec_difference import ApplySpecDifference
@@ -169,9 +175,7 @@ class RootSupervisor(RootContext):
             case RunningCallsRequest():
                 self._drain.count_running_calls(message, sender)
             case RegistryRequest():
-                self.children.send(
-                    REGISTRY_ACTOR_NAME, ListRegistrations(request_id=message.request_id, reply_to=sender)
-                )
+                self.children.send(REGISTRY_ACTOR_NAME, ForwardedRequest(request=message, reply_to=sender))
             case LoadsRequest():
                 operator_requests.request_loads(self, message, sender)
             case XdsClientsRequest():

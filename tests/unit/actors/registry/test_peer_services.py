@@ -12,8 +12,9 @@ from support.simple_environment import FakeMailbox, FakePathWatch, SimpleOutside
 from support.simple_system import EXTERNAL, SimpleSystem
 
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.messages.operator import RegistryReply
-from quaestor_actors.actors.messages.registry import AnnounceRegistrations, ListRegistrations, StartRegistry
+from quaestor_actors.actors.messages.hosts import ForwardedRequest
+from quaestor_actors.actors.messages.operator import RegistryReply, RegistryRequest
+from quaestor_actors.actors.messages.registry import AnnounceRegistrations, StartRegistry
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.registry.peer_services import POLL_INTERVAL_S, SERVICE_RETENTION_S
 from quaestor_actors.actors.registry.registry_actor import RegistryActor
@@ -113,7 +114,11 @@ class RegistryStory:
         return {each.port: each.owner for each in self.replies[-1].registrations}
 
     def ask(self) -> None:
-        self.send(ListRegistrations(request_id="1", reply_to=self.system._base.actorRegistry[EXTERNAL].address))
+        self.send(
+            ForwardedRequest(
+                request=RegistryRequest(request_id="1"), reply_to=self.system._base.actorRegistry[EXTERNAL].address
+            )
+        )
 
     @property
     def replies(self) -> list[RegistryReply]:
