@@ -68,6 +68,10 @@ class EventRecorder:
             if not had_failed:
                 self._owning_actor.log.error("cannot write events to %s: %s", self._log.path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
 
+    def record(self, kind: EventKind, subject: str, after: str, reason: str, *, before: str | None = None) -> None:
+        """Write one event that happens now."""
+        self.write([Event(at=self.now, kind=kind, subject=subject, before=before, after=after, reason=reason)])
+
     def write_member_event(self, member: str, label: str, reason: str, *, pid: int | None = None) -> None:
         """Record something that has happened to a member, and that is no change of its state."""
         event = Event(

@@ -47,7 +47,7 @@ from quaestor_actors.core.alerts.message import (
     build_message,
 )
 from quaestor_actors.core.diagnosis.problems import check_certificate_expiry
-from quaestor_actors.core.event import Event, EventKind
+from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.secrets.masking import prepare_masker
 from quaestor_actors.core.spec import IncidentKind, ReceiverSpec
 from quaestor_actors.core.states import HostConnectionState
@@ -443,15 +443,7 @@ class NotifierActor(ProcessActor):
     def _record_event(self, what: str, receiver: ReceiverState, notification: PendingNotification, detail: str) -> None:
         reason = f"to {receiver.spec.name}: {notification.message.summary}{f': {detail}' if detail else ''}"
         (self.log.warning if what == "not sent" else self.log.info)("%s %s", what, reason)
-        event = Event(
-            at=self._event_recorder.now,
-            kind=EventKind.ACTOR,
-            subject=self.identity.name,
-            before=None,
-            after=what,
-            reason=reason,
-        )
-        self._event_recorder.write([event])
+        self._event_recorder.record(EventKind.ACTOR, self.identity.name, what, reason)
 
     # Stopping
 

@@ -42,7 +42,7 @@ from quaestor_actors.actors.messages.user_actor import FindActorOnOtherHosts, Fi
 from quaestor_actors.actors.messages.view import HostView, TreeView
 from quaestor_actors.actors.tree_versions import TreeCopy, VersionedTree
 from quaestor_actors.adapters.records import kept_secrets
-from quaestor_actors.core.event import Event, EventKind
+from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.hosts import finding, inquiry, membership
 from quaestor_actors.core.hosts.inquiry import MultiHostRequest
 from quaestor_actors.core.hosts.membership import HostMembership, KnownHost
@@ -230,18 +230,7 @@ class HostsActor(ProcessActor):
     def _report_host_change(self, before: KnownHost, after: KnownHost) -> None:
         reason = after.reason or f"its actors are at {after.admin_address}"
         self.log.info("host %s: %s: %s", after.name, after.state.value, reason)
-        self._event_recorder.write(
-            [
-                Event(
-                    at=self._event_recorder.now,
-                    kind=EventKind.HOST,
-                    subject=after.name,
-                    before=before.state.value,
-                    after=after.state.value,
-                    reason=reason,
-                )
-            ]
-        )
+        self._event_recorder.record(EventKind.HOST, after.name, after.state.value, reason, before=before.state.value)
         self.send(self.parent, HostsChanged(hosts=(replace(self._build_host_view(after), reason=reason),)))
         self._release_held_requests()
 
