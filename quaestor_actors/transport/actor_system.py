@@ -201,16 +201,6 @@ class ActorSystemConnection:
             elif deadline is not None and time.monotonic() >= deadline:
                 return None
 
-    def ask(self, address: ActorAddress, message: object, *, timeout_s: float, match: Callable[[Any], bool]) -> Any:
-        """Send a message, and return the first reply that satisfies `match`, or None on timeout."""
-        deadline = time.monotonic() + timeout_s
-        self.send(address, message)
-        while (remaining := deadline - time.monotonic()) > 0:
-            answer = self.receive(remaining)
-            if answer is not None and match(answer):
-                return answer
-        return None
-
     @staticmethod
     def parse_address(text: str) -> ActorAddress:
         """Parse an address that `format_address` wrote."""

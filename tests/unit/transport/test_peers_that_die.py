@@ -17,7 +17,7 @@ import pytest
 from thespian.system import systemBase
 from thespian.system.transport import TransmitIntent, TransmitOnly
 from unit.transport.tiny_actors import AskCounts, AskPids, Count, Counts, Echo, Pids
-from unit.transport.tiny_system import TinySystem
+from unit.transport.tiny_system import TinySystem, ask_actor
 
 from quaestor_actors.transport import transport
 from quaestor_actors.transport.actor_system import ActorSystemConnection
@@ -162,7 +162,9 @@ def test__peer_closes_one_connection__later_messages_do_not_overtake(
     assert cut
     connection.send_without_waiting(address, Count(2))
     connection.send_without_waiting(address, Count(3))
-    answer = connection.ask(address, AskCounts(), timeout_s=10, match=lambda message: isinstance(message, Counts))
+    answer = ask_actor(
+        connection, address, AskCounts(), timeout_s=10, match=lambda message: isinstance(message, Counts)
+    )
     assert answer == Counts((0, 1, 2, 3))
 
 
@@ -256,7 +258,7 @@ def test__actor_hangs__sender_goes_on_and_the_message_arrives_later(
     tiny_system: TinySystem, connection: ActorSystemConnection
 ) -> None:
     address = connection.parse_address(tiny_system.parent_address)
-    pids = connection.ask(address, AskPids(), timeout_s=10, match=lambda message: isinstance(message, Pids))
+    pids = ask_actor(connection, address, AskPids(), timeout_s=10, match=lambda message: isinstance(message, Pids))
     os.kill(pids.own, signal.SIGSTOP)
     try:
         give_up_at = time.monotonic() + LONG.total_seconds()

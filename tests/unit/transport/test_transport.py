@@ -15,7 +15,7 @@ from support.hostile_frames import attack
 from testbed.processes import is_alive
 from testbed.waiting import wait_until
 from unit.transport.tiny_actors import AskPids, BornDead, Echo, FifoReady, Pids, WatchFifo
-from unit.transport.tiny_system import COOKIE, TinySystem
+from unit.transport.tiny_system import COOKIE, TinySystem, ask_actor
 
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.transport import actor_system, settings, transport
@@ -25,12 +25,12 @@ from quaestor_actors.transport.sealing import FrameCipher, NonDecreasingWallCloc
 
 def pids_of(tiny_system: TinySystem, connection: ActorSystemConnection) -> Pids:
     address = connection.parse_address(tiny_system.parent_address)
-    return connection.ask(address, AskPids(), timeout_s=10, match=lambda m: isinstance(m, Pids))
+    return ask_actor(connection, address, AskPids(), timeout_s=10, match=lambda m: isinstance(m, Pids))
 
 
 def echoes(tiny_system: TinySystem, connection: ActorSystemConnection, text: str) -> bool:
     address = connection.parse_address(tiny_system.parent_address)
-    return connection.ask(address, Echo(text), timeout_s=10, match=lambda m: m == Echo(text)) is not None
+    return ask_actor(connection, address, Echo(text), timeout_s=10, match=lambda m: m == Echo(text)) is not None
 
 
 def system_processes(tiny_system: TinySystem, connection: ActorSystemConnection) -> list[psutil.Process]:

@@ -20,7 +20,7 @@ from support.mutated_frames import FORGERIES, Forger, Openings
 from support.profiles import deadline_s, examples
 from testbed.waiting import wait_until
 from unit.transport.tiny_actors import AskCounts, AskPids, Count, Counts, Echo, Pids
-from unit.transport.tiny_system import COOKIE, TinySystem
+from unit.transport.tiny_system import COOKIE, TinySystem, ask_actor
 
 from quaestor_actors.transport.actor_system import ActorSystemConnection
 from quaestor_actors.transport.frames import to_wire
@@ -52,7 +52,7 @@ class Target:
         )
 
     def _ask_pids(self) -> Any:
-        return self._connection.ask(self._parent, AskPids(), timeout_s=10, match=lambda m: isinstance(m, Pids))
+        return ask_actor(self._connection, self._parent, AskPids(), timeout_s=10, match=lambda m: isinstance(m, Pids))
 
     def check_alive(self) -> None:
         """Assert that the same actors answer as at the beginning."""
@@ -60,7 +60,9 @@ class Target:
 
     def counts(self) -> list[int]:
         """Return the numbers that the actor has got so far."""
-        answer = self._connection.ask(self._parent, AskCounts(), timeout_s=10, match=lambda m: isinstance(m, Counts))
+        answer = ask_actor(
+            self._connection, self._parent, AskCounts(), timeout_s=10, match=lambda m: isinstance(m, Counts)
+        )
         assert answer is not None
         return list(answer.numbers)
 
@@ -214,7 +216,7 @@ class Strange:
 
 def test__message_of_an_unknown_class__fails_at_once(target: Target, connection: ActorSystemConnection) -> None:
     address = connection.parse_address(target.name.decode())
-    assert connection.ask(address, Strange(), timeout_s=0.1, match=lambda _: True) is None
+    assert ask_actor(connection, address, Strange(), timeout_s=0.1, match=lambda _: True) is None
     target.check_alive()
 
 

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import sys
+import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from ipaddress import ip_network
 from pathlib import Path
+from typing import Any
 
 from unit.transport.tiny_actors import Parent
 
 from quaestor_actors.transport import actor_system, settings
-from quaestor_actors.transport.actor_system import format_address
+from quaestor_actors.transport.actor_system import ActorSystemConnection, format_address
 
 COOKIE = b"c" * 32
 
@@ -43,3 +46,16 @@ def launch(directory: Path, port: int) -> None:
 
 if __name__ == "__main__":
     launch(Path(sys.argv[1]), int(sys.argv[2]))
+
+
+def ask_actor(
+    connection: ActorSystemConnection, address: Any, message: object, *, timeout_s: float, match: Callable[[Any], bool]
+) -> Any:
+    """Send a message, and return the first reply that satisfies `match`, or None on timeout."""
+    deadline = time.monotonic() + timeout_s
+    connection.send(address, message)
+    while (remaining := deadline - time.monotonic()) > 0:
+        answer = connection.receive(remaining)
+        if answer is not None and match(answer):
+            return answer
+    return None
