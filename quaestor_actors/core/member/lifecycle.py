@@ -74,6 +74,7 @@ from quaestor_actors.core.member.state import (
 from quaestor_actors.core.restart import RestartType, compute_jitter_factor, derive_random_for_name
 from quaestor_actors.core.spec import BYTES_PER_MEGABYTE, SECONDS_PER_HOUR
 from quaestor_actors.core.states import MemberState
+from quaestor_actors.util.data_classes import dataclass
 
 KILL_RETRY_DELAY_S = 1.0
 """The seconds after which SIGKILL is sent again to a process that has survived it.
@@ -92,6 +93,21 @@ _SIGTERM_REASON = "killed by SIGTERM"
 """The exit reason of a process that got the stop signal, and ended at once."""
 
 
+_StartResult = (
+    ProcessSpawned | ForeignProcessFound | PortHeldByMember | StartDeferred | CompletedOnOtherHost | SpawnFailed
+)
+_Observation = HealthReported | ProcessBecameIdle | CpuWaitMeasured | MemoryMeasured
+
+
+@dataclass(frozen=True, slots=True)
+class _Context:
+    """What one decision is made with; see `decide_member`."""
+
+    now: float
+    rules: MemberRules
+    random_draw: float
+
+
 def decide_member(  # noqa: C901, PLR0911, PLR0912 - a table
     member: SupervisedMember, fact: MemberEvent, now: float, rules: MemberRules, random_draw: float
 ) -> MemberTransition:
@@ -104,66 +120,74 @@ def decide_member(  # noqa: C901, PLR0911, PLR0912 - a table
         rules: the durations and limits of its agent.
         random_draw: a random number from 0 to 1; several members may get the same one.
     """
+    ctx = _Context(now, rules, random_draw)
     # A fact may arrive before the deadline of the stable period is handled.
-    member = _reset_failures_if_stable(member, now, rules)
+    member = _reset_failures_if_stable(member, ctx)
+    if _is_stale(member, fact):
+        return member, ()
     match fact:
         case StartRequested():
             return _on_start_requested(member, fact, now)
         case RetryRequested():
             return _on_retry_requested(member, fact, now)
         case FailedRunAwaited():
-            return _repeat_failed_run(member, now, rules, random_draw), ()
+            return _repeat_failed_run(member, ctx), ()
         case DependantFailed():
             return member, _build_recheck_effects(member) if member.state in HEALTHY_STATES else ()
         case StopRequested():
-            return _on_stop_requested(member, fact, now, rules)
+            return _on_stop_requested(member, fact, ctx)
         case ReplaceRequested():
-            return _on_replace_requested(member, fact, now, rules)
+            return _on_replace_requested(member, fact, ctx)
         case DrainRequested():
-            return _on_drain_requested(member, fact, now, rules)
+            return _on_drain_requested(member, fact, ctx)
         case UndrainRequested():
-            return _on_undrain_requested(member, fact, now, rules, random_draw)
+            return _on_undrain_requested(member, fact, ctx)
         case StartAdmitted():
-            return _on_start_admitted(member, fact, now, rules)
+            return _on_start_admitted(member, fact, ctx)
         case RulesChanged():
-            return _on_rules_changed(member, now, rules, random_draw)
+            return _on_rules_changed(member, ctx)
         case ProcessSpawned():
-            return _on_process_spawned(member, fact, now, rules, random_draw)
+            return _on_process_spawned(member, fact, ctx)
         case ForeignProcessFound():
-            return _on_foreign_process_found(member, fact, now, rules, random_draw)
+            return _on_foreign_process_found(member, fact, ctx)
         case PortHeldByMember():
-            return _on_port_held_by_other_member(member, fact, now, rules), ()
+            return _on_port_held_by_other_member(member, fact, ctx), ()
         case StartDeferred():
-            return _defer_start(member, fact, now, rules), ()
+            return _defer_start(member, fact, ctx), ()
         case CompletedOnOtherHost():
-            is_awaited = _is_waiting_for_process_spawn(member, fact.incarnation)
-            return (
-                _apply_restart_policy(member, fact.reason, now, rules, random_draw, is_normal=True)
-                if is_awaited
-                else (member, ())
-            )
+            return _apply_restart_policy(member, fact.reason, ctx, is_normal=True)
         case SpawnFailed():
-            return _on_spawn_failed(member, fact, now, rules, random_draw)
+            return _on_spawn_failed(member, fact, ctx)
         case ProcessExited():
-            return _on_process_exited(member, fact, now, rules, random_draw)
+            return _on_process_exited(member, fact, ctx)
         case HealthReported():
-            return _on_health_reported(member, fact, now, rules, random_draw)
+            return _on_health_reported(member, fact, ctx)
         case SettingsAnnounced():
             return _on_settings_announced(member, fact, now), ()
         case ProcessBecameIdle():
-            return _on_became_idle(member, fact, now, rules)
+            return _on_became_idle(member, fact, ctx)
         case CpuWaitMeasured():
             return _on_cpu_wait_measured(member, fact, rules), ()
         case HealthChecksMissed():
-            return _allow_time_for_health_check(member, now, rules), ()
+            return _allow_time_for_health_check(member, ctx), ()
         case MemoryMeasured():
             return _on_memory_measured(member, fact, rules), ()
         case DeadlinePassed():
             if member.state_deadline is None or now < member.state_deadline:
                 return member, ()
-            return _on_deadline_passed(member, now, rules, random_draw)
+            return _on_deadline_passed(member, ctx)
         case _:
             assert_never(fact)
+
+
+def _is_stale(member: SupervisedMember, fact: MemberEvent) -> bool:
+    """Return whether a fact is about another incarnation, or about a start or a process that is over."""
+    if isinstance(fact, _StartResult):
+        is_awaited = member.state in {MemberState.STARTING, MemberState.STOPPING} and member.process is None
+        return fact.incarnation != member.incarnation or not is_awaited or member.has_foreign_process
+    if isinstance(fact, ProcessExited | SettingsAnnounced):
+        return fact.incarnation != member.incarnation or member.process is None
+    return isinstance(fact, _Observation) and fact.incarnation != member.incarnation
 
 
 def _enter_state(
@@ -223,14 +247,12 @@ def _on_retry_requested(member: SupervisedMember, fact: RetryRequested, now: flo
     return member, ()
 
 
-def _on_start_admitted(
-    member: SupervisedMember, fact: StartAdmitted, now: float, rules: MemberRules
-) -> MemberTransition:
+def _on_start_admitted(member: SupervisedMember, fact: StartAdmitted, ctx: _Context) -> MemberTransition:
     if member.state is not MemberState.PENDING or not member.should_run:
         return member, ()
     incarnation = member.incarnation + 1
     started = replace(
-        _enter_state(member, MemberState.STARTING, member.reason, now, now + rules.startup_deadline_s),
+        _enter_state(member, MemberState.STARTING, member.reason, ctx.now, ctx.now + ctx.rules.startup_deadline_s),
         incarnation=incarnation,
         process=None,
         port=None,
@@ -254,76 +276,59 @@ def _on_start_admitted(
     return started, (SpawnProcess(member_id=member.member_id, incarnation=incarnation),)
 
 
-def _is_waiting_for_process_spawn(member: SupervisedMember, incarnation: int) -> bool:
-    awaited = member.state in {MemberState.STARTING, MemberState.STOPPING} and member.process is None
-    return awaited and not member.has_foreign_process and incarnation == member.incarnation
-
-
-def _on_process_spawned(
-    member: SupervisedMember, fact: ProcessSpawned, now: float, rules: MemberRules, random_draw: float
-) -> MemberTransition:
-    if not _is_waiting_for_process_spawn(member, fact.incarnation):
-        return member, ()
+def _on_process_spawned(member: SupervisedMember, fact: ProcessSpawned, ctx: _Context) -> MemberTransition:
     running = replace(member, process=fact.process, port=fact.port)
     if member.check and member.state is MemberState.STARTING:
         # Its start was deferred.
         reason = member.reason.removesuffix(f"; {member.check}")
-        running = _enter_state(replace(running, check=""), member.state, reason, now, now + rules.startup_deadline_s)
+        running = _enter_state(
+            replace(running, check=""), member.state, reason, ctx.now, ctx.now + ctx.rules.startup_deadline_s
+        )
     if member.state is MemberState.STOPPING:
         # The stop was requested during the start, so the new process has to end.
         return (
-            _kill_process(running, now)
+            _kill_process(running, ctx.now)
             if member.should_kill_without_stop_signal
-            else _send_stop_signal(running, now, rules)
+            else _send_stop_signal(running, ctx)
         )
-    if not rules.has_health_check:
-        return _enter_serving(running, running.reason, now, rules, random_draw)
+    if not ctx.rules.has_health_check:
+        return _enter_serving(running, running.reason, ctx)
     return running, (StartProbe(member_id=member.member_id, incarnation=member.incarnation),)
 
 
-def _on_foreign_process_found(
-    member: SupervisedMember, fact: ForeignProcessFound, now: float, rules: MemberRules, random_draw: float
-) -> MemberTransition:
-    if not _is_waiting_for_process_spawn(member, fact.incarnation):
-        return member, ()
+def _on_foreign_process_found(member: SupervisedMember, fact: ForeignProcessFound, ctx: _Context) -> MemberTransition:
     taken = f"port {fact.port} is taken by {fact.process_description}"
     if member.state is MemberState.STOPPING:
-        return _apply_restart_policy(member, f"{member.reason}; {taken}", now, rules, random_draw)
-    if not rules.has_health_check:
-        return _apply_restart_policy(member, taken, now, rules, random_draw)
+        return _apply_restart_policy(member, f"{member.reason}; {taken}", ctx)
+    if not ctx.rules.has_health_check:
+        return _apply_restart_policy(member, taken, ctx)
     found = replace(member, process=fact.process, port=fact.port, has_foreign_process=True, reason=taken)
     return found, (StartProbe(member_id=member.member_id, incarnation=member.incarnation),)
 
 
-def _on_port_held_by_other_member(
-    member: SupervisedMember, fact: PortHeldByMember, now: float, rules: MemberRules
-) -> SupervisedMember:
+def _on_port_held_by_other_member(member: SupervisedMember, fact: PortHeldByMember, ctx: _Context) -> SupervisedMember:
     """Defer a member's start until the other member that has its port has had the time to stop."""
-    extra_time_s = rules.drain_s + rules.shutdown_deadline_s
+    extra_time_s = ctx.rules.drain_s + ctx.rules.shutdown_deadline_s
     deferred = StartDeferred(incarnation=fact.incarnation, reason=fact.reason, extra_time_s=extra_time_s)
-    return _defer_start(member, deferred, now, rules)
+    return _defer_start(member, deferred, ctx)
 
 
-def _defer_start(member: SupervisedMember, fact: StartDeferred, now: float, rules: MemberRules) -> SupervisedMember:
+def _defer_start(member: SupervisedMember, fact: StartDeferred, ctx: _Context) -> SupervisedMember:
     """Return a starting member, updated to wait (for a port, for example) before its process is spawned.
 
     Its startup deadline is counted anew whenever the reason for waiting changes.
     """
-    if member.state is not MemberState.STARTING or not _is_waiting_for_process_spawn(member, fact.incarnation):
+    if member.state is not MemberState.STARTING:
         return member
-    since = member.since if fact.reason == member.check else now
-    deadline = None if fact.extra_time_s is None else since + fact.extra_time_s + rules.startup_deadline_s
+    since = member.since if fact.reason == member.check else ctx.now
+    deadline = None if fact.extra_time_s is None else since + fact.extra_time_s + ctx.rules.startup_deadline_s
     reason = member.reason.removesuffix(f"; {member.check}")
     return _enter_state(replace(member, check=fact.reason), member.state, f"{reason}; {fact.reason}", since, deadline)
 
 
-def _on_spawn_failed(
-    member: SupervisedMember, fact: SpawnFailed, now: float, rules: MemberRules, random_draw: float
-) -> MemberTransition:
-    if not _is_waiting_for_process_spawn(member, fact.incarnation):
-        return member, ()
+def _on_spawn_failed(member: SupervisedMember, fact: SpawnFailed, ctx: _Context) -> MemberTransition:
     reason = f"{member.reason}; {fact.reason}" if member.state is MemberState.STOPPING else fact.reason
-    return _apply_restart_policy(member, reason, now, rules, random_draw)
+    return _apply_restart_policy(member, reason, ctx)
 
 
 def _on_cpu_wait_measured(member: SupervisedMember, fact: CpuWaitMeasured, rules: MemberRules) -> SupervisedMember:
@@ -331,58 +336,52 @@ def _on_cpu_wait_measured(member: SupervisedMember, fact: CpuWaitMeasured, rules
 
     A hundred members may start at the same moment, and must not time out because they slow each other down.
     """
-    if (
-        member.state is not MemberState.STARTING
-        or fact.incarnation != member.incarnation
-        or member.state_deadline is None
-    ):
+    if member.state is not MemberState.STARTING or member.state_deadline is None:
         return member
     fair = member.since + rules.startup_deadline_s + fact.waited_s
     return replace(member, state_deadline=max(member.state_deadline, fair))
 
 
-def _allow_time_for_health_check(member: SupervisedMember, now: float, rules: MemberRules) -> SupervisedMember:
+def _allow_time_for_health_check(member: SupervisedMember, ctx: _Context) -> SupervisedMember:
     """Extend the deadline of a starting member, which may have become ready while nobody checked."""
     if member.state is not MemberState.STARTING or member.state_deadline is None:
         return member
-    first_check_at = now + min(rules.startup_deadline_s, FIRST_CHECK_AFTER_RESUME_S)
+    first_check_at = ctx.now + min(ctx.rules.startup_deadline_s, FIRST_CHECK_AFTER_RESUME_S)
     return replace(member, state_deadline=max(member.state_deadline, first_check_at))
 
 
-def _on_startup_timeout(
-    member: SupervisedMember, now: float, rules: MemberRules, random_draw: float
-) -> MemberTransition:
-    if member.health is Health.BUSY and not _is_busy_for_too_long(member, now, rules):
+def _on_startup_timeout(member: SupervisedMember, ctx: _Context) -> MemberTransition:
+    if member.health is Health.BUSY and not _is_busy_for_too_long(member, ctx):
         # It works already: clients that knew its address were faster than its first check.
-        return replace(member, state_deadline=_compute_when_busy_becomes_unhealthy(member, rules)), ()
-    late = f"did not serve within {rules.startup_deadline_s:g} s"
+        return replace(member, state_deadline=_compute_when_busy_becomes_unhealthy(member, ctx.rules)), ()
+    late = f"did not serve within {ctx.rules.startup_deadline_s:g} s"
     if member.has_foreign_process:
         check = f": {member.check}" if member.check else ""
-        return _apply_restart_policy(member, f"{member.reason}, which {late}{check}", now, rules, random_draw)
+        return _apply_restart_policy(member, f"{member.reason}, which {late}{check}", ctx)
     reason = f"{member.check}; {late}" if member.check else late
-    failed_starts = member.failed_starts + (not rules.needs_members_on_other_hosts)
-    return _take_out_of_service(replace(member, failed_starts=failed_starts), reason, now, rules)
+    failed_starts = member.failed_starts + (not ctx.rules.needs_members_on_other_hosts)
+    return _take_out_of_service(replace(member, failed_starts=failed_starts), reason, ctx)
 
 
 # Serving
 
 
-def _enter_serving(
-    member: SupervisedMember, reason: str, now: float, rules: MemberRules, random_draw: float
-) -> MemberTransition:
+def _enter_serving(member: SupervisedMember, reason: str, ctx: _Context) -> MemberTransition:
     """Move a member to the serving state and register it, unless an operator has drained it.
 
     A good health check resets the count of failed starts. Without health checks they still count.
     """
-    failed_starts = 0 if rules.has_health_check else member.failed_starts
+    failed_starts = 0 if ctx.rules.has_health_check else member.failed_starts
     healthy = replace(member, failed_starts=failed_starts, failed_checks=0, is_load_unknown=False)
-    serving = _enter_state(healthy, MemberState.SERVING, reason, now, None)
+    serving = _enter_state(healthy, MemberState.SERVING, reason, ctx.now, None)
     if serving.recycle_at is None:
-        serving = replace(serving, recycle_at=_compute_recycle_time(serving, now, rules, random_draw))
+        serving = replace(serving, recycle_at=_compute_recycle_time(serving, ctx.now, ctx))
     if serving.drained is not None:
         drained_reason = serving.drained if member.state is MemberState.DEGRADED else f"{serving.drained}; {reason}"
-        return _enter_drained(serving, drained_reason, now, rules)
-    return replace(serving, state_deadline=_compute_serving_deadline(serving, rules)), _build_register_effects(serving)
+        return _enter_drained(serving, drained_reason, ctx)
+    return replace(serving, state_deadline=_compute_serving_deadline(serving, ctx.rules)), _build_register_effects(
+        serving
+    )
 
 
 def _compute_serving_deadline(member: SupervisedMember, rules: MemberRules) -> float | None:
@@ -406,10 +405,12 @@ def _compute_stable_time(member: SupervisedMember, rules: MemberRules) -> float 
     return member.since + rules.backoff.stable_s if member.consecutive_failures and not rules.is_one_off else None
 
 
-def _reset_failures_if_stable(member: SupervisedMember, now: float, rules: MemberRules) -> SupervisedMember:
+def _reset_failures_if_stable(member: SupervisedMember, ctx: _Context) -> SupervisedMember:
     """Return the member with its failure counts reset if it has served for the stable period."""
-    at = _compute_stable_time(member, rules)
-    return _reset_failure_counts(member) if at is not None and now >= at and member.state in HEALTHY_STATES else member
+    at = _compute_stable_time(member, ctx.rules)
+    return (
+        _reset_failure_counts(member) if at is not None and ctx.now >= at and member.state in HEALTHY_STATES else member
+    )
 
 
 def _build_register_effects(member: SupervisedMember) -> tuple[Effect, ...]:
@@ -431,106 +432,98 @@ def _build_out_of_service_effects(member: SupervisedMember) -> tuple[Effect, ...
     return (*_build_deregister_effects(member), StopProbe(member_id=member.member_id, incarnation=member.incarnation))
 
 
-def _on_rules_changed(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> MemberTransition:
+def _on_rules_changed(member: SupervisedMember, ctx: _Context) -> MemberTransition:
     is_checked = member.state in HEALTH_CHECKED_STATES
-    if not rules.has_health_check and is_checked and member.has_foreign_process:
+    if not ctx.rules.has_health_check and is_checked and member.has_foreign_process:
         return _apply_restart_policy(
-            member,
-            "its port is taken, and without a health check the process there cannot be used",
-            now,
-            rules,
-            random_draw,
+            member, "its port is taken, and without a health check the process there cannot be used", ctx
         )
-    if not rules.has_health_check and is_checked and member.state not in HEALTHY_STATES and member.process is not None:
-        return _enter_serving(member, member.reason, now, rules, random_draw)
+    if (
+        not ctx.rules.has_health_check
+        and is_checked
+        and member.state not in HEALTHY_STATES
+        and member.process is not None
+    ):
+        return _enter_serving(member, member.reason, ctx)
     if member.state not in HEALTHY_STATES | {MemberState.DEGRADED}:
         return member, ()
-    changed = replace(member, due=None, recycle_at=_compute_recycle_time(member, member.since, rules, random_draw))
+    changed = replace(member, due=None, recycle_at=_compute_recycle_time(member, member.since, ctx))
     if changed.state is MemberState.DEGRADED:
         return changed, ()
-    return replace(changed, state_deadline=_compute_serving_deadline(changed, rules)), ()
+    return replace(changed, state_deadline=_compute_serving_deadline(changed, ctx.rules)), ()
 
 
 # Draining by hand: the member stays up and gets no more requests
 
 
-def _on_drain_requested(
-    member: SupervisedMember, fact: DrainRequested, now: float, rules: MemberRules
-) -> MemberTransition:
+def _on_drain_requested(member: SupervisedMember, fact: DrainRequested, ctx: _Context) -> MemberTransition:
     if member.drained is not None:
         return member, ()
     drained = replace(member, drained=fact.reason)
-    return _enter_drained(drained, fact.reason, now, rules) if member.state is MemberState.SERVING else (drained, ())
+    return _enter_drained(drained, fact.reason, ctx) if member.state is MemberState.SERVING else (drained, ())
 
 
-def _enter_drained(member: SupervisedMember, reason: str, now: float, rules: MemberRules) -> MemberTransition:
+def _enter_drained(member: SupervisedMember, reason: str, ctx: _Context) -> MemberTransition:
     """Move a member to the drained state, and remove it from discovery.
 
     The member is also watched for idleness, so that its `reason` can tell the operator when its requests have finished.
     """
-    drained = _enter_state(member, MemberState.DRAINED, reason, now, None)
-    drained = replace(drained, idle_watched=True, state_deadline=_compute_serving_deadline(drained, rules))
+    drained = _enter_state(member, MemberState.DRAINED, reason, ctx.now, None)
+    drained = replace(drained, idle_watched=True, state_deadline=_compute_serving_deadline(drained, ctx.rules))
     return drained, (*_build_deregister_effects(drained), _build_watch_idle_effect(drained))
 
 
-def _on_undrain_requested(
-    member: SupervisedMember, fact: UndrainRequested, now: float, rules: MemberRules, random_draw: float
-) -> MemberTransition:
+def _on_undrain_requested(member: SupervisedMember, fact: UndrainRequested, ctx: _Context) -> MemberTransition:
     undrained = member if member.drained is None else replace(member, drained=None)
     if member.state is not MemberState.DRAINED:
         return undrained, ()
-    return _enter_serving(undrained, fact.reason, now, rules, random_draw)
+    return _enter_serving(undrained, fact.reason, ctx)
 
 
 def _build_watch_idle_effect(member: SupervisedMember) -> WatchForIdleProcess:
     return WatchForIdleProcess(member_id=member.member_id, incarnation=member.incarnation)
 
 
-def _on_became_idle(
-    member: SupervisedMember, fact: ProcessBecameIdle, now: float, rules: MemberRules
-) -> MemberTransition:
-    if fact.incarnation != member.incarnation:
-        return member, ()
-    must_wait = rules.waits_without_load_report and not fact.is_observed
+def _on_became_idle(member: SupervisedMember, fact: ProcessBecameIdle, ctx: _Context) -> MemberTransition:
+    must_wait = ctx.rules.waits_without_load_report and not fact.is_observed
     if member.state is MemberState.DRAINING:
-        return (replace(member, is_load_unknown=True), ()) if must_wait else _send_stop_signal(member, now, rules)
+        return (replace(member, is_load_unknown=True), ()) if must_wait else _send_stop_signal(member, ctx)
     if member.state is MemberState.DRAINED and must_wait:
-        return _end_timed_drain_if_due(replace(member, is_load_unknown=True), now, rules), ()
+        return _end_timed_drain_if_due(replace(member, is_load_unknown=True), ctx), ()
     if member.state is MemberState.DRAINED:
         return replace(member, idle_watched=False, reason=f"{member.drained}; {fact.detail}"), ()
     return replace(member, idle_watched=False), ()
 
 
-def _end_timed_drain_if_due(member: SupervisedMember, now: float, rules: MemberRules) -> SupervisedMember:
+def _end_timed_drain_if_due(member: SupervisedMember, ctx: _Context) -> SupervisedMember:
     """Count a drained member without load reports as idle once its clients have had the time to notice."""
-    if member.is_load_unknown and member.idle_watched and now >= member.since + rules.drain_s:
-        reason = f"{member.drained}; it reports no load, and has been out of discovery for {rules.drain_s:g} s"
+    if member.is_load_unknown and member.idle_watched and ctx.now >= member.since + ctx.rules.drain_s:
+        reason = f"{member.drained}; it reports no load, and has been out of discovery for {ctx.rules.drain_s:g} s"
         member = replace(member, idle_watched=False, reason=reason)
-    return replace(member, state_deadline=_compute_serving_deadline(member, rules))
+    return replace(member, state_deadline=_compute_serving_deadline(member, ctx.rules))
 
 
 # Recycling: a healthy process is replaced because of its age or size, once it is idle
 
 
-def _compute_recycle_time(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> float | None:
-    """Return the time at which a process that serves from now on is due for recycling, or None if never."""
-    if rules.recycling_interval_s <= 0 or member.has_foreign_process:
+def _compute_recycle_time(member: SupervisedMember, since: float, ctx: _Context) -> float | None:
+    """Return the time at which a process that serves from `since` on is due for recycling, or None if never."""
+    if ctx.rules.recycling_interval_s <= 0 or member.has_foreign_process:
         return None
-    return now + rules.recycling_interval_s * compute_jitter_factor(
-        RECYCLING_JITTER, derive_random_for_name(random_draw, member.member_id)
+    return since + ctx.rules.recycling_interval_s * compute_jitter_factor(
+        RECYCLING_JITTER, derive_random_for_name(ctx.random_draw, member.member_id)
     )
 
 
-def _mark_for_recycling_if_old(member: SupervisedMember, now: float, rules: MemberRules) -> SupervisedMember:
-    if member.recycle_at is not None and now >= member.recycle_at and member.due is None:
-        hours = rules.recycling_interval_s / SECONDS_PER_HOUR
+def _mark_for_recycling_if_old(member: SupervisedMember, ctx: _Context) -> SupervisedMember:
+    if member.recycle_at is not None and ctx.now >= member.recycle_at and member.due is None:
+        hours = ctx.rules.recycling_interval_s / SECONDS_PER_HOUR
         member = replace(member, due=f"it is older than {hours:.3g} h")
-    return replace(member, state_deadline=_compute_serving_deadline(member, rules))
+    return replace(member, state_deadline=_compute_serving_deadline(member, ctx.rules))
 
 
 def _on_memory_measured(member: SupervisedMember, fact: MemoryMeasured, rules: MemberRules) -> SupervisedMember:
-    is_current = fact.incarnation == member.incarnation and not member.has_foreign_process
-    if not is_current or not 0 < rules.recycling_memory_bytes < fact.resident_bytes:
+    if member.has_foreign_process or not 0 < rules.recycling_memory_bytes < fact.resident_bytes:
         return member
     used, limit = (count / BYTES_PER_MEGABYTE for count in (fact.resident_bytes, rules.recycling_memory_bytes))
     return replace(member, due=f"it uses {used:.0f} MB of memory, limit {limit:.0f}")
@@ -539,11 +532,7 @@ def _on_memory_measured(member: SupervisedMember, fact: MemoryMeasured, rules: M
 # Health checks
 
 
-def _on_health_reported(
-    member: SupervisedMember, fact: HealthReported, now: float, rules: MemberRules, random_draw: float
-) -> MemberTransition:
-    if fact.incarnation != member.incarnation:
-        return member, ()
+def _on_health_reported(member: SupervisedMember, fact: HealthReported, ctx: _Context) -> MemberTransition:
     if member.state not in HEALTH_CHECKED_STATES or (member.process is None and not member.has_foreign_process):
         return member, ()
     was_asked = member.is_health_recheck_pending
@@ -551,28 +540,24 @@ def _on_health_reported(
     had_failed = member.health in {Health.NOT_SERVING, Health.TIMEOUT}
     member = replace(member, health=fact.health, check=fact.detail, is_health_recheck_pending=False)
     if fact.health is Health.BUSY:
-        return _on_health_busy(member, now, rules, random_draw)
+        return _on_health_busy(member, ctx)
     if fact.health is Health.SERVING:
-        return _on_health_serving(member, fact.detail, now, rules, random_draw)
+        return _on_health_serving(member, fact.detail, ctx)
     member = replace(member, busy_since=None)
     if member.state is MemberState.STARTING:
         if member.has_foreign_process:
-            return _apply_restart_policy(
-                member, f"{member.reason}, which does not serve: {fact.detail}", now, rules, random_draw
-            )
+            return _apply_restart_policy(member, f"{member.reason}, which does not serve: {fact.detail}", ctx)
         return member, ()
     if member.state is MemberState.DEGRADED and not was_asked and (was_unreachable or had_failed):
         # The same failed check, with another explanation.
         return replace(member, reason=fact.detail), ()
     if fact.health is not Health.UNREACHABLE:
-        return _on_health_check_failed(member, now, rules, random_draw)
+        return _on_health_check_failed(member, ctx)
     # While the process lives, the connection may come back. The deadline decides whether it did.
-    return _enter_degraded(member, now, rules.response_timeout_s)
+    return _enter_degraded(member, ctx.now, ctx.rules.response_timeout_s)
 
 
 def _on_settings_announced(member: SupervisedMember, fact: SettingsAnnounced, now: float) -> SupervisedMember:
-    if fact.incarnation != member.incarnation or member.process is None:
-        return member
     # A member that has sent STOPPING=1 is unreachable.
     has_timeout = member.state in {MemberState.STARTING, MemberState.STOPPING} or (
         member.state is MemberState.DEGRADED and member.health is Health.UNREACHABLE
@@ -586,48 +571,43 @@ def _on_settings_announced(member: SupervisedMember, fact: SettingsAnnounced, no
     )
 
 
-def _on_health_serving(
-    member: SupervisedMember, detail: str, now: float, rules: MemberRules, random_draw: float
-) -> MemberTransition:
+def _on_health_serving(member: SupervisedMember, detail: str, ctx: _Context) -> MemberTransition:
     busy_since, member = member.busy_since, replace(member, busy_since=None)
     match member.state:
         case MemberState.STARTING:
             # While a member serves, its reason still says why its process was started.
             adopted_reason = f"{member.reason}; it serves, and is adopted; end it if it is another program"
             reason = adopted_reason if member.has_foreign_process else member.reason
-            return _enter_serving(member, reason, now, rules, random_draw)
+            return _enter_serving(member, reason, ctx)
         case MemberState.DEGRADED:
-            return _enter_serving(member, detail, now, rules, random_draw)
+            return _enter_serving(member, detail, ctx)
         case _:
             member = replace(member, failed_checks=0)
             if busy_since is None:
                 return member, ()
-            reason = f"was busy for {now - busy_since:.0f} s" if member.drained is None else member.reason
-            return replace(member, reason=reason, state_deadline=_compute_serving_deadline(member, rules)), ()
+            reason = f"was busy for {ctx.now - busy_since:.0f} s" if member.drained is None else member.reason
+            return replace(member, reason=reason, state_deadline=_compute_serving_deadline(member, ctx.rules)), ()
 
 
-def _on_health_busy(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> MemberTransition:
+def _on_health_busy(member: SupervisedMember, ctx: _Context) -> MemberTransition:
     """Handle a health check that finds a member busy, by leaving it running for a limited time.
 
     Balancers see for themselves how full it is.
     """
     if member.busy_since is None:
-        member = replace(member, busy_since=now)
+        member = replace(member, busy_since=ctx.now)
     match member.state:
         case MemberState.STARTING:
             return member, ()
         case MemberState.DEGRADED if member.failed_checks == 0:
             # Only its connection had ended, and now there is a new one.
-            return _enter_serving(member, _describe_busy_member(member, rules), now, rules, random_draw)
+            return _enter_serving(member, _describe_busy_member(member, ctx.rules), ctx)
         case MemberState.DEGRADED:
-            return replace(
-                member,
-                reason=_describe_busy_member(member, rules),
-                state_deadline=_compute_when_busy_becomes_unhealthy(member, rules),
-            ), ()
+            deadline = _compute_when_busy_becomes_unhealthy(member, ctx.rules)
+            return replace(member, reason=_describe_busy_member(member, ctx.rules), state_deadline=deadline), ()
         case _:
-            reason = _describe_busy_member(member, rules) if member.drained is None else member.reason
-            return replace(member, reason=reason, state_deadline=_compute_serving_deadline(member, rules)), ()
+            reason = _describe_busy_member(member, ctx.rules) if member.drained is None else member.reason
+            return replace(member, reason=reason, state_deadline=_compute_serving_deadline(member, ctx.rules)), ()
 
 
 def _describe_busy_member(member: SupervisedMember, rules: MemberRules) -> str:
@@ -639,17 +619,13 @@ def _compute_when_busy_becomes_unhealthy(member: SupervisedMember, rules: Member
     return member.busy_since + rules.max_busy_s if member.busy_since is not None and rules.has_health_check else None
 
 
-def _is_busy_for_too_long(member: SupervisedMember, now: float, rules: MemberRules) -> bool:
-    at = _compute_when_busy_becomes_unhealthy(member, rules)
-    return at is not None and now >= at
+def _is_busy_for_too_long(member: SupervisedMember, ctx: _Context) -> bool:
+    at = _compute_when_busy_becomes_unhealthy(member, ctx.rules)
+    return at is not None and ctx.now >= at
 
 
-def _on_busy_for_too_long(
-    member: SupervisedMember, now: float, rules: MemberRules, random_draw: float
-) -> MemberTransition:
-    return _on_unhealthy(
-        member, f"answered no health check for {rules.max_busy_s:g} s; unhealthy", now, rules, random_draw
-    )
+def _on_busy_for_too_long(member: SupervisedMember, ctx: _Context) -> MemberTransition:
+    return _on_unhealthy(member, f"answered no health check for {ctx.rules.max_busy_s:g} s; unhealthy", ctx)
 
 
 def _enter_degraded(member: SupervisedMember, now: float, timeout_s: float) -> MemberTransition:
@@ -658,19 +634,17 @@ def _enter_degraded(member: SupervisedMember, now: float, timeout_s: float) -> M
     return degraded, _build_deregister_effects(member)
 
 
-def _on_degraded_deadline(
-    member: SupervisedMember, now: float, rules: MemberRules, random_draw: float
-) -> MemberTransition:
+def _on_degraded_deadline(member: SupervisedMember, ctx: _Context) -> MemberTransition:
     """Handle a degraded member's deadline by declaring it unhealthy or checking its health again."""
     if member.health is Health.BUSY:
-        if _is_busy_for_too_long(member, now, rules):
-            return _on_busy_for_too_long(member, now, rules, random_draw)
-        return replace(member, state_deadline=_compute_when_busy_becomes_unhealthy(member, rules)), ()
+        if _is_busy_for_too_long(member, ctx):
+            return _on_busy_for_too_long(member, ctx)
+        return replace(member, state_deadline=_compute_when_busy_becomes_unhealthy(member, ctx.rules)), ()
     if member.health is Health.UNREACHABLE and not member.is_health_recheck_pending:
         member = replace(member, failed_checks=member.failed_checks + 1)
-        if member.failed_checks >= rules.failure_threshold:
-            return _on_unhealthy(member, f"{member.reason}; unhealthy", now, rules, random_draw)
-    again = replace(member, is_health_recheck_pending=True, state_deadline=now + rules.probe_interval_s)
+        if member.failed_checks >= ctx.rules.failure_threshold:
+            return _on_unhealthy(member, f"{member.reason}; unhealthy", ctx)
+    again = replace(member, is_health_recheck_pending=True, state_deadline=ctx.now + ctx.rules.probe_interval_s)
     return again, _build_recheck_effects(member)
 
 
@@ -680,32 +654,24 @@ def _build_recheck_effects(member: SupervisedMember) -> tuple[Effect, ...]:
     return stop, StartProbe(member_id=member.member_id, incarnation=member.incarnation)
 
 
-def _on_health_check_failed(
-    member: SupervisedMember, now: float, rules: MemberRules, random_draw: float
-) -> MemberTransition:
+def _on_health_check_failed(member: SupervisedMember, ctx: _Context) -> MemberTransition:
     member = replace(member, failed_checks=member.failed_checks + 1)
-    if member.failed_checks < rules.failure_threshold:
-        return _enter_degraded(member, now, rules.probe_interval_s)
-    times = "" if rules.failure_threshold == 1 else f" {member.failed_checks} times in a row"
-    return _on_unhealthy(member, f"{member.check}; unhealthy{times}", now, rules, random_draw)
+    if member.failed_checks < ctx.rules.failure_threshold:
+        return _enter_degraded(member, ctx.now, ctx.rules.probe_interval_s)
+    times = "" if ctx.rules.failure_threshold == 1 else f" {member.failed_checks} times in a row"
+    return _on_unhealthy(member, f"{member.check}; unhealthy{times}", ctx)
 
 
-def _on_unhealthy(
-    member: SupervisedMember, reason: str, now: float, rules: MemberRules, random_draw: float
-) -> MemberTransition:
+def _on_unhealthy(member: SupervisedMember, reason: str, ctx: _Context) -> MemberTransition:
     if member.has_foreign_process:
-        return _apply_restart_policy(
-            member, f"{reason}; its process is not this cluster's and keeps running", now, rules, random_draw
-        )
-    return _take_out_of_service(member, reason, now, rules)
+        return _apply_restart_policy(member, f"{reason}; its process is not this cluster's and keeps running", ctx)
+    return _take_out_of_service(member, reason, ctx)
 
 
 # Stopping: deregister, drain, signal, kill
 
 
-def _on_stop_requested(
-    member: SupervisedMember, fact: StopRequested, now: float, rules: MemberRules
-) -> MemberTransition:
+def _on_stop_requested(member: SupervisedMember, fact: StopRequested, ctx: _Context) -> MemberTransition:
     forced = member.should_kill_without_stop_signal or fact.force
     if member.has_failed_without_restart:
         member = replace(member, reason=fact.reason)
@@ -719,53 +685,51 @@ def _on_stop_requested(
     )
     match member.state:
         case MemberState.PENDING | MemberState.BACKING_OFF | MemberState.FAILED:
-            return _enter_state(member, fact.state_after_stop, fact.reason, now, None), _build_orphan_cleanup(member)
+            return _enter_state(member, fact.state_after_stop, fact.reason, ctx.now, None), _build_orphan_cleanup(
+                member
+            )
         case MemberState.STOPPED:
             return member, _build_orphan_cleanup(member)
         case MemberState.STARTING | MemberState.SERVING | MemberState.DRAINED | MemberState.DEGRADED:
-            return _take_out_of_service(member, fact.reason, now, rules, force=fact.force)
+            return _take_out_of_service(member, fact.reason, ctx, force=fact.force)
         case MemberState.DRAINING | MemberState.STOPPING:
             if fact.state_after_stop is MemberState.FAILED:
                 member = replace(member, reason=fact.reason)
-            return _kill_process(member, now) if fact.force else (member, ())
+            return _kill_process(member, ctx.now) if fact.force else (member, ())
         case _:
             assert_never(member.state)
 
 
-def _on_replace_requested(
-    member: SupervisedMember, fact: ReplaceRequested, now: float, rules: MemberRules
-) -> MemberTransition:
+def _on_replace_requested(member: SupervisedMember, fact: ReplaceRequested, ctx: _Context) -> MemberTransition:
     if not member.should_run or member.state not in LIVE_STATES:
         return member, ()
     if fact.is_by_operator:
         member = _reset_failure_history(member)
     if member.state in {MemberState.DRAINING, MemberState.STOPPING}:
         return replace(member, is_restart_planned=True), ()
-    return _take_out_of_service(replace(member, is_restart_planned=True), fact.reason, now, rules)
+    return _take_out_of_service(replace(member, is_restart_planned=True), fact.reason, ctx)
 
 
 def _take_out_of_service(
-    member: SupervisedMember, reason: str, now: float, rules: MemberRules, *, force: bool = False
+    member: SupervisedMember, reason: str, ctx: _Context, *, force: bool = False
 ) -> MemberTransition:
     """Take a member out of service by stopping its process, or by releasing a foreign process.
 
     A process that the cluster did not start keeps running.
     """
     if not member.has_foreign_process:
-        return _begin_stop(member, reason, now, rules, force=force)
+        return _begin_stop(member, reason, ctx, force=force)
     released = f"{reason}; its process is not this cluster's and keeps running"
     effects = _build_out_of_service_effects(member)
     member = _forget_process(member)
     if member.should_run:
         return _enter_state(
-            replace(member, is_restart_planned=False), MemberState.PENDING, released, now, None
+            replace(member, is_restart_planned=False), MemberState.PENDING, released, ctx.now, None
         ), effects
-    return _enter_state(member, member.afterwards, released, now, None), effects
+    return _enter_state(member, member.afterwards, released, ctx.now, None), effects
 
 
-def _begin_stop(
-    member: SupervisedMember, reason: str, now: float, rules: MemberRules, *, force: bool
-) -> MemberTransition:
+def _begin_stop(member: SupervisedMember, reason: str, ctx: _Context, *, force: bool) -> MemberTransition:
     """Begin to stop a member's process: deregister it, then drain, signal or kill it.
 
     The process must be one that this cluster has started.
@@ -777,25 +741,25 @@ def _begin_stop(
     answers = member.health not in {Health.TIMEOUT, Health.UNREACHABLE}
     has_served = member.state in HEALTHY_STATES | {MemberState.DEGRADED}
     has_requests = has_served and answers
-    hangs = has_served and rules.can_distinguish_busy_from_hung and member.health is Health.TIMEOUT
+    hangs = has_served and ctx.rules.can_distinguish_busy_from_hung and member.health is Health.TIMEOUT
     was_drained_by_hand = member.state is MemberState.DRAINED and member.is_load_unknown
-    drained_at = (member.since if was_drained_by_hand else now) + rules.drain_s
-    stopping = _enter_state(member, MemberState.STOPPING, reason, now, None)
+    drained_at = (member.since if was_drained_by_hand else ctx.now) + ctx.rules.drain_s
+    stopping = _enter_state(member, MemberState.STOPPING, reason, ctx.now, None)
     if force or hangs:
-        stopping, caused = _kill_process(stopping, now)
-    elif has_requests and drained_at > now:
-        stopping = _enter_state(member, MemberState.DRAINING, reason, now, drained_at)
+        stopping, caused = _kill_process(stopping, ctx.now)
+    elif has_requests and drained_at > ctx.now:
+        stopping = _enter_state(member, MemberState.DRAINING, reason, ctx.now, drained_at)
         caused = (_build_watch_idle_effect(member),)
     else:
-        stopping, caused = _send_stop_signal(stopping, now, rules)
+        stopping, caused = _send_stop_signal(stopping, ctx)
     return stopping, (*effects, *caused)
 
 
-def _send_stop_signal(member: SupervisedMember, now: float, rules: MemberRules) -> MemberTransition:
+def _send_stop_signal(member: SupervisedMember, ctx: _Context) -> MemberTransition:
     """Ask the process to exit, and set the deadline after which it is killed."""
-    if rules.shutdown_deadline_s <= 0:
-        return _kill_process(member, now)
-    asked = replace(member, state=MemberState.STOPPING, state_deadline=now + rules.shutdown_deadline_s)
+    if ctx.rules.shutdown_deadline_s <= 0:
+        return _kill_process(member, ctx.now)
+    asked = replace(member, state=MemberState.STOPPING, state_deadline=ctx.now + ctx.rules.shutdown_deadline_s)
     if member.process is None:
         # Its start is still under way; `_on_process_spawned` sends the signal.
         return asked, ()
@@ -822,26 +786,20 @@ def _build_orphan_cleanup(member: SupervisedMember) -> tuple[Effect, ...]:
 # The end of a process: nothing follows, or a new process, at once or after a delay, or the member is given up
 
 
-def _on_process_exited(
-    member: SupervisedMember, fact: ProcessExited, now: float, rules: MemberRules, random_draw: float
-) -> MemberTransition:
-    if fact.incarnation != member.incarnation or member.process is None:
-        return member, ()
+def _on_process_exited(member: SupervisedMember, fact: ProcessExited, ctx: _Context) -> MemberTransition:
     was_asked = member.state in {MemberState.STOPPING, MemberState.DRAINING}
     reason = fact.reason
     if was_asked:
         reason = member.reason if fact.reason == _SIGTERM_REASON else f"{member.reason}; {fact.reason}"
-    if (member.should_run or rules.is_one_off) and not member.is_restart_planned and not fact.is_normal:
+    if (member.should_run or ctx.rules.is_one_off) and not member.is_restart_planned and not fact.is_normal:
         reason = _add_output_to_reason(reason, fact, was_asked=was_asked)
-    if not was_asked and _has_daemonized(member, fact, now, rules):
+    if not was_asked and _has_daemonized(member, fact, ctx):
         # Without the end of the daemon, each restart would leave one more.
         reason = f"{reason}, and left {fact.leftover_process} running: it has to stay in the foreground"
-        after, effects = _apply_restart_policy(
-            replace(member, state=MemberState.STARTING), reason, now, rules, random_draw
-        )
+        after, effects = _apply_restart_policy(replace(member, state=MemberState.STARTING), reason, ctx)
         return after, (*effects, *_build_orphan_cleanup(member))
     if (
-        rules.is_one_off
+        ctx.rules.is_one_off
         and fact.code is None
         and not fact.is_normal
         and not was_asked
@@ -851,7 +809,7 @@ def _on_process_exited(
         member = replace(
             member, is_restart_planned=True, reason="the exit code of its last run was lost with its supervisor"
         )
-    return _apply_restart_policy(member, reason, now, rules, random_draw, is_normal=fact.is_normal and not was_asked)
+    return _apply_restart_policy(member, reason, ctx, is_normal=fact.is_normal and not was_asked)
 
 
 def _add_output_to_reason(reason: str, fact: ProcessExited, *, was_asked: bool) -> str:
@@ -864,18 +822,18 @@ def _add_output_to_reason(reason: str, fact: ProcessExited, *, was_asked: bool) 
     return f"{reason} (last output: {fact.output})" if fact.output else reason
 
 
-def _has_daemonized(member: SupervisedMember, fact: ProcessExited, now: float, rules: MemberRules) -> bool:
+def _has_daemonized(member: SupervisedMember, fact: ProcessExited, ctx: _Context) -> bool:
     """Return whether a service exited normally soon after its start, and left a daemon in the background.
 
     Work that ends may leave helpers, such as gpg-agent. So a member that may end counts only if it has not passed the
     health check that it has.
     """
-    if rules.is_job or rules.is_one_off:
+    if ctx.rules.is_job or ctx.rules.is_one_off:
         return False
     is_new = member.state is MemberState.STARTING or (
-        rules.restart is RestartType.PERMANENT
+        ctx.rules.restart is RestartType.PERMANENT
         and member.state in HEALTHY_STATES
-        and now < member.since + rules.startup_deadline_s
+        and ctx.now < member.since + ctx.rules.startup_deadline_s
     )
     return (
         bool(fact.leftover_process)
@@ -887,40 +845,32 @@ def _has_daemonized(member: SupervisedMember, fact: ProcessExited, now: float, r
 
 
 def _apply_restart_policy(
-    member: SupervisedMember,
-    reason: str,
-    now: float,
-    rules: MemberRules,
-    random_draw: float,
-    *,
-    is_normal: bool = False,
+    member: SupervisedMember, reason: str, ctx: _Context, *, is_normal: bool = False
 ) -> MemberTransition:
     """Handle the end of a member's process by restarting or stopping the member, per its restart type."""
     effects = _build_out_of_service_effects(member)
     if not member.should_run:
-        stopped = _enter_state(_forget_process(member), member.afterwards, reason, now, None)
+        stopped = _enter_state(_forget_process(member), member.afterwards, reason, ctx.now, None)
         return stopped, (*effects, *_build_orphan_cleanup(member))
     if member.is_restart_planned:
         ended = replace(_forget_process(member), is_restart_planned=False)
-        return _enter_state(ended, MemberState.PENDING, member.reason, now, None), effects
-    if rules.restart is RestartType.TEMPORARY or (rules.restart is RestartType.TRANSIENT and is_normal):
-        done = f"{reason}; not restarted, because its restart type is {rules.restart.value}"
+        return _enter_state(ended, MemberState.PENDING, member.reason, ctx.now, None), effects
+    if ctx.rules.restart is RestartType.TEMPORARY or (ctx.rules.restart is RestartType.TRANSIENT and is_normal):
+        done = f"{reason}; not restarted, because its restart type is {ctx.rules.restart.value}"
         ended = replace(_forget_process(member), should_run=False, completed=is_normal)
         if not is_normal:
-            ended = replace(ended, cause=reason, failed_at=now, has_failed_without_restart=True)
-        elif rules.is_one_off:
+            ended = replace(ended, cause=reason, failed_at=ctx.now, has_failed_without_restart=True)
+        elif ctx.rules.is_one_off:
             done, ended = reason, _reset_failure_history(ended)
-        stopped = _enter_state(ended, MemberState.STOPPED, done, now, None)
+        stopped = _enter_state(ended, MemberState.STOPPED, done, ctx.now, None)
         return stopped, (*effects, MemberEndedWithoutRestart(member_id=member.member_id, reason=reason))
-    again, caused = _restart_or_give_up(member, reason, now, rules, random_draw)
+    again, caused = _restart_or_give_up(member, reason, ctx)
     if not is_normal and not again.failed_starts:
-        again = replace(again, crashed_at=now)
+        again = replace(again, crashed_at=ctx.now)
     return again, (*effects, *caused)
 
 
-def _repeat_failed_run(
-    member: SupervisedMember, now: float, rules: MemberRules, random_draw: float
-) -> SupervisedMember:
+def _repeat_failed_run(member: SupervisedMember, ctx: _Context) -> SupervisedMember:
     if not member.has_failed_without_restart:
         return member
     start = replace(
@@ -931,12 +881,10 @@ def _repeat_failed_run(
         failed_starts=member.consecutive_failures,
     )
     # The agent has had its notice of this end.
-    return _restart_or_give_up(start, member.cause, now, rules, random_draw)[0]
+    return _restart_or_give_up(start, member.cause, ctx)[0]
 
 
-def _restart_or_give_up(
-    member: SupervisedMember, reason: str, now: float, rules: MemberRules, random_draw: float
-) -> MemberTransition:
+def _restart_or_give_up(member: SupervisedMember, reason: str, ctx: _Context) -> MemberTransition:
     failures = member.consecutive_failures + 1
     failed_starts = (
         0 if member.state in HEALTHY_STATES else member.failed_starts + (member.state is MemberState.STARTING)
@@ -944,51 +892,49 @@ def _restart_or_give_up(
     ended = replace(
         _forget_process(member),
         cause=reason,
-        failed_at=now,
+        failed_at=ctx.now,
         consecutive_failures=failures,
-        failing_since=now if member.failing_since is None else member.failing_since,
+        failing_since=ctx.now if member.failing_since is None else member.failing_since,
         failed_starts=failed_starts,
     )
-    if failed_starts >= max(1, rules.startup_retries) and not rules.is_dependency_away:
+    if failed_starts >= max(1, ctx.rules.startup_retries) and not ctx.rules.is_dependency_away:
         given_up = f"{reason}; given up after {failed_starts} failed starts in a row"
         notice = MemberGaveUp(member_id=member.member_id, reason=given_up)
-        return _enter_state(ended, MemberState.FAILED, given_up, now, None), (notice,)
+        return _enter_state(ended, MemberState.FAILED, given_up, ctx.now, None), (notice,)
     due = MemberFailedAndWillRestart(member_id=member.member_id, reason=reason)
-    delay_s = rules.backoff.delay_s(failures, derive_random_for_name(random_draw, member.member_id))
+    delay_s = ctx.rules.backoff.delay_s(failures, derive_random_for_name(ctx.random_draw, member.member_id))
     if delay_s == 0.0:
-        return _enter_state(ended, MemberState.PENDING, f"{reason}; restarted", now, None), (due,)
+        return _enter_state(ended, MemberState.PENDING, f"{reason}; restarted", ctx.now, None), (due,)
     waiting = f"{reason}; failure {failures} in a row, next try after {delay_s:.3g} s"
-    return _enter_state(ended, MemberState.BACKING_OFF, waiting, now, now + delay_s), (due,)
+    return _enter_state(ended, MemberState.BACKING_OFF, waiting, ctx.now, ctx.now + delay_s), (due,)
 
 
 # Time
 
 
-def _on_deadline_passed(
-    member: SupervisedMember, now: float, rules: MemberRules, random_draw: float
-) -> MemberTransition:
+def _on_deadline_passed(member: SupervisedMember, ctx: _Context) -> MemberTransition:
     match member.state:
         case MemberState.STARTING:
-            return _on_startup_timeout(member, now, rules, random_draw)
+            return _on_startup_timeout(member, ctx)
         case MemberState.SERVING | MemberState.DRAINED:
-            if _is_busy_for_too_long(member, now, rules):
-                return _on_busy_for_too_long(member, now, rules, random_draw)
-            return _mark_for_recycling_if_old(_end_timed_drain_if_due(member, now, rules), now, rules), ()
+            if _is_busy_for_too_long(member, ctx):
+                return _on_busy_for_too_long(member, ctx)
+            return _mark_for_recycling_if_old(_end_timed_drain_if_due(member, ctx), ctx), ()
         case MemberState.DEGRADED:
-            return _on_degraded_deadline(member, now, rules, random_draw)
+            return _on_degraded_deadline(member, ctx)
         case MemberState.DRAINING:
-            late = replace(member, reason=f"{member.reason}; requests still running after {rules.drain_s:g} s")
-            return _send_stop_signal(member if member.is_load_unknown else late, now, rules)
+            late = replace(member, reason=f"{member.reason}; requests still running after {ctx.rules.drain_s:g} s")
+            return _send_stop_signal(member if member.is_load_unknown else late, ctx)
         case MemberState.STOPPING:
             late = replace(member, state_deadline=None)
-            overdue = f"; did not end within {rules.shutdown_deadline_s:g} s"
-            if 0 < rules.shutdown_deadline_s <= now - member.since and member.is_restart_planned:
+            overdue = f"; did not end within {ctx.rules.shutdown_deadline_s:g} s"
+            if 0 < ctx.rules.shutdown_deadline_s <= ctx.now - member.since and member.is_restart_planned:
                 # The next process takes over the reason, and nothing else would tell of the kill.
                 late = replace(late, reason=member.reason.removesuffix(overdue) + overdue)
-            return _kill_process(late, now)
+            return _kill_process(late, ctx.now)
         case MemberState.BACKING_OFF:
             reason = f"{member.cause}; restarted after failure {member.consecutive_failures} in a row"
-            return _enter_state(member, MemberState.PENDING, reason, now, None), ()
+            return _enter_state(member, MemberState.PENDING, reason, ctx.now, None), ()
         case MemberState.PENDING | MemberState.STOPPED | MemberState.FAILED:
             return replace(member, state_deadline=None), ()
         case _:
@@ -1014,7 +960,8 @@ def resume_member(
         rules: see `decide_member`.
         random_draw: see `decide_member`.
     """
-    member = replace(_reset_failures_if_stable(member, now, rules), idle_watched=False)
+    ctx = _Context(now, rules, random_draw)
+    member = replace(_reset_failures_if_stable(member, ctx), idle_watched=False)
     if member.state not in LIVE_STATES:
         orphan_cleanup = _build_orphan_cleanup(member) if not member.should_run and not member.completed else ()
         return member, (*(_build_out_of_service_effects(member) if member.port is not None else ()), *orphan_cleanup)
@@ -1022,17 +969,17 @@ def resume_member(
         return member, (SpawnProcess(member_id=member.member_id, incarnation=member.incarnation),)
     if member.process is None and not member.has_foreign_process:
         lost = SpawnFailed(incarnation=member.incarnation, reason="its supervisor ended while starting it")
-        return _on_spawn_failed(member, lost, now, rules, random_draw)
+        return (member, ()) if _is_stale(member, lost) else _on_spawn_failed(member, lost, ctx)
     if member.process is not None and not is_alive:
         exited = ProcessExited(
             incarnation=member.incarnation, reason="its process ended while no supervisor watched it"
         )
-        return _on_process_exited(member, exited, now, rules, random_draw)
+        return _on_process_exited(member, exited, ctx)
     if member.state is MemberState.STARTING and not rules.has_health_check:
-        return _enter_serving(member, member.reason, now, rules, random_draw)
+        return _enter_serving(member, member.reason, ctx)
     if member.state is MemberState.DRAINED:
         member = replace(member, idle_watched=True)
-    member = _allow_time_for_health_check(member, now, rules)
+    member = _allow_time_for_health_check(member, ctx)
     return member, _build_resume_effects(member, rules)
 
 
