@@ -393,40 +393,10 @@ def create_supervisor_state(
 
 def decide(state: SupervisorState, event: Event, now: float) -> SupervisorStateAndEffects:
     """Apply one event to the supervisor, and return the new state and the effects to perform, in order."""
-    state, effects = _handle_event(state, event, now)
-    state, created = _create_waiting_children(state, now)
-    return state, (*effects, *created)
-
-
-def _handle_event(state: SupervisorState, event: Event, now: float) -> SupervisorStateAndEffects:  # noqa: C901, PLR0911 - a table
-    match event:
-        case StartChildren():
-            pending = [c for c in state.children.values() if c.state is ActorState.PENDING]
-            return _with_children(
-                state, *(replace(child, creation_reason="started with the cluster") for child in pending)
-            ), ()
-        case ChildReady():
-            return _on_child_ready(state, event, now), ()
-        case ChildCrashed():
-            return _on_child_crashed(state, event, now), ()
-        case ChildStopped():
-            return _on_child_stopped(state, event, now), ()
-        case ChildAnswered():
-            return _on_child_answered(state, event, now), ()
-        case PingRequested():
-            return _ping_child(state, state.children[event.name], now)
-        case ChildEnded():
-            return _on_child_ended(state, event, now)
-        case StopChildren():
-            return _stop_children(state, event, now)
-        case ChildrenReconfigured():
-            return _on_children_reconfigured(state, event, now)
-        case ReplaceChild():
-            return _replace_child(state, event, now)
-        case ActorDeadlinePassed():
-            return _check_deadlines(state, event, now)
-        case _:
-            assert_never(event)
+    transition = _Transition(state, now)
+    transition.handle_event(event)
+    transition.create_waiting_children()
+    return transition.state, tuple(transition.effects)
 
 
 def compute_next_deadline(state: SupervisorState) -> float | None:
@@ -503,10 +473,6 @@ def _select_overdue_children(state: SupervisorState, now: float) -> list[ChildAc
     return [each for each in state.children.select(_has_deadline) if each.deadline is not None and each.deadline <= now]
 
 
-def _with_children(state: SupervisorState, *changed: ChildActor) -> SupervisorState:
-    return replace(state, children=state.children.with_entries({child.spec.name: child for child in changed}))
-
-
 def _list_start_slot_expiries(state: SupervisorState) -> list[float]:
     """Return the time until which each starting actor counts against the limit of concurrent starts."""
     return [expiry for _, expiry in state.children.collect(_get_start_slot_expiry)]
@@ -538,26 +504,6 @@ def _list_children_awaiting_creation(state: SupervisorState) -> list[ChildActor]
     return [child for child in waiting if child.spec.stop_rank == rank or child.spec.name in carriers]
 
 
-def _create_waiting_children(state: SupervisorState, now: float) -> SupervisorStateAndEffects:
-    """Create as many waiting actors as the limit of concurrent starts and their carriers allow."""
-    waiting = _list_children_awaiting_creation(state)
-    if not waiting:
-        return state, ()
-    taken = sum(end > now for end in _list_start_slot_expiries(state))
-    effects: list[Effect] = []
-    alone = [child for child in waiting if not child.spec.carrier_name]
-    carried = [child for child in waiting if child.spec.carrier_name]
-    for child in (*alone[: max(0, state.max_concurrent_starts - taken)], *carried):
-        if not _can_be_created(state, child):
-            continue
-        if (state.is_stopping or child.is_removed_from_config) and not _is_hosting_live_actors(state, child.spec.name):
-            state, following = _restart_actor_to_stop_its_members(state, child, now)
-        else:
-            state, following = _create_children(state, [child], child.creation_reason, now)
-        effects.extend(following)
-    return state, tuple(effects)
-
-
 def _can_be_created(state: SupervisorState, child: ChildActor) -> bool:
     """Return whether an actor can be created now, because it needs no carrier or its carrier is running."""
     if not child.spec.carrier_name:
@@ -577,67 +523,6 @@ def _is_hosting_live_actors(state: SupervisorState, name: str) -> bool:
     return any(name in carriers for carriers in state.children.collect(_get_needed_carriers))
 
 
-def _create_children(
-    state: SupervisorState, children: Iterable[ChildActor], reason: str, now: float
-) -> SupervisorStateAndEffects:
-    effects: list[Effect] = []
-    for child in children:
-        if not _can_be_created(state, child):
-            waiting = replace(
-                child, state=ActorState.PENDING, creation_reason=reason, pid=None, since=now, deadline=None
-            )
-            state = _with_children(state, replace(waiting, created_at=None, missed_deadline=None))
-            continue
-        incarnation = child.incarnation + 1
-        started = replace(
-            child,
-            state=ActorState.STARTING,
-            creation_reason="",
-            incarnation=incarnation,
-            carrier_name=child.spec.carrier_name,
-            pid=None,
-            since=now,
-            created_at=now,
-            missed_deadline=None,
-            state_reason=reason,
-            deadline=now + READY_DEADLINE_S + _compute_margin_s(state, child),
-            is_being_replaced=False,
-            has_finished=False,
-            has_unanswered_ping=False,
-            is_killed=False,
-        )
-        state = _with_children(state, started)
-        effects.append(CreateChild(name=child.spec.name, incarnation=incarnation))
-    return state, tuple(effects)
-
-
-def _find_child(state: SupervisorState, name: str, incarnation: int) -> ChildActor | None:
-    child = state.children.get(name)
-    return child if child is not None and child.incarnation == incarnation else None
-
-
-def _on_child_ready(state: SupervisorState, event: ChildReady, now: float) -> SupervisorState:
-    child = _find_child(state, event.name, event.incarnation)
-    if child is None or child.state in STATES_WITHOUT_PROCESS:
-        return state
-    child = replace(child, created_at=None)
-    if child.state is not ActorState.STARTING or child.is_being_replaced:
-        return _with_children(state, child)
-    return _with_children(
-        state, replace(child, state=ActorState.RUNNING, pid=event.pid, since=now, last_response_at=now, deadline=None)
-    )
-
-
-def _on_child_answered(state: SupervisorState, event: ChildAnswered, now: float) -> SupervisorState:
-    child = _find_child(state, event.name, event.incarnation)
-    if child is None or child.state is not ActorState.RUNNING or not child.has_unanswered_ping:
-        return state
-    return _with_children(
-        state,
-        replace(child, has_unanswered_ping=False, missed_deadline=None, last_response_at=now, deadline=None),
-    )
-
-
 def _may_be_pinged(child: ChildActor) -> bool:
     return (
         child.spec.needs_pings
@@ -647,316 +532,18 @@ def _may_be_pinged(child: ChildActor) -> bool:
     )
 
 
-def _ping_child(state: SupervisorState, child: ChildActor, now: float) -> SupervisorStateAndEffects:
-    if not _may_be_pinged(child):
-        return state, ()
-    pinged = replace(child, has_unanswered_ping=True, pinged_at=now, deadline=now + PING_ANSWER_DEADLINE_S)
-    return _with_children(state, pinged), (PingChild(name=child.spec.name),)
-
-
-def _on_child_crashed(state: SupervisorState, event: ChildCrashed, now: float) -> SupervisorState:
-    child = _find_child(state, event.name, event.incarnation)
-    if child is None or child.state in STATES_WITHOUT_PROCESS:
-        return state
-    was_asked = state.is_stopping and child.state is ActorState.STOPPING
-    new_state = ActorState.STOPPING if was_asked else ActorState.CRASHED
-    failures = 0 if _has_run_stably(state, child, now) else child.consecutive_failures
-    deadline = now + EXIT_DEADLINE_S
-    crashed = replace(
-        child, state=new_state, state_reason=event.reason, since=now, deadline=deadline, consecutive_failures=failures
-    )
-    return _with_children(state, replace(crashed, has_unanswered_ping=False))
-
-
-def _has_run_stably(state: SupervisorState, child: ChildActor, now: float) -> bool:
-    return child.state is ActorState.RUNNING and now - child.since >= state.backoff.stable_s
-
-
-def _on_child_stopped(state: SupervisorState, event: ChildStopped, now: float) -> SupervisorState:
-    child = _find_child(state, event.name, event.incarnation)
-    if (
-        child is not None
-        and child.state in {ActorState.STARTING, ActorState.RUNNING}
-        and child.spec.restart_rule is not None
-    ):
-        return _with_children(
-            state,
-            replace(child, has_finished=True, state_reason="it has done its work", deadline=now + EXIT_DEADLINE_S),
-        )
-    if child is None or child.state is not ActorState.STOPPING:
-        return state
-    reason = child.state_reason if child.is_being_replaced else "stopped in order"
-    return _with_children(
-        state, replace(child, state_reason=reason, unconfirmed_stop_count=0, deadline=now + EXIT_DEADLINE_S)
-    )
-
-
-def _on_child_ended(state: SupervisorState, event: ChildEnded, now: float) -> SupervisorStateAndEffects:
-    child = _find_child(state, event.name, event.incarnation)
-    if child is None or child.state in STATES_WITHOUT_PROCESS or state.has_given_up:
-        return state, ()
-    carried = [
-        c.spec.name
-        for c in (() if child.carrier_name else state.children.values())
-        if c.carrier_name == event.name and c.state not in STATES_WITHOUT_PROCESS
-    ]
-    state, own_effects = _decide_after_child_end(state, child, now)
-    effects = list(own_effects)
-    # Only now: the next carrier may exist already, and takes the carried actors at once.
-    for name in carried:
-        if state.has_given_up:
-            break
-        state, following = _decide_after_child_end(state, state.children[name], now, has_lost_process=True)
-        effects.extend(following)
-    return state, tuple(effects)
-
-
-def _decide_after_child_end(
-    state: SupervisorState, child: ChildActor, now: float, *, has_lost_process: bool = False
-) -> SupervisorStateAndEffects:
-    """Decide whether an actor that has ended is restarted, replaced or removed.
-
-    If only its carrier's process has ended, that is no failure of its own.
-    """
-    child = replace(child, has_unanswered_ping=False)
-    is_stopping = child.state is ActorState.STOPPING
-    was_asked = child.is_removed_from_config or (state.is_stopping and is_stopping and not child.is_being_replaced)
-    if was_asked and 0 < child.unconfirmed_stop_count < child.spec.max_stop_attempts:
-        return _restart_actor_to_stop_its_members(state, child, now)
-    has_reported = is_stopping and child.unconfirmed_stop_count == 0
-    may_try_again = child.unconfirmed_stop_count + 1 < child.spec.max_stop_attempts or _is_hosting_live_actors(
-        state, child.spec.name
-    )
-    if state.is_stopping and not was_asked and not has_reported and may_try_again:
-        # It ended before its rank was due to stop. A new incarnation must stop its processes.
-        state, created = _create_children(
-            state,
-            [replace(child, unconfirmed_stop_count=child.unconfirmed_stop_count + 1)],
-            _format_orphan_cleanup_reason(child),
-            now,
-        )
-        state, asked = _stop_next_rank_of_children(state, now)
-        return state, (*created, *asked)
-    if state.is_stopping:
-        ended = replace(child, state=ActorState.STOPPED, pid=None, since=now, deadline=None)
-        return _stop_next_rank_of_children(_with_children(state, ended), now)
-    if child.is_removed_from_config:
-        return _remove_child(state, child), ()
-    if child.is_being_replaced:
-        return _create_children(state, [replace(child, unconfirmed_stop_count=0)], child.state_reason, now)
-    if has_lost_process and child.state is not ActorState.CRASHED:
-        return _create_children(state, [child], CARRIER_ENDED_REASON, now)
-    has_given_reason = child.has_finished or child.state is ActorState.CRASHED
-    how = "it did not answer, and was killed" if child.is_killed else "its process ended unexpectedly"
-    reason = child.state_reason if has_given_reason else how
-    if child.spec.restart_rule is not None:
-        return _apply_restart_rule(state, child, reason, now)
-    return _restart_or_give_up(state, child, reason, now)
-
-
-def _apply_restart_rule(
-    state: SupervisorState, child: ChildActor, reason: str, now: float
-) -> SupervisorStateAndEffects:
-    rule = child.spec.restart_rule
-    assert rule is not None  # noqa: S101 - checked by the caller
-    ended = replace(child, state=ActorState.DONE, pid=None, since=now, state_reason=reason, deadline=None)
-    if rule.restart is RestartType.TRANSIENT and child.has_finished:
-        return _with_children(state, ended), ()
-    if rule.restart is RestartType.TEMPORARY:
-        why = reason if child.has_finished else f"{reason}; not started again, as it is temporary"
-        return _with_children(state, replace(ended, state_reason=why)), ()
-    if rule.intensity is not None:
-        recent = (*rule.intensity.recent(child.restart_times, now), now)
-        if len(recent) > rule.intensity.limit:
-            limit, period_s = rule.intensity.limit, rule.intensity.period_s
-            why = f"{reason}; {len(recent)} restarts within {period_s:g} s (limit {limit})"
-            return _with_children(
-                state, replace(ended, state=ActorState.FAILED, state_reason=why, restart_times=recent)
-            ), ()
-        child = replace(child, restart_times=recent)
-    return _restart_or_back_off(state, child, reason, now)
-
-
-def _restart_or_give_up(
-    state: SupervisorState, child: ChildActor, reason: str, now: float
-) -> SupervisorStateAndEffects:
-    recent = (*(at for at in state.restart_times if at > now - state.intensity.period_s), now)
-    state = replace(state, restart_times=recent)
-    if len(recent) > state.intensity.limit:
-        why = (
-            f"{child.spec.name}: {reason}; {len(recent)} restarts of actors within {state.intensity.period_s:g} s "
-            f"(limit {state.intensity.limit})"
-        )
-        return replace(state, has_given_up=True), (GiveUpSupervision(reason=why),)
-    return _restart_or_back_off(state, child, reason, now)
-
-
-def _restart_or_back_off(
-    state: SupervisorState, child: ChildActor, reason: str, now: float
-) -> SupervisorStateAndEffects:
-    failures = 1 if _has_run_stably(state, child, now) else child.consecutive_failures + 1
-    child = replace(child, consecutive_failures=failures)
-    if not child.has_finished:
-        child = replace(child, crashed_at=now, last_failure=reason)
-    delay_s = state.backoff.delay_s(failures)
-    if delay_s == 0.0:
-        return _create_children(state, [child], f"{reason}; restarted", now)
-    waiting = f"{reason}; failure {failures} in a row, next try after {delay_s:g} s"
-    backing_off_child = replace(
-        child, state=ActorState.BACKING_OFF, pid=None, since=now, state_reason=waiting, deadline=now + delay_s
-    )
-    return _with_children(state, backing_off_child), ()
-
-
-def _stop_children(state: SupervisorState, event: StopChildren, now: float) -> SupervisorStateAndEffects:
-    force = event.force
-    if not state.is_stopping:
-        waiting = [c for c in state.children.values() if c.state is ActorState.PENDING]
-        pausing = [c for c in state.children.values() if c.state is ActorState.BACKING_OFF]
-        needed = {
-            c.spec.name
-            for c in waiting
-            if c.creation_reason and (c.spec.name in event.actors_with_orphans or c.is_removed_from_config)
-        }
-        needed |= {c.spec.name for c in pausing if _may_have_left_processes(c)}
-        needed |= {c.spec.carrier_name for c in (*waiting, *pausing) if c.spec.name in needed}
-        unneeded = [c for c in (*waiting, *pausing) if c.spec.name not in needed]
-        ended = [replace(c, state=ActorState.STOPPED, creation_reason="", deadline=None) for c in unneeded]
-        state = replace(_with_children(state, *ended), is_stopping=True, is_stop_forced=force)
-        effects: list[Effect] = []
-        for child in pausing:
-            if child.spec.name in needed:
-                state, created = _create_children(state, [child], _format_orphan_cleanup_reason(child), now)
-                effects.extend(created)
-        state, following = _stop_next_rank_of_children(state, now)
-        return state, (*effects, *following)
-    if not force or state.is_stop_forced:
-        return state, ()
-    asked = [c.spec.name for c in state.children.values() if c.state is ActorState.STOPPING]
-    return replace(state, is_stop_forced=True), tuple(StopChild(name=name, force=True) for name in asked)
-
-
-def _stop_next_rank_of_children(state: SupervisorState, now: float) -> SupervisorStateAndEffects:
-    if (rank := state.children.find_minimum(_get_rank_unless_ended)) is None:
-        return state, (ReportAllStopped(),)
-    if rank != state.children.find_minimum(_get_rank_unless_asked_to_stop):
-        return state, ()
-    due = [child for child in state.children.select(_may_be_asked_to_stop) if child.spec.stop_rank == rank]
-    state = _with_children(state, *(_mark_stopping(state, child, "cluster stop", now) for child in due))
-    return state, tuple(StopChild(name=c.spec.name, force=state.is_stop_forced) for c in due)
-
-
-def _mark_stopping(state: SupervisorState, child: ChildActor, reason: str, now: float) -> ChildActor:
-    deadline = now + child.spec.stop_deadline_s + _compute_margin_s(state, child)
-    # An actor that was removed, configured again and removed again counts only once.
-    stops = (
-        max(child.unconfirmed_stop_count, 1) if child.state is ActorState.STOPPING else child.unconfirmed_stop_count + 1
-    )
-    stopping = replace(
-        child,
-        state=ActorState.STOPPING,
-        since=now,
-        state_reason=reason,
-        deadline=deadline,
-        unconfirmed_stop_count=stops,
-    )
-    return replace(stopping, missed_deadline=None, has_unanswered_ping=False)
-
-
-def _restart_actor_to_stop_its_members(
-    state: SupervisorState, child: ChildActor, now: float
-) -> SupervisorStateAndEffects:
-    """Start a new incarnation of an actor only to stop the processes that the previous one left.
-
-    Otherwise they would outlive the cluster by accident.
-    """
-    state, created = _create_children(state, [child], _format_orphan_cleanup_reason(child), now)
-    if not created:
-        # It waits for its carrier, and is then asked at once.
-        return state, ()
-    state = _with_children(state, _mark_stopping(state, state.children[child.spec.name], "cluster stop", now))
-    return state, (
-        *created,
-        StopChild(
-            name=child.spec.name, force=state.is_stop_forced, is_removed_from_config=child.is_removed_from_config
-        ),
-    )
-
-
 def _may_have_left_processes(child: ChildActor) -> bool:
     return child.state is ActorState.BACKING_OFF and child.spec.max_stop_attempts > 1
 
 
+def _explain_end(child: ChildActor) -> str:
+    if child.has_finished or child.state is ActorState.CRASHED:
+        return child.state_reason
+    return "it did not answer, and was killed" if child.is_killed else "its process ended unexpectedly"
+
+
 def _format_orphan_cleanup_reason(child: ChildActor) -> str:
     return f"started only to stop the processes that it left: {child.state_reason}"
-
-
-def _remove_child(state: SupervisorState, child: ChildActor) -> SupervisorState:
-    return replace(state, children=state.children.remove_entry(child.spec.name))
-
-
-def _on_children_reconfigured(
-    state: SupervisorState, event: ChildrenReconfigured, now: float
-) -> SupervisorStateAndEffects:
-    if state.is_stopping or state.has_given_up:
-        return state, ()
-    specs = {spec.name: spec for spec in event.specs}
-    effects: list[Effect] = []
-    known = state.children
-    for name in filterfalse(event.unchanged_names.__contains__, known):
-        child = known[name]
-        if name in specs:
-            moves = child.spec.carrier_name != specs[name].carrier_name and child.state not in STATES_WITHOUT_PROCESS
-            replacing = child.is_being_replaced or child.is_removed_from_config or moves
-            state = _with_children(
-                state, replace(child, spec=specs[name], is_removed_from_config=False, is_being_replaced=replacing)
-            )
-            if moves:
-                # Its successor in the other process continues with the state that it saved.
-                state = _with_children(state, replace(state.children[name], state_reason=ACTOR_MOVED_REASON))
-                effects.append(KillChild(name=name, incarnation=child.incarnation))
-        elif _may_have_left_processes(child):
-            state, following = _restart_actor_to_stop_its_members(
-                state, replace(child, is_removed_from_config=True), now
-            )
-            effects.extend(following)
-        elif child.creation_reason and child.spec.max_stop_attempts > 1:
-            # Its predecessor, under an earlier supervisor, may have left processes.
-            state = _with_children(state, replace(child, is_removed_from_config=True))
-        elif child.state in STATES_WITHOUT_PROCESS:
-            state = _remove_child(state, child)
-        elif not child.is_removed_from_config:
-            state = _with_children(
-                state, replace(_mark_stopping(state, child, "no longer configured", now), is_removed_from_config=True)
-            )
-            effects.append(StopChild(name=name, is_removed_from_config=True))
-    added = "added to the configuration"
-    new = [ChildActor(spec=spec, creation_reason=added) for name, spec in specs.items() if name not in known]
-    return _with_children(state, *new), tuple(effects)
-
-
-def _replace_child(state: SupervisorState, event: ReplaceChild, now: float) -> SupervisorStateAndEffects:
-    child = state.children.get(event.name)
-    if (
-        child is None
-        or state.is_stopping
-        or state.has_given_up
-        or child.is_removed_from_config
-        or child.creation_reason
-    ):
-        return state, ()
-    if child.state in STATES_WITHOUT_PROCESS:
-        fresh = replace(child, restart_times=(), consecutive_failures=0) if child.state in FINAL_ACTOR_STATES else child
-        return _create_children(state, [fresh], event.reason, now)
-    if child.state is ActorState.STOPPING:
-        return _with_children(state, replace(child, is_being_replaced=True)), ()
-    if child.state is not ActorState.RUNNING:
-        # It starts with an outdated first message. It cannot be asked to stop yet, so it is killed.
-        ending = replace(child, is_being_replaced=True, state_reason=event.reason, deadline=now)
-        return _with_children(state, ending), (KillChild(name=event.name, incarnation=child.incarnation),)
-    return _with_children(state, replace(_mark_stopping(state, child, event.reason, now), is_being_replaced=True)), (
-        StopChild(name=event.name),
-    )
 
 
 def _is_stuck_after_kill(child: ChildActor, activity: ProcessActivity | None) -> bool:
@@ -966,33 +553,369 @@ def _is_stuck_after_kill(child: ChildActor, activity: ProcessActivity | None) ->
     return activity.is_waiting_for_disk or not activity.is_waiting_for_cpu_or_disk
 
 
-def _check_deadlines(state: SupervisorState, event: ActorDeadlinePassed, now: float) -> SupervisorStateAndEffects:
-    if state.has_given_up:
-        return state, ()
-    effects: list[Effect] = []
-    changed: list[ChildActor] = []
-    for child in _select_overdue_children(state, now):
-        activity = event.activities.get(child.spec.name) if _may_extend_deadline_while_busy(child) else None
-        if _is_stuck_after_kill(child, event.activities.get(child.spec.name)):
-            changed.append(replace(child, deadline=now + EXIT_DEADLINE_S))
-            effects.append(TreatKilledChildAsEnded(name=child.spec.name, incarnation=child.incarnation))
-        elif child.state is ActorState.BACKING_OFF:
-            state, created = _create_children(state, [child], f"{child.state_reason}; restarted", now)
-            effects.extend(created)
-        elif _may_extend_deadline_while_busy(child) and _is_carrier_starting_or_being_pinged(state, child):
-            # It cannot act before its carrier does. If the carrier hangs, both get another process.
-            changed.append(replace(child, missed_deadline=None, deadline=now + EXIT_DEADLINE_S))
-        elif activity and (
-            missed := hang_detection.extend_deadline_unless_hung(
-                child.missed_deadline,
-                activity,
-                members=child.spec.member_count + _count_members_of_carrier(state, child),
-                now=now,
-                supervisor_awake_s=event.supervisor_busy_time_s,
+class _Transition:
+    """The state of a supervisor while one event is applied to it, and the effects so far."""
+
+    def __init__(self, state: SupervisorState, now: float) -> None:
+        self.state = state
+        self.effects: list[Effect] = []
+        self._now = now
+
+    def _store(self, *changed: ChildActor) -> None:
+        children = self.state.children.with_entries({child.spec.name: child for child in changed})
+        self.state = replace(self.state, children=children)
+
+    def _remove(self, child: ChildActor) -> None:
+        self.state = replace(self.state, children=self.state.children.remove_entry(child.spec.name))
+
+    def handle_event(self, event: Event) -> None:
+        match event:
+            case StartChildren():
+                pending = [c for c in self.state.children.values() if c.state is ActorState.PENDING]
+                self._store(*(replace(child, creation_reason="started with the cluster") for child in pending))
+            case ChildReady() | ChildCrashed() | ChildStopped() | ChildAnswered() | ChildEnded():
+                self._handle_report(event)
+            case PingRequested():
+                self._ping(self.state.children[event.name])
+            case StopChildren():
+                self._stop_children(event)
+            case ChildrenReconfigured():
+                self._on_reconfigured(event)
+            case ReplaceChild():
+                self._replace_child(event)
+            case ActorDeadlinePassed():
+                self._check_deadlines(event)
+            case _:
+                assert_never(event)
+
+    def _handle_report(self, event: ChildReady | ChildCrashed | ChildStopped | ChildAnswered | ChildEnded) -> None:
+        """Handle an event about one incarnation of an actor, unless its end is already known."""
+        child = self.state.children.get(event.name)
+        if child is None or child.incarnation != event.incarnation or child.state in STATES_WITHOUT_PROCESS:
+            return
+        match event:
+            case ChildReady():
+                self._on_ready(child, event.pid)
+            case ChildCrashed():
+                self._on_crashed(child, event.reason)
+            case ChildStopped():
+                self._on_stopped(child)
+            case ChildAnswered():
+                self._on_answered(child)
+            case ChildEnded():
+                self._on_ended(child)
+            case _:
+                assert_never(event)
+
+    def create_waiting_children(self) -> None:
+        """Create as many waiting actors as the limit of concurrent starts and their carriers allow."""
+        waiting = _list_children_awaiting_creation(self.state)
+        if not waiting:
+            return
+        taken = sum(end > self._now for end in _list_start_slot_expiries(self.state))
+        alone = [child for child in waiting if not child.spec.carrier_name]
+        carried = [child for child in waiting if child.spec.carrier_name]
+        for child in (*alone[: max(0, self.state.max_concurrent_starts - taken)], *carried):
+            if not _can_be_created(self.state, child):
+                continue
+            must_stop = self.state.is_stopping or child.is_removed_from_config
+            if must_stop and not _is_hosting_live_actors(self.state, child.spec.name):
+                self._restart_to_stop_its_members(child)
+            else:
+                self._create(child, child.creation_reason)
+
+    def _create(self, child: ChildActor, reason: str) -> None:
+        """Create the next incarnation of an actor, or queue it if its carrier does not run."""
+        child = replace(child, pid=None, since=self._now, missed_deadline=None)
+        if not _can_be_created(self.state, child):
+            self._store(
+                replace(child, state=ActorState.PENDING, creation_reason=reason, deadline=None, created_at=None)
             )
-        ):
-            changed.append(replace(child, missed_deadline=missed, deadline=missed.next_check_at))
+            return
+        started = replace(
+            child,
+            state=ActorState.STARTING,
+            creation_reason="",
+            incarnation=child.incarnation + 1,
+            carrier_name=child.spec.carrier_name,
+            created_at=self._now,
+            state_reason=reason,
+            deadline=self._now + READY_DEADLINE_S + _compute_margin_s(self.state, child),
+            is_being_replaced=False,
+            has_finished=False,
+            has_unanswered_ping=False,
+            is_killed=False,
+        )
+        self._store(started)
+        self.effects.append(CreateChild(name=child.spec.name, incarnation=started.incarnation))
+
+    def _on_ready(self, child: ChildActor, pid: int) -> None:
+        if child.state is ActorState.STARTING and not child.is_being_replaced:
+            now = self._now
+            child = replace(child, state=ActorState.RUNNING, pid=pid, since=now, last_response_at=now, deadline=None)
+        self._store(replace(child, created_at=None))
+
+    def _on_answered(self, child: ChildActor) -> None:
+        if child.state is ActorState.RUNNING and child.has_unanswered_ping:
+            self._store(
+                replace(
+                    child, has_unanswered_ping=False, missed_deadline=None, last_response_at=self._now, deadline=None
+                )
+            )
+
+    def _ping(self, child: ChildActor) -> None:
+        if _may_be_pinged(child):
+            deadline = self._now + PING_ANSWER_DEADLINE_S
+            self._store(replace(child, has_unanswered_ping=True, pinged_at=self._now, deadline=deadline))
+            self.effects.append(PingChild(name=child.spec.name))
+
+    def _on_crashed(self, child: ChildActor, reason: str) -> None:
+        was_asked = self.state.is_stopping and child.state is ActorState.STOPPING
+        crashed = replace(
+            child,
+            state=ActorState.STOPPING if was_asked else ActorState.CRASHED,
+            state_reason=reason,
+            since=self._now,
+            deadline=self._now + EXIT_DEADLINE_S,
+            consecutive_failures=self._count_earlier_failures(child),
+            has_unanswered_ping=False,
+        )
+        self._store(crashed)
+
+    def _count_earlier_failures(self, child: ChildActor) -> int:
+        """Return an actor's failures in a row, which are none if it has run stably since."""
+        is_stable = child.state is ActorState.RUNNING and self._now - child.since >= self.state.backoff.stable_s
+        return 0 if is_stable else child.consecutive_failures
+
+    def _on_stopped(self, child: ChildActor) -> None:
+        deadline = self._now + EXIT_DEADLINE_S
+        if child.state in {ActorState.STARTING, ActorState.RUNNING} and child.spec.restart_rule is not None:
+            self._store(replace(child, has_finished=True, state_reason="it has done its work", deadline=deadline))
+        elif child.state is ActorState.STOPPING:
+            reason = child.state_reason if child.is_being_replaced else "stopped in order"
+            self._store(replace(child, state_reason=reason, unconfirmed_stop_count=0, deadline=deadline))
+
+    def _on_ended(self, child: ChildActor) -> None:
+        carried = [
+            c.spec.name
+            for c in (() if child.carrier_name else self.state.children.values())
+            if c.carrier_name == child.spec.name and c.state not in STATES_WITHOUT_PROCESS
+        ]
+        self._decide_after_end(child)
+        # Only now: the next carrier may exist already, and takes the carried actors at once.
+        for name in carried:
+            self._decide_after_end(self.state.children[name], has_lost_process=True)
+
+    def _decide_after_end(self, child: ChildActor, *, has_lost_process: bool = False) -> None:
+        """Decide whether an actor that has ended is restarted, replaced or removed.
+
+        If only its carrier's process has ended, that is no failure of its own.
+        """
+        if self.state.has_given_up:
+            return
+        state, child = self.state, replace(child, has_unanswered_ping=False)
+        is_stopping, stops = child.state is ActorState.STOPPING, child.unconfirmed_stop_count
+        was_asked = child.is_removed_from_config or (state.is_stopping and is_stopping and not child.is_being_replaced)
+        if was_asked and 0 < stops < child.spec.max_stop_attempts:
+            self._restart_to_stop_its_members(child)
+            return
+        has_reported = is_stopping and stops == 0
+        may_try_again = stops + 1 < child.spec.max_stop_attempts or _is_hosting_live_actors(state, child.spec.name)
+        if state.is_stopping and not was_asked and not has_reported and may_try_again:
+            # It ended before its rank was due to stop. A new incarnation must stop its processes.
+            self._create(replace(child, unconfirmed_stop_count=stops + 1), _format_orphan_cleanup_reason(child))
+            self._stop_next_rank()
+        elif state.is_stopping:
+            self._store_ended(child, ActorState.STOPPED, child.state_reason)
+            self._stop_next_rank()
+        elif child.is_removed_from_config:
+            self._remove(child)
+        elif child.is_being_replaced:
+            self._create(replace(child, unconfirmed_stop_count=0), child.state_reason)
+        elif has_lost_process and child.state is not ActorState.CRASHED:
+            self._create(child, CARRIER_ENDED_REASON)
+        elif child.spec.restart_rule is not None:
+            self._apply_restart_rule(child, child.spec.restart_rule, _explain_end(child))
         else:
-            changed.append(replace(child, missed_deadline=None, is_killed=True, deadline=now + EXIT_DEADLINE_S))
-            effects.append(KillChild(name=child.spec.name, incarnation=child.incarnation))
-    return _with_children(state, *changed), tuple(effects)
+            self._restart_or_give_up(child, _explain_end(child))
+
+    def _store_ended(self, child: ChildActor, state: ActorState, reason: str, deadline: float | None = None) -> None:
+        self._store(replace(child, state=state, pid=None, since=self._now, state_reason=reason, deadline=deadline))
+
+    def _apply_restart_rule(self, child: ChildActor, rule: RestartRule, reason: str) -> None:
+        if rule.restart is RestartType.TEMPORARY or (rule.restart is RestartType.TRANSIENT and child.has_finished):
+            why = reason if child.has_finished else f"{reason}; not started again, as it is temporary"
+            self._store_ended(child, ActorState.DONE, why)
+            return
+        if (intensity := rule.intensity) is not None:
+            recent = (*intensity.recent(child.restart_times, self._now), self._now)
+            child = replace(child, restart_times=recent)
+            if len(recent) > intensity.limit:
+                why = f"{reason}; {len(recent)} restarts within {intensity.period_s:g} s (limit {intensity.limit})"
+                self._store_ended(child, ActorState.FAILED, why)
+                return
+        self._restart_or_back_off(child, reason)
+
+    def _restart_or_give_up(self, child: ChildActor, reason: str) -> None:
+        intensity = self.state.intensity
+        recent = (*intensity.recent(self.state.restart_times, self._now), self._now)
+        self.state = replace(self.state, restart_times=recent, has_given_up=len(recent) > intensity.limit)
+        if self.state.has_given_up:
+            within = f"{len(recent)} restarts of actors within {intensity.period_s:g} s (limit {intensity.limit})"
+            self.effects.append(GiveUpSupervision(reason=f"{child.spec.name}: {reason}; {within}"))
+        else:
+            self._restart_or_back_off(child, reason)
+
+    def _restart_or_back_off(self, child: ChildActor, reason: str) -> None:
+        failures = self._count_earlier_failures(child) + 1
+        child = replace(child, consecutive_failures=failures)
+        if not child.has_finished:
+            child = replace(child, crashed_at=self._now, last_failure=reason)
+        if delay_s := self.state.backoff.delay_s(failures):
+            waiting = f"{reason}; failure {failures} in a row, next try after {delay_s:g} s"
+            self._store_ended(child, ActorState.BACKING_OFF, waiting, self._now + delay_s)
+        else:
+            self._create(child, f"{reason}; restarted")
+
+    def _stop_children(self, event: StopChildren) -> None:
+        children = self.state.children.values()
+        if self.state.is_stopping:
+            if event.force and not self.state.is_stop_forced:
+                self.state = replace(self.state, is_stop_forced=True)
+                self.effects += (
+                    StopChild(name=c.spec.name, force=True) for c in children if c.state is ActorState.STOPPING
+                )
+            return
+        waiting = [c for c in children if c.state is ActorState.PENDING]
+        pausing = [c for c in children if c.state is ActorState.BACKING_OFF]
+        needed = {
+            c.spec.name
+            for c in waiting
+            if c.creation_reason and (c.spec.name in event.actors_with_orphans or c.is_removed_from_config)
+        }
+        needed |= {c.spec.name for c in pausing if _may_have_left_processes(c)}
+        needed |= {c.spec.carrier_name for c in (*waiting, *pausing) if c.spec.name in needed}
+        unneeded = [c for c in (*waiting, *pausing) if c.spec.name not in needed]
+        self._store(*(replace(c, state=ActorState.STOPPED, creation_reason="", deadline=None) for c in unneeded))
+        self.state = replace(self.state, is_stopping=True, is_stop_forced=event.force)
+        for child in pausing:
+            if child.spec.name in needed:
+                self._create(child, _format_orphan_cleanup_reason(child))
+        self._stop_next_rank()
+
+    def _stop_next_rank(self) -> None:
+        children = self.state.children
+        if (rank := children.find_minimum(_get_rank_unless_ended)) is None:
+            self.effects.append(ReportAllStopped())
+        elif rank == children.find_minimum(_get_rank_unless_asked_to_stop):
+            due = [child for child in children.select(_may_be_asked_to_stop) if child.spec.stop_rank == rank]
+            self._store(*(self._mark_stopping(child, "cluster stop") for child in due))
+            self.effects += (StopChild(name=child.spec.name, force=self.state.is_stop_forced) for child in due)
+
+    def _mark_stopping(self, child: ChildActor, reason: str) -> ChildActor:
+        stops = child.unconfirmed_stop_count
+        return replace(
+            child,
+            state=ActorState.STOPPING,
+            since=self._now,
+            state_reason=reason,
+            deadline=self._now + child.spec.stop_deadline_s + _compute_margin_s(self.state, child),
+            # An actor that was removed, configured again and removed again counts only once.
+            unconfirmed_stop_count=max(stops, 1) if child.state is ActorState.STOPPING else stops + 1,
+            missed_deadline=None,
+            has_unanswered_ping=False,
+        )
+
+    def _restart_to_stop_its_members(self, child: ChildActor) -> None:
+        """Start a new incarnation of an actor only to stop the processes that the previous one left.
+
+        Otherwise they would outlive the cluster by accident.
+        """
+        self._create(child, _format_orphan_cleanup_reason(child))
+        name, force = child.spec.name, self.state.is_stop_forced
+        # One that waits for its carrier is asked as soon as it is created.
+        if (created := self.state.children[name]).state is ActorState.STARTING:
+            self._store(self._mark_stopping(created, "cluster stop"))
+            self.effects.append(StopChild(name=name, force=force, is_removed_from_config=child.is_removed_from_config))
+
+    def _on_reconfigured(self, event: ChildrenReconfigured) -> None:
+        if self.state.is_stopping or self.state.has_given_up:
+            return
+        specs = {spec.name: spec for spec in event.specs}
+        known = self.state.children
+        for name in filterfalse(event.unchanged_names.__contains__, known):
+            child = known[name]
+            if name in specs:
+                moves = (
+                    child.spec.carrier_name != specs[name].carrier_name and child.state not in STATES_WITHOUT_PROCESS
+                )
+                replacing = child.is_being_replaced or child.is_removed_from_config or moves
+                if moves:
+                    # Its successor in the other process continues with the state that it saved.
+                    child = replace(child, state_reason=ACTOR_MOVED_REASON)
+                    self.effects.append(KillChild(name=name, incarnation=child.incarnation))
+                self._store(replace(child, spec=specs[name], is_removed_from_config=False, is_being_replaced=replacing))
+            elif _may_have_left_processes(child):
+                self._restart_to_stop_its_members(replace(child, is_removed_from_config=True))
+            elif child.creation_reason and child.spec.max_stop_attempts > 1:
+                # Its predecessor, under an earlier supervisor, may have left processes.
+                self._store(replace(child, is_removed_from_config=True))
+            elif child.state in STATES_WITHOUT_PROCESS:
+                self._remove(child)
+            elif not child.is_removed_from_config:
+                self._store(replace(self._mark_stopping(child, "no longer configured"), is_removed_from_config=True))
+                self.effects.append(StopChild(name=name, is_removed_from_config=True))
+        added = "added to the configuration"
+        self._store(
+            *(ChildActor(spec=spec, creation_reason=added) for name, spec in specs.items() if name not in known)
+        )
+
+    def _replace_child(self, event: ReplaceChild) -> None:
+        if self.state.is_stopping or self.state.has_given_up:
+            return
+        child = self.state.children.get(event.name)
+        if child is None or child.is_removed_from_config or child.creation_reason:
+            return
+        if child.state in FINAL_ACTOR_STATES:
+            self._create(replace(child, restart_times=(), consecutive_failures=0), event.reason)
+        elif child.state in STATES_WITHOUT_PROCESS:
+            self._create(child, event.reason)
+        elif child.state is ActorState.STOPPING:
+            self._store(replace(child, is_being_replaced=True))
+        elif child.state is ActorState.RUNNING:
+            self._store(replace(self._mark_stopping(child, event.reason), is_being_replaced=True))
+            self.effects.append(StopChild(name=event.name))
+        else:
+            # It starts with an outdated first message. It cannot be asked to stop yet, so it is killed.
+            self._store(replace(child, is_being_replaced=True, state_reason=event.reason, deadline=self._now))
+            self.effects.append(KillChild(name=event.name, incarnation=child.incarnation))
+
+    def _check_deadlines(self, event: ActorDeadlinePassed) -> None:
+        if self.state.has_given_up:
+            return
+        changed: list[ChildActor] = []
+        soon = self._now + EXIT_DEADLINE_S
+        for child in _select_overdue_children(self.state, self._now):
+            activity = event.activities.get(child.spec.name) if _may_extend_deadline_while_busy(child) else None
+            if _is_stuck_after_kill(child, event.activities.get(child.spec.name)):
+                changed.append(replace(child, deadline=soon))
+                self.effects.append(TreatKilledChildAsEnded(name=child.spec.name, incarnation=child.incarnation))
+            elif child.state is ActorState.BACKING_OFF:
+                self._create(child, f"{child.state_reason}; restarted")
+            elif _may_extend_deadline_while_busy(child) and _is_carrier_starting_or_being_pinged(self.state, child):
+                # It cannot act before its carrier does. If the carrier hangs, both get another process.
+                changed.append(replace(child, missed_deadline=None, deadline=soon))
+            elif activity and (
+                missed := hang_detection.extend_deadline_unless_hung(
+                    child.missed_deadline,
+                    activity,
+                    members=child.spec.member_count + _count_members_of_carrier(self.state, child),
+                    now=self._now,
+                    supervisor_awake_s=event.supervisor_busy_time_s,
+                )
+            ):
+                changed.append(replace(child, missed_deadline=missed, deadline=missed.next_check_at))
+            else:
+                changed.append(replace(child, missed_deadline=None, is_killed=True, deadline=soon))
+                self.effects.append(KillChild(name=child.spec.name, incarnation=child.incarnation))
+        self._store(*changed)
