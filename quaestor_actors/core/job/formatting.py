@@ -46,12 +46,8 @@ def describe_idle_job(record: JobHistory, next_run: str) -> str:
     else:
         coming = f"next run at {next_run}" if next_run else "runs with `quaestor run-now`"
     # A failure matters until a run succeeds, whatever was skipped or stopped since.
-    last = (
-        record.last_succeeded_or_failed_run
-        if record.last_succeeded_or_failed_run is not None and record.last_succeeded_or_failed_run.has_failed
-        else None
-    )
-    if last is not None:
+    last = record.last_succeeded_or_failed_run
+    if last is not None and last.has_failed:
         return f"{summarize_run(last)}; {coming}"
     ended = [run for run in record.runs if run.outcome not in {JobRunOutcome.SKIPPED, JobRunOutcome.RUNNING}]
     return f"{coming}; {summarize_run(ended[-1], with_output=False)}" if ended else coming

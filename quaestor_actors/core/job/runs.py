@@ -15,6 +15,7 @@ from datetime import datetime, tzinfo
 from typing import Final, assert_never
 
 from quaestor_actors.core.agent import group as groups
+from quaestor_actors.core.agent.one_off import describe_run_timeout
 from quaestor_actors.core.agent.state import (
     AgentRestartRequested,
     AgentState,
@@ -126,10 +127,7 @@ def decide_job(
     """
     decision = _JobTransitionBuilder(job, group, now, rules)
     decision.handle_events(events)
-    if (
-        rules.member_id in decision.agent_state.configured_fingerprints
-        and decision.agent_state.phase is not AgentPhase.STOPPING
-    ):
+    if decision.may_run_here:
         decision.check_schedule()
         decision.stop_overdue_run()
         decision.start_due_run()
@@ -196,6 +194,16 @@ class _JobTransitionBuilder:
     def _has_live_process(self) -> bool:
         return self._member is not None and self._member.state in LIVE_STATES
 
+    @property
+    def _handled_until(self) -> float | None:
+        periods = self._history.handled_schedule_periods
+        return coverage.find_time_schedule_is_handled_until(periods, self._inputs.wall_time)
+
+    @property
+    def may_run_here(self) -> bool:
+        agent = self.agent_state
+        return self._rules.member_id in agent.configured_fingerprints and agent.phase is not AgentPhase.STOPPING
+
     def _apply_events_to_agent_state(self, *events: Event) -> None:
         now = self._inputs
         self.agent_state, effects = groups.apply_agent_events(
@@ -234,22 +242,20 @@ class _JobTransitionBuilder:
                 case _:
                     passed.append(event)
         self._apply_events_to_agent_state(*passed)
-        if (
-            self._rules.member_id not in self.agent_state.configured_fingerprints
-            or self.agent_state.phase is AgentPhase.STOPPING
-        ):
+        if not self.may_run_here:
             self._cancel_pending_start(self.agent_state.reason or "no longer placed on this host")
         self._record_run_end(before, end)
 
     def _resume_schedule(self) -> None:
-        if (record := self._history).paused:
-            self._history = replace(
-                record,
-                paused="",
-                handled_schedule_periods=coverage.mark_schedule_handled_until_now(
-                    record.handled_schedule_periods, self._inputs.wall_time
-                ),
-            )
+        if self._history.paused:
+            self._history = replace(self._history, paused="")
+            self._mark_schedule_handled()
+
+    def _mark_schedule_handled(self, first_open: float | None = None) -> None:
+        periods = coverage.mark_schedule_handled_until_now(
+            self._history.handled_schedule_periods, self._inputs.wall_time, first_open=first_open
+        )
+        self._history = replace(self._history, handled_schedule_periods=periods)
 
     def _cancel_pending_start(self, reason: str) -> None:
         if self.job.is_awaiting_process_start and (run := self._history.current_run) is not None:
@@ -291,7 +297,7 @@ class _JobTransitionBuilder:
         member, limit_s = self._member, self._rules.spec.max_run_s
         if before is not None and before.state is MemberState.STOPPING:
             is_overdue = (
-                limit_s is not None and duration_s >= limit_s and before.reason == _format_run_timeout_reason(limit_s)
+                limit_s is not None and duration_s >= limit_s and before.reason == describe_run_timeout(limit_s)
             )
             return JobRunOutcome.FAILED if is_overdue else JobRunOutcome.STOPPED, before.reason
         if end is None:
@@ -344,26 +350,14 @@ class _JobTransitionBuilder:
         if record.paused:
             return
         schedule = f"{spec.schedule} {self._rules.zone}"
-        if (
-            record.schedule != schedule
-            or coverage.find_time_schedule_is_handled_until(record.handled_schedule_periods, now) is None
-        ):
+        if record.schedule != schedule or self._handled_until is None:
             # A new schedule has missed nothing.
-            record = replace(
-                record,
-                schedule=schedule,
-                handled_schedule_periods=coverage.mark_schedule_handled_until_now(record.handled_schedule_periods, now),
-            )
-            self.job = replace(self.job, history=record, cached_next_run_time=None)
+            self.job = replace(self.job, history=replace(record, schedule=schedule), cached_next_run_time=None)
+            self._mark_schedule_handled()
         first = self._update_next_run_time()
         if spec.schedule is None or first is None or first > now:
             return
-        self._history = replace(
-            record,
-            handled_schedule_periods=coverage.mark_schedule_handled_until_now(
-                record.handled_schedule_periods, now, first_open=first
-            ),
-        )
+        self._mark_schedule_handled(first_open=first)
         self._update_next_run_time()
         recent = (
             first
@@ -383,12 +377,7 @@ class _JobTransitionBuilder:
             self._queue_or_skip_due_run(missed)
 
     def _update_next_run_time(self) -> float | None:
-        until, schedule = (
-            coverage.find_time_schedule_is_handled_until(
-                self._history.handled_schedule_periods, self._inputs.wall_time
-            ),
-            self._rules.spec.schedule,
-        )
+        until, schedule = self._handled_until, self._rules.spec.schedule
         if until is None or schedule is None:
             return None
         if self.job.cached_next_run_time is None or self.job.cached_next_run_time[0] != until:
@@ -426,7 +415,7 @@ class _JobTransitionBuilder:
         started_at, limit_s, member = self.job.started_at, self._rules.spec.max_run_s, self._member
         is_over = started_at is not None and limit_s is not None and self._inputs.monotonic >= started_at + limit_s
         if limit_s is not None and is_over and member is not None and member.should_run:
-            self._stop_member(_format_run_timeout_reason(limit_s))
+            self._stop_member(describe_run_timeout(limit_s))
 
     def start_due_run(self) -> None:
         """Record a due run in the job's history, and start its process once the history is safely stored."""
@@ -452,7 +441,3 @@ class _JobTransitionBuilder:
             self._apply_events_to_agent_state(JobRunDue(reason=f"run {run.number}, {run.reason}"))
             self.job = replace(self.job, is_awaiting_process_start=False, started_at=self._inputs.monotonic)
             self.started_or_ended_runs.append(run)
-
-
-def _format_run_timeout_reason(limit_s: float) -> str:
-    return f"took longer than maxRunSeconds ({limit_s:g} s)"
