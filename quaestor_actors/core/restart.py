@@ -6,6 +6,7 @@ Source: https://www.erlang.org/doc/apps/stdlib/supervisor (child specification, 
 from __future__ import annotations
 
 import zlib
+from collections.abc import Iterable
 from enum import StrEnum
 
 from quaestor_actors.util.backoff import grow_delay
@@ -32,6 +33,14 @@ class Strategy(StrEnum):
     """All other processes restart."""
     REST_FOR_ONE = "rest_for_one"
     """The processes that come after the ended one in the configuration restart, too."""
+
+    def list_companions(self, name: str, siblings: Iterable[str]) -> list[str]:
+        """Return those that restart together with `name`, given all siblings in the configuration's order."""
+        if self is Strategy.ONE_FOR_ONE:
+            return []
+        order = list(siblings)
+        at = order.index(name)
+        return order[at + 1 :] if self is Strategy.REST_FOR_ONE else order[:at] + order[at + 1 :]
 
 
 class AutoShutdown(StrEnum):

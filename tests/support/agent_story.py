@@ -2,11 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
+from types import MappingProxyType
 from typing import Self
 
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.state import AgentStartRequested, DeadlineCheckDue, Event, MemberEventReported
+from quaestor_actors.core.agent.member_map import MemberMap
+from quaestor_actors.core.agent.state import (
+    AgentStartRequested,
+    AgentState,
+    DeadlineCheckDue,
+    Event,
+    MemberEventReported,
+)
+from quaestor_actors.core.agent.trial import Trial
 from quaestor_actors.core.member.state import (
     Effect,
     Health,
@@ -39,7 +49,7 @@ class AgentStory:
     ) -> None:
         self.rules = rules
         self.draw = draw
-        self.group = group.create_agent_state(by_name("f1", members))
+        self.group = create_agent_state(by_name("f1", members))
         self.now = 100.0
         self.effects: tuple[Effect, ...] = ()
         self.feed(start or AgentStartRequested())
@@ -110,3 +120,10 @@ class Story(AgentStory):
 def by_name(fingerprint: str, members: int) -> dict[str, str]:
     """Return so many members with the same fingerprint."""
     return dict.fromkeys(group.list_member_names("W", members), fingerprint)
+
+
+def create_agent_state(configured_members: Mapping[str, str]) -> AgentState:
+    """Create the initial state of an agent with the given members, none of which is started yet."""
+    members = {name: SupervisedMember(member_id=name, reason="cluster start") for name in configured_members}
+    goal = MappingProxyType(dict(configured_members))
+    return AgentState(members=MemberMap(members), configured_fingerprints=goal, trial=Trial(new_fingerprints=goal))

@@ -124,7 +124,7 @@ class AgentReporter:
             host=spec.host_name,
             epoch_of_zero=epoch_of_zero,
             successor=group.successors.get(member.member_id),
-            is_changed=group.trial.is_member_running_new_spec(member),
+            is_changed=group.trial.is_process_running_new_spec(member),
             is_step=self._agent.plan.member_rules.is_one_off,
         )
         if objection := self._last_not_offered_reasons.get(member.member_id):

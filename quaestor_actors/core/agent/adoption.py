@@ -90,21 +90,16 @@ def plan_adoption(
         else replace(change, stage=TrialStage.WAIT)
     )
     on_trial = trial.begin_trial(recorded_group.trial, members, offered, now)
+    is_same = on_trial.change_number == recorded_group.trial.change_number
+    # The settling time may have passed while nobody polled the call counts.
+    has_gap = bool(on_trial.last_good_fingerprints)
+    monitor = replace(recorded_group.error_rate_monitor, were_call_counts_lost_in_restart=has_gap)
     group = replace(
         recorded_group,
         members=MappingProxyType(members),
         configured_fingerprints=on_trial.fingerprints_to_run_now,
         trial=on_trial,
-    )
-    is_same = on_trial.change_number == recorded_group.trial.change_number
-    # The settling time may have passed while nobody polled the call counts.
-    group = replace(
-        group,
-        error_rate_monitor=replace(
-            recorded_group.error_rate_monitor, were_call_counts_lost_in_restart=bool(on_trial.last_good_fingerprints)
-        )
-        if is_same
-        else CallMonitorState(),
+        error_rate_monitor=monitor if is_same else CallMonitorState(),
     )
     return AdoptionPlan(agent_state=group, duplicate_processes=tuple(duplicates))
 

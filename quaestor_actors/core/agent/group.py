@@ -29,7 +29,6 @@ from quaestor_actors.core.agent.member_map import (
     is_starting,
     is_waiting_to_start,
 )
-from quaestor_actors.core.agent.offers import PendingOffers
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import (
     AgentRestartRequested,
@@ -50,7 +49,7 @@ from quaestor_actors.core.agent.state import (
     RestartMember,
     RollingRestartRequested,
 )
-from quaestor_actors.core.agent.successors import SuccessorOutcome, SuccessorVerdict
+from quaestor_actors.core.agent.successors import SuccessorOutcome
 from quaestor_actors.core.agent.trial import Trial
 from quaestor_actors.core.member import lifecycle
 from quaestor_actors.core.member.state import (
@@ -102,13 +101,6 @@ def list_member_names(agent_type: str, count: int) -> list[str]:
     return [str(MemberName.build(agent_type, number)) for number in range(1, count + 1)]
 
 
-def create_agent_state(configured_members: Mapping[str, str]) -> AgentState:
-    """Create the initial state of an agent with the given members, none of which is started yet."""
-    members = {name: SupervisedMember(member_id=name, reason="cluster start") for name in configured_members}
-    goal = MappingProxyType(dict(configured_members))
-    return AgentState(members=MemberMap(members), configured_fingerprints=goal, trial=Trial(new_fingerprints=goal))
-
-
 def apply_agent_events(
     group: AgentState,
     events: Iterable[Event],
@@ -126,8 +118,7 @@ def apply_agent_events(
     decision = _AgentStateTransition(group, now, rules, draw, free_starts)
     for event in events:
         decision.handle_event(event)
-    decision.apply_supervision_rules()
-    return decision.build_result()
+    return decision.finish()
 
 
 def resume_agent_state(
@@ -144,8 +135,7 @@ def resume_agent_state(
         decision.store_member_state_and_effects(
             lifecycle.resume_member(member, is_alive=is_alive, now=now, rules=own_rules, random_draw=draw)
         )
-    decision.apply_supervision_rules()
-    return decision.build_result()
+    return decision.finish()
 
 
 def mark_agent_unsupervised(group: AgentState) -> AgentState:
@@ -197,32 +187,82 @@ def _is_stopped_on_purpose(member: SupervisedMember) -> bool:
 
 
 class _AgentStateTransition:
-    """Computes one transition of an agent's state machine, and collects the effects that it causes."""
+    """Computes one transition of an agent's state machine, and collects the effects that it causes.
+
+    It changes a draft, which has an attribute for each field of `AgentState` that is not derived from the others.
+    """
 
     def __init__(
         self, group: AgentState, now: float, rules: MemberRules, draw: float, free_starts: int | None = None
     ) -> None:
-        self._agent_state = group
+        self._before = group
         self._members = index_members(group.members)
         self._successors = dict(group.successors)
+        self._configured = group.configured_fingerprints
+        self._phase = group.phase
+        self._reason = group.reason
+        self._can_start_members = group.can_start_members
+        self._dependencies = group.dependencies
+        self._retired_incarnations = group.retired_incarnations
+        self._restart_times = group.restart_times
+        self._held_members = group.held_members
+        self._rollout = group.rollout
+        self._trial = group.trial
+        self._ports = group.ports
+        self._previous_ports = group.previous_ports
+        self._offers = group.pending_balancer_offers
+        self._error_rate_monitor = group.error_rate_monitor
+        self._must_stop_old_processes_first = group.must_stop_old_processes_first
+        self._has_completed = group.has_completed
+        self._successful_runs = group.successful_runs
+        self._fingerprints_without_secrets = group.fingerprints_without_secrets
+        self._has_time_limit = group.has_run_blocked_config_change
+        self._is_supervised = group.is_supervised
+
+        # What lasts for this transition only
         self._effects: list[Effect] = []
         self._unhandled_member_exit_notices: list[MemberNoticeToAgent] = []
         self._idle_members: set[str] = set()
         self._process_ids_offered_by_balancers: set[str] = set()
         """The ids of the processes that all balancers have just confirmed they offer to clients."""
-        self._errors_of_processes_never_offered: dict[str, str] = {}
+        self._offer_errors: dict[str, str] = {}
         """The error message for each new process that the balancers have not offered within the time limit."""
         self._successors_awaiting_offer: set[str] = set()
         """The members whose successor is ready, and takes over as soon as the balancers offer it."""
         self._is_job_run_due = False
         self._now = now
-        self._supervision_settings = rules
-        self._random_number_for_jitter = draw
-        self._remaining_allowed_starts = free_starts
+        self._rules = rules
+        self._draw = draw
+        self._free_starts = free_starts
 
-    def build_result(self) -> AgentStateAndEffects:
-        group = replace(self._agent_state, members=self._members, successors=MappingProxyType(self._successors))
-        return group, tuple(self._effects)
+    def _build_state(self) -> AgentState:
+        return replace(
+            self._before,
+            members=self._members,
+            successors=MappingProxyType(self._successors),
+            configured_fingerprints=self._configured,
+            phase=self._phase,
+            reason=self._reason,
+            can_start_members=self._can_start_members,
+            dependencies=self._dependencies,
+            retired_incarnations=self._retired_incarnations,
+            restart_times=self._restart_times,
+            held_members=self._held_members,
+            rollout=self._rollout,
+            trial=self._trial,
+            ports=self._ports,
+            previous_ports=self._previous_ports,
+            pending_balancer_offers=self._offers,
+            error_rate_monitor=self._error_rate_monitor,
+            must_stop_old_processes_first=self._must_stop_old_processes_first,
+            has_completed=self._has_completed,
+            successful_runs=self._successful_runs,
+            fingerprints_without_secrets=self._fingerprints_without_secrets,
+            has_run_blocked_config_change=self._has_time_limit,
+            is_supervised=self._is_supervised,
+            settles_at=self._find_settle_time(),
+            rollout_delay_ends_at=min(self._list_rollout_delay_ends().values(), default=None),
+        )
 
     def store_member_state_and_effects(
         self, step: tuple[SupervisedMember, tuple[Effect | MemberNoticeToAgent, ...]]
@@ -250,25 +290,23 @@ class _AgentStateTransition:
     def _find_process(self, name: str) -> SupervisedMember | None:
         return self._members.get(name) or self._successors.get(strip_successor_suffix(name))
 
-    def _send_event_to_member_state_machines(self, names: Iterable[str], fact: MemberEvent) -> None:
+    def _dispatch(self, names: Iterable[str], fact: MemberEvent) -> None:
         """Pass an event to the state machine of each named member, and record the results."""
         for name in names:
             if (member := self._find_process(name)) is not None:
                 self.store_member_state_and_effects(
-                    lifecycle.decide_member(
-                        member, fact, self._now, self.choose_rules(member), self._random_number_for_jitter
-                    )
+                    lifecycle.decide_member(member, fact, self._now, self.choose_rules(member), self._draw)
                 )
 
     def choose_rules(self, member: SupervisedMember) -> MemberRules:
-        rules, change = self._supervision_settings, self._agent_state.trial
+        rules, change = self._rules, self._trial
         if rules.failure_threshold == NEVER and not change.is_proven and change.is_process_running_new_spec(member):
             # Otherwise the change would wait for it without end.
             rules = replace(rules, failure_threshold=1)
-        return replace(rules, is_dependency_away=True) if self._agent_state.dependencies.away else rules
+        return replace(rules, is_dependency_away=True) if self._dependencies.away else rules
 
     def _enter_phase(self, phase: AgentPhase, reason: str) -> None:
-        self._agent_state = replace(self._agent_state, phase=phase, reason=reason)
+        self._phase, self._reason = phase, reason
 
     # Events
 
@@ -277,12 +315,12 @@ class _AgentStateTransition:
             case AgentStartRequested():
                 self._start_all_members(event)
             case MemberStartsAllowed():
-                self._agent_state = replace(self._agent_state, can_start_members=True)
-                if self._agent_state.phase is AgentPhase.WAITING:
+                self._can_start_members = True
+                if self._phase is AgentPhase.WAITING:
                     self._enter_phase(AgentPhase.RUNNING, "")
             case MemberStartsBlocked():
-                self._agent_state = replace(self._agent_state, can_start_members=False)
-                if self._agent_state.phase in {AgentPhase.RUNNING, AgentPhase.WAITING}:
+                self._can_start_members = False
+                if self._phase in {AgentPhase.RUNNING, AgentPhase.WAITING}:
                     self._enter_phase(AgentPhase.WAITING, event.reason)
             case Dependencies():
                 self._update_dependencies(event)
@@ -291,9 +329,7 @@ class _AgentStateTransition:
             case AgentStopRequested():
                 self._enter_phase(AgentPhase.STOPPING, event.reason)
                 stopped = [member.member_id for member in self._members_and_successors]
-                self._send_event_to_member_state_machines(
-                    stopped, StopRequested(reason=event.reason, force=event.force)
-                )
+                self._dispatch(stopped, StopRequested(reason=event.reason, force=event.force))
             case AgentRestartRequested():
                 self._replace_all_members(event)
             case AgentSpecChanged():
@@ -305,17 +341,12 @@ class _AgentStateTransition:
                     self._restart_members([event.member_id], event.reason, by_hand=True)
             case RollingRestartRequested():
                 names = tuple(name for name in event.members if self._prepare_manual_start(name))
-                rollout = Rollout(
-                    reason=event.reason,
-                    remaining_members=names,
-                    rolling_restart_count=self._agent_state.rollout.rolling_restart_count + 1,
-                )
-                self._agent_state = replace(self._agent_state, rollout=rollout, must_stop_old_processes_first=False)
+                count = self._rollout.rolling_restart_count + 1
+                self._rollout = Rollout(reason=event.reason, remaining_members=names, rolling_restart_count=count)
+                self._must_stop_old_processes_first = False
             case JobRunDue():
                 self._is_job_run_due = True
-                self._send_event_to_member_state_machines(
-                    list(self._agent_state.configured_fingerprints), StartRequested(reason=event.reason)
-                )
+                self._dispatch(list(self._configured), StartRequested(reason=event.reason))
             case OfferAnswersReceived():
                 self._handle_is_offered_query_answers(event)
             case CallCountsReceived():
@@ -323,22 +354,19 @@ class _AgentStateTransition:
             case DeadlineCheckDue():
                 seconds = (each for each in self._successors.values() if get_deadline(each) <= self._now)
                 due = [each.member_id for each in itertools.chain(self._members.select_due(self._now), seconds)]
-                self._send_event_to_member_state_machines(due, DeadlinePassed())
+                self._dispatch(due, DeadlinePassed())
             case _:
                 assert_never(event)
-
-    @property
-    def _replacement_reason(self) -> str:
-        return self._agent_state.trial.replacement_reason
 
     @property
     def _members_and_successors(self) -> tuple[SupervisedMember, ...]:
         return *self._members.values(), *self._successors.values()
 
     def _start_all_members(self, event: AgentStartRequested) -> None:
-        continues = self._agent_state.is_supervised and self._agent_state.phase is not AgentPhase.STOPPING
-        self._agent_state = replace(self._agent_state, can_start_members=event.can_start_members, is_supervised=True)
-        if event.is_fresh_launch and continues and self._agent_state.phase is AgentPhase.DONE:
+        continues = self._is_supervised and self._phase is not AgentPhase.STOPPING
+        self._can_start_members = event.can_start_members
+        self._is_supervised = True
+        if event.is_fresh_launch and continues and self._phase is AgentPhase.DONE:
             return
         if event.is_fresh_launch:
             # A member that was lost with the cluster has not failed, so it does not back off either.
@@ -347,34 +375,35 @@ class _AgentStateTransition:
             if continues:
                 down = [m for m in down if not _is_stopped_on_purpose(m)]
             else:
-                self._agent_state = replace(self._agent_state, has_completed=False)
-                self._send_event_to_member_state_machines(list(self._members), UndrainRequested(reason="cluster start"))
-            names = [m.member_id for m in down if m.member_id in self._agent_state.configured_fingerprints]
-            self._send_event_to_member_state_machines(names, StartRequested(reason="cluster start"))
-            self._agent_state = replace(self._agent_state, restart_times=())
-        if event.is_fresh_launch or self._agent_state.phase in {AgentPhase.WAITING, AgentPhase.RUNNING}:
+                self._has_completed = False
+                self._dispatch(list(self._members), UndrainRequested(reason="cluster start"))
+            names = [m.member_id for m in down if m.member_id in self._configured]
+            self._dispatch(names, StartRequested(reason="cluster start"))
+            self._restart_times = ()
+        if event.is_fresh_launch or self._phase in {AgentPhase.WAITING, AgentPhase.RUNNING}:
             self._set_phase_to_running_or_waiting()
 
     def _update_dependencies(self, new: Dependencies) -> None:
-        old, self._agent_state = self._agent_state.dependencies, replace(self._agent_state, dependencies=new)
+        old, self._dependencies = self._dependencies, new
         if not set(old.away).issubset(new.away):
             self._retry(RetryRequested(reason="tried again, because a dependency is back"))
         if new.is_suspected and not old.is_suspected:
-            self._send_event_to_member_state_machines(list(self._members), DependantFailed())
+            self._dispatch(list(self._members), DependantFailed())
 
     def _retry(self, event: RetryRequested) -> None:
         """Forgive all failures, also of members that were given up: an outage is seen only after it has begun."""
-        if self._agent_state.phase in {AgentPhase.STOPPING, AgentPhase.DONE}:
+        if self._phase in {AgentPhase.STOPPING, AgentPhase.DONE}:
             return
         self._resume_given_up_or_done_agent()
-        self._agent_state = replace(self._agent_state, restart_times=())
-        self._send_event_to_member_state_machines(list(self._agent_state.configured_fingerprints), event)
+        self._restart_times = ()
+        self._dispatch(list(self._configured), event)
 
     def _replace_all_members(self, event: AgentRestartRequested) -> None:
-        if self._agent_state.phase is AgentPhase.STOPPING:
+        if self._phase is AgentPhase.STOPPING:
             return
-        names = [name for name in self._members if name in self._agent_state.configured_fingerprints]
-        self._agent_state = replace(self._agent_state, restart_times=(), held_members=frozenset(names))
+        names = [name for name in self._members if name in self._configured]
+        self._restart_times = ()
+        self._held_members = frozenset(names)
         self._set_phase_to_running_or_waiting()
         self._restart_members(names, event.reason)
 
@@ -383,43 +412,35 @@ class _AgentStateTransition:
         for name in names:
             live = self._members[name].state in LIVE_STATES
             if live and not self._members[name].should_run:
-                self._send_event_to_member_state_machines([name], StartRequested(reason=reason))
+                self._dispatch([name], StartRequested(reason=reason))
             again = ReplaceRequested(reason=reason, is_by_operator=by_hand) if live else StartRequested(reason=reason)
-            self._send_event_to_member_state_machines([name], again)
+            self._dispatch([name], again)
 
     def _apply_new_member_configuration(self, event: AgentSpecChanged) -> None:
         # A job that becomes a service no longer waits for its time.
-        jobs = [
-            name
-            for name, before in self._agent_state.configured_fingerprints.items()
-            if before.startswith(JOB_FINGERPRINT_PREFIX)
-        ]
-        released = event.members_stopped_for_conflict - self._agent_state.trial.members_stopped_for_conflict
-        if event.change_number == self._agent_state.trial.change_number:
+        jobs = [name for name, before in self._configured.items() if before.startswith(JOB_FINGERPRINT_PREFIX)]
+        released = event.members_stopped_for_conflict - self._trial.members_stopped_for_conflict
+        if event.change_number == self._trial.change_number:
             self._promote_successors_early(released)
         else:
-            self._agent_state = replace(self._agent_state, error_rate_monitor=CallMonitorState())
-        change = trial.begin_trial(self._agent_state.trial, self._members, event.trial, self._now)
-        self._agent_state = replace(
-            self._agent_state,
-            trial=change,
-            ports=event.ports,
-            previous_ports=event.previous_ports,
-            fingerprints_without_secrets=event.fingerprints_without_secrets,
-            must_stop_old_processes_first=False,
-        )
+            self._error_rate_monitor = CallMonitorState()
+        self._trial = trial.begin_trial(self._trial, self._members, event.trial, self._now)
+        self._ports = event.ports
+        self._previous_ports = event.previous_ports
+        self._fingerprints_without_secrets = event.fingerprints_without_secrets
+        self._must_stop_old_processes_first = False
         has_new = self._set_configured_members(
-            change.fingerprints_to_run_now,
+            self._trial.fingerprints_to_run_now,
             added_reason=event.reason_for_added_members,
             first_reason=event.reason_for_first_members,
             removed_reason=STOPPED_TO_FREE_PORT_OR_DATA_REASON if released else event.reason_for_removed_members,
         )
-        self._send_event_to_member_state_machines(list(self._agent_state.configured_fingerprints), RulesChanged())
-        if self._agent_state.phase in {AgentPhase.STOPPING, AgentPhase.DONE}:
+        self._dispatch(list(self._configured), RulesChanged())
+        if self._phase in {AgentPhase.STOPPING, AgentPhase.DONE}:
             return
-        if not self._supervision_settings.is_job:
-            self._send_event_to_member_state_machines(
-                [name for name in jobs if name in self._agent_state.configured_fingerprints],
+        if not self._rules.is_job:
+            self._dispatch(
+                [name for name in jobs if name in self._configured],
                 StartRequested(reason=event.reason_for_added_members),
             )
         self._restart_down_members_if_changed(has_new=has_new)
@@ -428,13 +449,13 @@ class _AgentStateTransition:
 
     def _restore_moved_state(self, name: str, moved: MovedMemberState) -> None:
         """Give a floating member the state that it had on its previous host, unless it has been started here."""
-        member, fingerprint = self._members.get(name), self._agent_state.configured_fingerprints.get(name)
+        member, fingerprint = self._members.get(name), self._configured.get(name)
         if member is None or fingerprint is None or member.incarnation != member.last_incarnation_before_removal:
             return
         if moved.drained:
-            self._send_event_to_member_state_machines([name], DrainRequested(reason=moved.drained))
+            self._dispatch([name], DrainRequested(reason=moved.drained))
         if moved.stopped:
-            self._send_event_to_member_state_machines([name], StopRequested(reason=moved.stopped))
+            self._dispatch([name], StopRequested(reason=moved.stopped))
             self._store_member(replace(self._members[name], completed=moved.completed, fingerprint=fingerprint))
 
     def _promote_successors_early(self, names: AbstractSet[str]) -> None:
@@ -443,7 +464,7 @@ class _AgentStateTransition:
         Another member needs the port or the data of their old processes. Nothing happens unless the new configuration
         has proven to work.
         """
-        change = self._agent_state.trial
+        change = self._trial
         for name in filter(self._is_successor_for_change, sorted(names) if change.is_proven else ()):
             successor, member = self._successors.get(name), self._members.get(name)
             if (
@@ -469,30 +490,28 @@ class _AgentStateTransition:
         others = {name: member for name, member in self._members.items() if name not in configured_members}
         # A new map also drops the results of the queries about the previous configuration.
         self._members = MemberMap({name: new.get(name) or self._members[name] for name in configured_members} | others)
-        self._agent_state = replace(self._agent_state, configured_fingerprints=configured_members)
+        self._configured = configured_members
         back = [name for name in configured_members if not self._members[name].configured]
         for name in (*back, *others):
             self._store_member(replace(self._members[name], configured=name in configured_members))
-        self._send_event_to_member_state_machines(others, StopRequested(reason=removed_reason))
-        if self._agent_state.phase is AgentPhase.DONE:
-            self._send_event_to_member_state_machines(
-                new, StopRequested(reason=f"auto shutdown: {self._agent_state.reason}")
-            )
-        elif self._agent_state.phase is not AgentPhase.STOPPING:
-            self._send_event_to_member_state_machines(back, StartRequested(reason=added_reason))
+        self._dispatch(others, StopRequested(reason=removed_reason))
+        if self._phase is AgentPhase.DONE:
+            self._dispatch(new, StopRequested(reason=f"auto shutdown: {self._reason}"))
+        elif self._phase is not AgentPhase.STOPPING:
+            self._dispatch(back, StartRequested(reason=added_reason))
         return bool(new or back)
 
     def _create_member(self, name: str, added_reason: str, first_reason: str) -> SupervisedMember:
-        previous = self._agent_state.trial.last_good_fingerprints
+        previous = self._trial.last_good_fingerprints
         reason = added_reason if self._members or (previous is not None and name not in previous) else first_reason
-        last = self._agent_state.retired_incarnations.get(name, 0)
+        last = self._retired_incarnations.get(name, 0)
         return SupervisedMember(
             member_id=name, reason=reason, since=self._now, incarnation=last, last_incarnation_before_removal=last
         )
 
     def _restart_down_members_if_changed(self, *, has_new: bool) -> None:
         """Start members again that had failed or completed, if their launch settings have since changed."""
-        configured = {} if self._supervision_settings.is_one_off else self._agent_state.configured_fingerprints
+        configured = {} if self._rules.is_one_off else self._configured
         changed = [n for n, m in self._members.items() if n in configured and m.process is None and m.fingerprint]
         changed = [name for name in changed if self._members[name].fingerprint != configured[name]]
         if changed or has_new:
@@ -500,20 +519,18 @@ class _AgentStateTransition:
         failed = {MemberState.FAILED, MemberState.BACKING_OFF}
         down = (self._members[name] for name in changed)
         retry = [m.member_id for m in down if m.state in failed or m.completed or m.has_failed_without_restart]
-        self._send_event_to_member_state_machines(retry, StartRequested(reason=self._replacement_reason))
+        self._dispatch(retry, StartRequested(reason=self._trial.replacement_reason))
 
     def _handle_member_event(self, event: MemberEventReported) -> None:
         if event.member_id not in self._members:
             name, fact = strip_successor_suffix(event.member_id), event.fact
             # During a change, the plan has released any other member that has the port.
-            if isinstance(fact, PortHeldByMember) and (
-                fact.holding_member == name or not self._agent_state.trial.is_in_progress
-            ):
+            if isinstance(fact, PortHeldByMember) and (fact.holding_member == name or not self._trial.is_in_progress):
                 reason = f"port {fact.port} is in use, and cannot be shared"
                 self._fall_back_to_stop_then_start(name, fact.incarnation, reason)
             elif isinstance(fact, SpawnFailed) and fact.must_stop_first:
                 self._fall_back_to_stop_then_start(name, fact.incarnation, fact.reason)
-            self._send_event_to_member_state_machines([event.member_id], event.fact)
+            self._dispatch([event.member_id], event.fact)
             return
         if isinstance(event.fact, StartRequested) and not self._prepare_manual_start(event.member_id):
             return
@@ -523,47 +540,41 @@ class _AgentStateTransition:
         ):
             self._idle_members.add(event.member_id)
         if isinstance(event.fact, StartDeferred) and event.fact.outdated_holder:
-            self._send_event_to_member_state_machines(
-                [event.fact.outdated_holder], ReplaceRequested(reason=self._replacement_reason)
-            )
+            self._dispatch([event.fact.outdated_holder], ReplaceRequested(reason=self._trial.replacement_reason))
         if isinstance(event.fact, StopRequested):
-            self._agent_state = replace(
-                self._agent_state, rollout=rolling.remove_from_rollout(self._agent_state.rollout, event.member_id)
-            )
-        self._send_event_to_member_state_machines([event.member_id], event.fact)
+            self._rollout = rolling.remove_from_rollout(self._rollout, event.member_id)
+        self._dispatch([event.member_id], event.fact)
 
     def _fall_back_to_stop_then_start(self, name: str, incarnation: int, reason: str) -> None:
         """Cancel a successor that needs its member's port or socket, and stop the member first instead."""
         successor = self._successors.get(name)
         if successor is None or successor.incarnation != incarnation:
             return
-        by_hand = name in self._agent_state.rollout.restarting_members
-        rollout = rolling.requeue_member(self._agent_state.rollout, name) if by_hand else self._agent_state.rollout
-        self._agent_state = replace(self._agent_state, rollout=rollout, must_stop_old_processes_first=True)
+        if name in self._rollout.restarting_members:
+            self._rollout = rolling.requeue_member(self._rollout, name)
+        self._must_stop_old_processes_first = True
         self._stop_successor(name, reason)
-        self._send_event_to_member_state_machines(
-            [to_successor_id(name)], SpawnFailed(incarnation=incarnation, reason="the member ends first")
-        )
+        self._dispatch([to_successor_id(name)], SpawnFailed(incarnation=incarnation, reason="the member ends first"))
 
     def _prepare_manual_start(self, name: str) -> bool:
         """Return whether an operator may start a member, and if so resume an agent that has ended."""
-        if self._agent_state.phase is AgentPhase.STOPPING or name not in self._agent_state.configured_fingerprints:
+        if self._phase is AgentPhase.STOPPING or name not in self._configured:
             return False
         self._resume_given_up_or_done_agent()
         return True
 
     def _resume_given_up_or_done_agent(self) -> None:
-        if self._agent_state.phase in {AgentPhase.GAVE_UP, AgentPhase.DONE}:
+        if self._phase in {AgentPhase.GAVE_UP, AgentPhase.DONE}:
             self._set_phase_to_running_or_waiting()
-            self._agent_state = replace(self._agent_state, restart_times=())
+            self._restart_times = ()
 
     def _set_phase_to_running_or_waiting(self) -> None:
-        self._enter_phase(AgentPhase.RUNNING if self._agent_state.can_start_members else AgentPhase.WAITING, "")
+        self._enter_phase(AgentPhase.RUNNING if self._can_start_members else AgentPhase.WAITING, "")
 
     # The consequences for the other members
 
-    def apply_supervision_rules(self) -> None:
-        """Apply the agent-wide supervision rules after the events, and start the members that are due.
+    def finish(self) -> AgentStateAndEffects:
+        """Apply the agent-wide rules after the events, start the members that are due, and return the result.
 
         The rules are the strategy, the intensity, auto shutdown and recycling.
         """
@@ -573,26 +584,22 @@ class _AgentStateTransition:
                 self._handle_member_notice(notice)
         self._allow_sibling_restart_once_stopped()
         self._fail_members_not_offered_in_time()
-        if self._supervision_settings.is_one_off:
+        if self._rules.is_one_off:
             self._advance_one_off_step()
         else:
             self._advance_configuration_trial()
         self._remove_ended_successors()
         self._advance_rolling_restart()
-        if self._agent_state.phase is AgentPhase.RUNNING:
+        if self._phase is AgentPhase.RUNNING:
             self._advance_rolling_replacement()
             self._cancel_unscheduled_job_start()
             self._start_pending_members()
-        configured = self._agent_state.configured_fingerprints
-        gone = [each.member_id for each in self._members.select_by_configuration(_is_gone, configured)]
-        self._remember_last_incarnation_numbers({name: self._find_highest_incarnation(name) for name in gone})
+        gone = [each.member_id for each in self._members.select_by_configuration(_is_gone, self._configured)]
+        self._retire_incarnations(gone)
         for name in gone:
             self._members = index_members(self._members.remove_entry(name))
         self._choose_processes_to_ask_balancers_about()
-        self._update_settle_time()
-        delay_ends_at = min(self._list_rollout_delay_ends().values(), default=None)
-        if delay_ends_at != self._agent_state.rollout_delay_ends_at:
-            self._agent_state = replace(self._agent_state, rollout_delay_ends_at=delay_ends_at)
+        return self._build_state(), tuple(self._effects)
 
     def _sort_notices(self, notices: list[MemberNoticeToAgent]) -> list[MemberNoticeToAgent]:
         """Sort ends of the same moment by the specification's order, which decides whose strategy comes first."""
@@ -602,7 +609,7 @@ class _AgentStateTransition:
         return sorted(notices, key=lambda each: positions[each.member_id])
 
     def _list_rollout_delay_ends(self) -> dict[str, float]:
-        return rolling.list_rollout_delay_ends(self._members, self._now, self._supervision_settings.rollout_delay_s)
+        return rolling.list_rollout_delay_ends(self._members, self._now, self._rules.rollout_delay_s)
 
     def _remove_ended_successors(self) -> None:
         """Remove the successors and replaced processes that have ended, so that new successors can start."""
@@ -610,22 +617,20 @@ class _AgentStateTransition:
             name for name, other in self._successors.items() if not other.should_run and other.state in TERMINAL_STATES
         ]
         # The next process of the member must have a number that no other process had.
-        self._remember_last_incarnation_numbers({name: self._find_highest_incarnation(name) for name in ended})
+        self._retire_incarnations(ended)
         for name in ended:
             del self._successors[name]
 
-    def _remember_last_incarnation_numbers(self, incarnations: Mapping[str, int]) -> None:
-        if incarnations:
-            self._agent_state = replace(
-                self._agent_state,
-                retired_incarnations=MappingProxyType({**self._agent_state.retired_incarnations, **incarnations}),
-            )
+    def _retire_incarnations(self, names: list[str]) -> None:
+        if names:
+            highest = {name: self._find_highest_incarnation(name) for name in names}
+            self._retired_incarnations = MappingProxyType({**self._retired_incarnations, **highest})
 
     def _handle_member_notice(self, notice: MemberNoticeToAgent) -> None:
-        if self._agent_state.phase not in {AgentPhase.RUNNING, AgentPhase.WAITING}:
+        if self._phase not in {AgentPhase.RUNNING, AgentPhase.WAITING}:
             return
-        change, member = self._agent_state.trial, self._members[notice.member_id]
-        if change.is_member_running_new_spec(member) and (
+        change, member = self._trial, self._members[notice.member_id]
+        if change.is_process_running_new_spec(member) and (
             not isinstance(notice, MemberEndedWithoutRestart) or change.has_member_exited_before_proof(member)
         ):
             self._handle_member_failure_during_trial(notice)
@@ -634,10 +639,7 @@ class _AgentStateTransition:
             case MemberFailedAndWillRestart():
                 self._handle_restart_due(notice)
             case MemberGaveUp():
-                if (
-                    self._supervision_settings.essential
-                    or self._supervision_settings.strategy is not Strategy.ONE_FOR_ONE
-                ):
+                if self._rules.essential or self._rules.strategy is not Strategy.ONE_FOR_ONE:
                     self._give_up(f"{notice.member_id}: {notice.reason}")
             case MemberEndedWithoutRestart():
                 self._handle_member_done(notice)
@@ -650,28 +652,25 @@ class _AgentStateTransition:
         The restart strategy applies only to members that also run the new configuration. The others still run the last
         good one, and are not restarted.
         """
-        if isinstance(notice, MemberFailedAndWillRestart) and notice.member_id not in self._agent_state.held_members:
-            tried = (
-                n
-                for n in self._list_siblings_to_restart(notice.member_id)
-                if self._agent_state.trial.is_member_running_new_spec(self._members[n])
-            )
-            self._restart_with_siblings(notice.member_id, list(tried))
+        if isinstance(notice, MemberFailedAndWillRestart) and notice.member_id not in self._held_members:
+            siblings = self._list_siblings_to_restart(notice.member_id)
+            tried = [name for name in siblings if self._trial.is_process_running_new_spec(self._members[name])]
+            self._restart_with_siblings(notice.member_id, tried)
 
     def _handle_restart_due(self, notice: MemberFailedAndWillRestart) -> None:
-        if notice.member_id in self._agent_state.held_members:
+        if notice.member_id in self._held_members:
             # It is part of a common restart that is already under way and already counted.
             return
-        intensity = self._supervision_settings.intensity
-        if intensity is not None and not self._agent_state.dependencies.away:
-            recent = (*intensity.recent(self._agent_state.restart_times, self._now), self._now)
-            self._agent_state = replace(self._agent_state, restart_times=recent)
+        intensity = self._rules.intensity
+        if intensity is not None and not self._dependencies.away:
+            recent = (*intensity.recent(self._restart_times, self._now), self._now)
+            self._restart_times = recent
             if len(recent) > intensity.limit:
                 within = f"{len(recent)} restarts within {intensity.period_s:g} s (limit {intensity.limit})"
                 own = StopRequested(
                     reason=f"{notice.reason}; given up after {within}", state_after_stop=MemberState.FAILED
                 )
-                self._send_event_to_member_state_machines([notice.member_id], own)
+                self._dispatch([notice.member_id], own)
                 self._give_up(f"{notice.member_id}: {notice.reason}; {within}")
                 return
         self._restart_with_siblings(notice.member_id, self._list_siblings_to_restart(notice.member_id))
@@ -679,47 +678,35 @@ class _AgentStateTransition:
     def _restart_with_siblings(self, name: str, companions: list[str]) -> None:
         if not companions:
             return
-        self._agent_state = replace(
-            self._agent_state, held_members=self._agent_state.held_members | {name} | frozenset(companions)
-        )
-        reason = f"restarted with {name} ({self._supervision_settings.strategy.value})"
-        self._send_event_to_member_state_machines(reversed(companions), ReplaceRequested(reason=reason))
+        self._held_members = self._held_members.union([name], companions)
+        reason = f"restarted with {name} ({self._rules.strategy.value})"
+        self._dispatch(reversed(companions), ReplaceRequested(reason=reason))
 
     def _list_siblings_to_restart(self, name: str) -> list[str]:
         """Return the members that the restart strategy restarts together with the member `name`.
 
         Members that are stopped or given up are left out.
         """
-        if self._supervision_settings.strategy is Strategy.ONE_FOR_ONE:
-            return []
-        order = list(self._members)
-        others = (
-            order if self._supervision_settings.strategy is Strategy.ONE_FOR_ALL else order[order.index(name) + 1 :]
-        )
+        siblings = (self._members[other] for other in self._rules.strategy.list_companions(name, self._members))
         # A member that failed by itself is still wanted, so its state counts, too.
-        active = {n for n, member in self._members.items() if member.should_run and member.state not in TERMINAL_STATES}
-        return [other for other in others if other != name and other in active]
+        return [each.member_id for each in siblings if each.should_run and each.state not in TERMINAL_STATES]
 
     def _give_up(self, reason: str) -> None:
         self._enter_phase(AgentPhase.GAVE_UP, reason)
-        self._agent_state = replace(self._agent_state, held_members=frozenset())
+        self._held_members = frozenset()
         # A member that failed by itself, or that an operator stopped, keeps its own reason.
         others = [m.member_id for m in self._members.values() if m.state not in TERMINAL_STATES and m.should_run]
-        self._send_event_to_member_state_machines(
-            others, StopRequested(reason=f"{reason}; agent given up", state_after_stop=MemberState.FAILED)
-        )
+        self._dispatch(others, StopRequested(reason=f"{reason}; agent given up", state_after_stop=MemberState.FAILED))
 
     def _handle_member_done(self, notice: MemberEndedWithoutRestart) -> None:
-        match self._supervision_settings.auto_shutdown:
+        match self._rules.auto_shutdown:
             case AutoShutdown.NEVER:
                 return
             case AutoShutdown.ALL_SIGNIFICANT if any(m.state not in TERMINAL_STATES for m in self._members.values()):
                 return
             case _:
                 self._enter_phase(AgentPhase.DONE, f"{notice.member_id} {notice.reason}")
-                self._send_event_to_member_state_machines(
-                    list(self._members), StopRequested(reason=f"auto shutdown: {self._agent_state.reason}")
-                )
+                self._dispatch(list(self._members), StopRequested(reason=f"auto shutdown: {self._reason}"))
 
     def _allow_sibling_restart_once_stopped(self) -> None:
         """Allow members that restart together (as in `one_for_all`) to start, once all have finished stopping.
@@ -728,41 +715,32 @@ class _AgentStateTransition:
         recorded their restart, so that they were never told to stop.
         """
         busy = {MemberState.DRAINING, MemberState.STOPPING, MemberState.BACKING_OFF}
-        held = [self._members[name] for name in self._agent_state.held_members if name in self._members]
+        held = [self._members[name] for name in self._held_members if name in self._members]
         if held and not any(member.state in busy for member in held):
-            self._agent_state = replace(self._agent_state, held_members=frozenset())
+            self._held_members = frozenset()
 
     def _advance_rolling_restart(self) -> None:
-        group = self._agent_state
-        progress = rolling.advance_rollout(
-            group.rollout, self._members, group.pending_balancer_offers.members_not_yet_offered
-        )
-        if progress.is_active and group.phase not in {AgentPhase.RUNNING, AgentPhase.WAITING}:
-            progress = rolling.abort_rollout(progress, group.reason or "the agent stops")
-        if progress != group.rollout:
-            self._agent_state = replace(group, rollout=progress)
+        self._rollout = rolling.advance_rollout(self._rollout, self._members, self._offers.members_not_yet_offered)
+        if self._rollout.is_active and self._phase not in {AgentPhase.RUNNING, AgentPhase.WAITING}:
+            self._rollout = rolling.abort_rollout(self._rollout, self._reason or "the agent stops")
 
     def _advance_rolling_replacement(self) -> None:
         """Replace the next members that are outdated, due for recycling or in a rolling restart.
 
         As many are replaced as the limits allow.
         """
-        if self._agent_state.held_members or not self._may_need_replacements():
+        if self._held_members or not self._may_need_replacements():
             return
         self._try_new_health_check_on_one_member()
         goals = self._choose_desired_fingerprints()
-        left, by_hand = self._agent_state.rollout.remaining_members, self._agent_state.rollout.reason
+        left, by_hand = self._rollout.remaining_members, self._rollout.reason
         # A member without a process serves no clients, so it may start at once.
         down = [name for name in left if self._members[name].state not in HEALTH_CHECKED_STATES]
-        rollout = rolling.begin_member_restarts(self._agent_state.rollout, self._members, down)
-        self._send_event_to_member_state_machines(down, StartRequested(reason=by_hand))
-        limit = self._supervision_settings.max_unavailable
-        max_surge = 0 if self._agent_state.must_stop_old_processes_first else self._supervision_settings.max_surge
-        staying = (
-            self._agent_state.trial.new_fingerprints
-            if self._agent_state.trial.last_good_fingerprints is not None
-            else goals
-        )
+        rollout = rolling.begin_member_restarts(self._rollout, self._members, down)
+        self._dispatch(down, StartRequested(reason=by_hand))
+        limit = self._rules.max_unavailable
+        max_surge = 0 if self._must_stop_old_processes_first else self._rules.max_surge
+        staying = self._trial.new_fingerprints if self._trial.last_good_fingerprints is not None else goals
         choice = rolling.choose_replacements(
             # A member that has been given up, and that the change removes, must not hold up the others.
             {
@@ -776,33 +754,25 @@ class _AgentStateTransition:
             dict.fromkeys(rollout.remaining_members, by_hand),
             max_surge=max_surge,
             members_with_successor=frozenset(self._successors),
-            unconfirmed_members=self._agent_state.pending_balancer_offers.members_not_yet_offered,
+            unconfirmed_members=self._offers.members_not_yet_offered,
             recent_members=self._list_rollout_delay_ends().keys(),
-            outdated_reason=self._replacement_reason,
+            outdated_reason=self._trial.replacement_reason,
         )
         begun = {**choice.stop_first_members, **choice.successor_first_members}
         rollout = rolling.begin_member_restarts(
             rollout, self._members, [name for name in rollout.remaining_members if name in begun]
         )
-        failed = [
-            n
-            for n, m in self._members.items()
-            if m.state is MemberState.FAILED and n in self._agent_state.configured_fingerprints
-        ]
+        failed = [n for n, m in self._members.items() if m.state is MemberState.FAILED and n in self._configured]
         if not max_surge:
             rollout = rolling.abort_rollout_if_stuck(rollout, failed, limit)
-        self._agent_state = replace(self._agent_state, rollout=rollout)
-        left_to_change = self._agent_state.trial.list_pending_members()
+        self._rollout = rollout
+        left_to_change = self._trial.list_pending_members()
         self._assign_new_config_to_members(
-            n
-            for n in choice.stop_first_members
-            if n in left_to_change and goals[n] != self._agent_state.configured_fingerprints.get(n)
+            n for n in choice.stop_first_members if n in left_to_change and goals[n] != self._configured.get(n)
         )
         self._pause_rollout_until_members_offered([*down, *choice.stop_first_members])
         for name, reason in choice.stop_first_members.items():
-            self._send_event_to_member_state_machines(
-                [name], ReplaceRequested(reason=reason, is_by_operator=reason == by_hand)
-            )
+            self._dispatch([name], ReplaceRequested(reason=reason, is_by_operator=reason == by_hand))
         for name, reason in choice.successor_first_members.items():
             self._start_successor(name, reason)
         for name in choice.members_to_recycle_once_idle:
@@ -810,11 +780,10 @@ class _AgentStateTransition:
             self._effects.append(WatchForIdleProcess(member_id=name, incarnation=self._members[name].incarnation))
 
     def _may_need_replacements(self) -> bool:
-        group = self._agent_state
         return (
-            group.trial.last_good_fingerprints is not None
-            or bool(group.rollout.remaining_members)
-            or rolling.has_outdated_or_due_members(self._members, group.configured_fingerprints)
+            self._trial.last_good_fingerprints is not None
+            or bool(self._rollout.remaining_members)
+            or rolling.has_outdated_or_due_members(self._members, self._configured)
         )
 
     def _choose_desired_fingerprints(self) -> Mapping[str, str]:
@@ -823,17 +792,13 @@ class _AgentStateTransition:
         A member whose process has another hash is outdated. During a trial, this also starts the members that have no
         process with their new settings.
         """
-        change = self._agent_state.trial
-        if self._supervision_settings.is_one_off:
-            return self._exclude_members_from_replacement(self._agent_state.configured_fingerprints, self._members)
-        kept = {
-            name: port
-            for name, port in self._agent_state.previous_ports.items()
-            if name not in change.switch_time_by_member
-        }
+        change = self._trial
+        if self._rules.is_one_off:
+            return self._exclude_members_from_replacement(self._configured, self._members)
+        kept = {name: port for name, port in self._previous_ports.items() if name not in change.switch_time_by_member}
         blocked = (
-            ports.find_members_with_occupied_port(self._agent_state.ports, self._members_and_successors, kept)
-            if self._agent_state.ports
+            ports.find_members_with_occupied_port(self._ports, self._members_and_successors, kept)
+            if self._ports
             else frozenset[str]()
         )
         if change.last_good_fingerprints is not None:
@@ -848,12 +813,12 @@ class _AgentStateTransition:
             self._start_members_without_process(goals)
             return goals
         if not blocked:
-            return self._agent_state.configured_fingerprints
-        outdated = rolling.list_outdated_members(self._members, self._agent_state.configured_fingerprints)
+            return self._configured
+        outdated = rolling.list_outdated_members(self._members, self._configured)
         if not self._successors and blocked.issuperset(outdated):
             # Each has the port of the next one.
-            self._send_event_to_member_state_machines(outdated, ReplaceRequested(reason=self._replacement_reason))
-        return self._exclude_members_from_replacement(self._agent_state.configured_fingerprints, blocked)
+            self._dispatch(outdated, ReplaceRequested(reason=self._trial.replacement_reason))
+        return self._exclude_members_from_replacement(self._configured, blocked)
 
     def _exclude_members_from_replacement(self, goals: Mapping[str, str], names: Iterable[str]) -> Mapping[str, str]:
         """Return the desired launch hashes `goals`, with the named members set to the hashes that they have now.
@@ -864,28 +829,28 @@ class _AgentStateTransition:
 
     def _cancel_unscheduled_job_start(self) -> None:
         """Keep a job's member from starting, unless it is time for one of the job's runs."""
-        if self._supervision_settings.is_job and not self._is_job_run_due:
+        if self._rules.is_job and not self._is_job_run_due:
             pending = [name for name, member in self._members.items() if member.state is MemberState.PENDING]
-            self._send_event_to_member_state_machines(pending, StopRequested(reason="waits for its time"))
+            self._dispatch(pending, StopRequested(reason="waits for its time"))
 
     def _start_pending_members(self) -> None:
         """Start pending members, up to the limit on concurrent starts."""
-        limit = self._supervision_settings.start_concurrency if self._supervision_settings.has_health_check else None
+        limit = self._rules.start_concurrency if self._rules.has_health_check else None
         starting = self._members.count(is_starting) + sum(map(is_starting, self._successors.values()))
         has_failed_members = any(self._select_processes(_is_waiting_after_failure))
         for member in self._select_processes(is_waiting_to_start):
             name = strip_successor_suffix(member.member_id)
             if limit is not None and starting >= limit:
                 return
-            if name in self._agent_state.held_members or name not in self._agent_state.configured_fingerprints:
+            if name in self._held_members or name not in self._configured:
                 continue
-            if self._remaining_allowed_starts is not None:
+            if self._free_starts is not None:
                 # Clients miss a member that has failed. All others can wait for a start slot.
-                if self._remaining_allowed_starts <= 0 and not has_failed_members:
+                if self._free_starts <= 0 and not has_failed_members:
                     return
-                if self._remaining_allowed_starts <= 0 and not member.consecutive_failures:
+                if self._free_starts <= 0 and not member.consecutive_failures:
                     continue
-                self._remaining_allowed_starts -= 1
+                self._free_starts -= 1
             self._start_pending_member(member)
             starting += 1
 
@@ -898,26 +863,22 @@ class _AgentStateTransition:
             self.store_member_state_and_effects(
                 (replace(member, incarnation=incarnation, last_incarnation_before_removal=retired), ())
             )
-        fingerprint = (
-            self._agent_state.configured_fingerprints[name]
-            if member.member_id == name
-            else self._find_fingerprint_for_successor(name)
-        )
-        self._send_event_to_member_state_machines([member.member_id], StartAdmitted(fingerprint=fingerprint))
+        fingerprint = self._configured[name] if member.member_id == name else self._find_fingerprint_for_successor(name)
+        self._dispatch([member.member_id], StartAdmitted(fingerprint=fingerprint))
 
     def _find_highest_incarnation(self, name: str) -> int:
         """Return the highest incarnation that any process of a member has had."""
         own = (
             member.incarnation for member in (self._members.get(name), self._successors.get(name)) if member is not None
         )
-        return max(*own, self._agent_state.retired_incarnations.get(name, 0), 0)
+        return max(*own, self._retired_incarnations.get(name, 0), 0)
 
     # A changed specification, and the successors beside members
 
     def _update_configuration_trial(self, new_trial: Trial) -> None:
-        if new_trial is (before := self._agent_state.trial):
+        if new_trial is (before := self._trial):
             return
-        self._agent_state = replace(self._agent_state, trial=new_trial)
+        self._trial = new_trial
         if (
             new_trial.last_good_fingerprints is not None
             and new_trial.switch_time_by_member is not before.switch_time_by_member
@@ -931,34 +892,28 @@ class _AgentStateTransition:
 
     def _find_fingerprint_for_successor(self, name: str) -> str:
         """Return the fingerprint of the launch settings that a member's successor is started with."""
-        return (
-            self._agent_state.trial.new_fingerprints[name]
-            if self._is_successor_for_change(name)
-            else self._agent_state.configured_fingerprints[name]
-        )
+        return self._trial.new_fingerprints[name] if self._is_successor_for_change(name) else self._configured[name]
 
     def _is_successor_for_change(self, name: str) -> bool:
         """Return whether a member's successor was started to try a changed configuration.
 
         The result is False for a successor of a rolling restart, which has the same settings as the old process.
         """
-        change = self._agent_state.trial
+        change = self._trial
         return (
             change.is_in_progress
-            and name not in self._agent_state.rollout.restarting_members
+            and name not in self._rollout.restarting_members
             and name in change.list_pending_members()
         )
 
     def _assign_new_config_to_members(self, names: Iterable[str]) -> None:
         """Make the named members, which are stopping or have no process, use the new configuration next."""
         if names := list(names):
-            change = trial.record_switch_to_new_spec(self._agent_state.trial, names, self._now, is_proven=False)
+            change = trial.record_switch_to_new_spec(self._trial, names, self._now, is_proven=False)
             up = (
                 n
                 for n in names
-                if self._supervision_settings.has_health_check
-                and n in self._members
-                and self._members[n].state in HEALTHY_STATES
+                if self._rules.has_health_check and n in self._members and self._members[n].state in HEALTHY_STATES
             )
             self._update_configuration_trial(
                 replace(change, members_serving_before_switch=change.members_serving_before_switch.union(up))
@@ -967,7 +922,7 @@ class _AgentStateTransition:
 
     def _start_members_without_process(self, goals: Mapping[str, str]) -> None:
         """Start the new members, and the members without a process, with the new specification."""
-        configured = self._agent_state.configured_fingerprints
+        configured = self._configured
         changed = (
             name for name, goal in goals.items() if goal != configured.get(name) and name not in self._successors
         )
@@ -979,7 +934,7 @@ class _AgentStateTransition:
         known = [name for name in names if name in self._members]
         self._assign_new_config_to_members(names)
         down = [name for name in known if self._members[name].state not in LIVE_STATES]
-        self._send_event_to_member_state_machines(down, StartRequested(reason=self._replacement_reason))
+        self._dispatch(down, StartRequested(reason=self._trial.replacement_reason))
 
     def _advance_one_off_step(self) -> None:
         """Advance a one-off step, such as a migration.
@@ -987,21 +942,16 @@ class _AgentStateTransition:
         Record whether its runs have succeeded or failed, stop those that exceed their time limit, and start those that
         are due.
         """
-        if self._agent_state.phase is AgentPhase.STOPPING:
+        if self._phase is AgentPhase.STOPPING:
             return
         self._judge_one_off_runs()
-        self._update_configuration_trial(one_off.apply_step_result_to_trial(self._agent_state.trial, self._members))
-        change, configured = self._agent_state.trial, self._agent_state.configured_fingerprints
+        self._update_configuration_trial(one_off.apply_step_result_to_trial(self._trial, self._members))
+        change, configured = self._trial, self._configured
         if configured and one_off.have_all_members_completed(configured, self._members):
-            self._agent_state = replace(self._agent_state, has_completed=True)
-        is_limited = one_off.is_run_time_limited(
-            change, self._members, had_time_limit=self._agent_state.has_run_blocked_config_change
-        )
-        self._agent_state = replace(self._agent_state, has_run_blocked_config_change=is_limited)
+            self._has_completed = True
+        self._has_time_limit = one_off.is_run_time_limited(change, self._members, had_time_limit=self._has_time_limit)
         late = [name for name, at in self._list_one_off_step_deadlines().items() if at <= self._now]
-        self._send_event_to_member_state_machines(
-            late, StopRequested(reason=one_off.describe_run_timeout(self._supervision_settings.max_run_s))
-        )
+        self._dispatch(late, StopRequested(reason=one_off.describe_run_timeout(self._rules.max_run_s)))
         if due := one_off.list_members_due_to_run(change, self._members):
             self._resume_given_up_or_done_agent()
             self._start_members_with_new_config(due)
@@ -1009,33 +959,29 @@ class _AgentStateTransition:
         for name, fingerprint in configured.items():
             if name in self._members and one_off.has_failed_with_outdated_settings(self._members[name], fingerprint):
                 self._resume_given_up_or_done_agent()
-                if self._agent_state.has_completed:
+                if self._has_completed:
                     self._store_member(one_off.restore_completed_state(self._members[name], self._now))
                 else:
-                    self._send_event_to_member_state_machines([name], StartRequested(reason=self._replacement_reason))
-        needs = self._agent_state.dependencies
+                    self._dispatch([name], StartRequested(reason=self._trial.replacement_reason))
+        needs = self._dependencies
         awaited = [
             name
             for name, member in self._members.items()
             if name in configured and (needs.is_suspected or (needs.is_awaited and not member.is_excused))
         ]
-        self._send_event_to_member_state_machines(awaited, FailedRunAwaited())
+        self._dispatch(awaited, FailedRunAwaited())
 
     def _judge_one_off_runs(self) -> None:
         """Remember the runs that have succeeded, and excuse the failures of such runs."""
-        group = self._agent_state
-        if new := one_off.list_successful_runs(self._members, group) - group.successful_runs:
-            self._agent_state = group = replace(group, successful_runs=group.successful_runs | new)
-        for member in list(self._members.values()):
+        if new := one_off.list_successful_runs(self._build_state()) - self._successful_runs:
+            self._successful_runs |= new
+        group = self._build_state()
+        for member in group.members.values():
             if (is_excused := one_off.is_failure_excused(member, group)) != member.is_excused:
                 self._store_member(replace(member, is_excused=is_excused))
 
     def _list_one_off_step_deadlines(self) -> dict[str, float]:
-        return (
-            one_off.list_run_deadlines(self._members, self._supervision_settings.max_run_s)
-            if self._agent_state.has_run_blocked_config_change
-            else {}
-        )
+        return one_off.list_run_deadlines(self._members, self._rules.max_run_s) if self._has_time_limit else {}
 
     def _start_successor(self, name: str, reason: str) -> None:
         """Start a successor, which is a new process that replaces a member as soon as it serves."""
@@ -1053,14 +999,10 @@ class _AgentStateTransition:
 
         The previous check keeps running meanwhile.
         """
-        if not self._agent_state.trial.is_testing_new_health_check or self._successors:
+        if not self._trial.is_testing_new_health_check or self._successors:
             return
         for name, member in self._members.items():
-            if (
-                member.state in HEALTHY_STATES
-                and member.process is not None
-                and name in self._agent_state.configured_fingerprints
-            ):
+            if member.state in HEALTHY_STATES and member.process is not None and name in self._configured:
                 # The check does not own the process: whatever it finds, the process keeps running.
                 tried = SupervisedMember(
                     member_id=to_successor_id(name),
@@ -1072,21 +1014,19 @@ class _AgentStateTransition:
                     port=member.port,
                     has_foreign_process=True,
                     fingerprint=member.fingerprint,
-                    state_deadline=self._now + self._supervision_settings.startup_deadline_s,
+                    state_deadline=self._now + self._rules.startup_deadline_s,
                 )
                 self._successors[name] = tried
                 self._effects.append(StartProbe(member_id=tried.member_id, incarnation=tried.incarnation))
                 return
         if not any(
-            trial.is_serving_or_starting(self._members[name])
-            for name in self._agent_state.configured_fingerprints
-            if name in self._members
+            trial.is_serving_or_starting(self._members[name]) for name in self._configured if name in self._members
         ):
             # Nobody serves by the previous check, so the new one may be the remedy.
-            self._update_configuration_trial(replace(self._agent_state.trial, is_proven=True))
+            self._update_configuration_trial(replace(self._trial, is_proven=True))
 
     def _evaluate_changed_health_check(self, name: str, trial_process: SupervisedMember) -> None:
-        change, member = self._agent_state.trial, self._members.get(name)
+        change, member = self._trial, self._members.get(name)
         failure = trial.find_process_failure(trial_process)
         if (
             member is None
@@ -1110,19 +1050,19 @@ class _AgentStateTransition:
         """
         waiting = {
             to_successor_id(name) for name in self._successors if self._needs_balancer_confirmation(name)
-        } | self._agent_state.pending_balancer_offers.members_not_yet_offered
+        } | self._offers.members_not_yet_offered
         change = trial.evaluate_trial(
-            self._agent_state.trial,
+            self._trial,
             self._members,
             self._successors,
             self._now,
-            self._supervision_settings.settle_time_s,
+            self._rules.settle_time_s,
             unconfirmed_ids=waiting,
         )
         self._update_configuration_trial(change)
         if (
             change.is_in_progress
-            and self._agent_state.phase is AgentPhase.GAVE_UP
+            and self._phase is AgentPhase.GAVE_UP
             and trial.count_pending_members(change, self._members)
         ):
             # The change may be the remedy.
@@ -1138,24 +1078,19 @@ class _AgentStateTransition:
 
     def _promote_or_stop_successor(self, name: str, successor: SupervisedMember) -> None:
         member = self._members.get(name)
-        if member is None or name not in self._agent_state.configured_fingerprints:
+        if member is None or name not in self._configured:
             self._stop_successor(name, "the member is no longer configured")
             return
-        change, by_hand = self._agent_state.trial, name in self._agent_state.rollout.restarting_members
-        verdict = successors.decide_successor_outcome(
+        change, by_hand = self._trial, name in self._rollout.restarting_members
+        outcome, reason = successors.decide_successor_outcome(
             successor, member, change, goal=self._find_fingerprint_for_successor(name), is_manual_restart=by_hand
         )
         # Without a trial or an operator, there is nothing that could fail. So both processes keep serving.
         may_fail = by_hand or self._is_successor_for_change(name)
-        if (
-            may_fail
-            and verdict.outcome in {SuccessorOutcome.WAITS, SuccessorOutcome.TAKES_OVER}
-            and to_successor_id(name) in self._errors_of_processes_never_offered
-        ):
-            verdict = SuccessorVerdict(
-                outcome=SuccessorOutcome.FAILED, reason=self._errors_of_processes_never_offered[to_successor_id(name)]
-            )
-        match verdict.outcome:
+        offer_error = self._offer_errors.get(to_successor_id(name))
+        if may_fail and offer_error and outcome in {SuccessorOutcome.WAITS, SuccessorOutcome.TAKES_OVER}:
+            outcome, reason = SuccessorOutcome.FAILED, offer_error
+        match outcome:
             case SuccessorOutcome.WAITS:
                 return
             case SuccessorOutcome.TAKES_OVER if self._needs_balancer_confirmation(name):
@@ -1163,26 +1098,19 @@ class _AgentStateTransition:
             case SuccessorOutcome.TAKES_OVER:
                 self._switch_to_successor(name)
             case SuccessorOutcome.NOT_NEEDED:
-                self._stop_successor(name, verdict.reason)
+                self._stop_successor(name, reason)
             case SuccessorOutcome.FAILED:
                 if self._is_successor_for_change(name):
-                    self._update_configuration_trial(trial.fail_trial(change, name, verdict.reason))
+                    self._update_configuration_trial(trial.fail_trial(change, name, reason))
                 if by_hand:
-                    what = (
-                        ""
-                        if to_successor_id(name) in self._errors_of_processes_never_offered
-                        else " did not serve after its restart"
-                    )
-                    why = f"{name}{what}: {verdict.reason}"
-                    self._agent_state = replace(
-                        self._agent_state, rollout=rolling.abort_rollout(self._agent_state.rollout, why)
-                    )
-                self._stop_successor(name, f"{verdict.reason}; the previous process keeps running")
+                    what = "" if offer_error else " did not serve after its restart"
+                    self._rollout = rolling.abort_rollout(self._rollout, f"{name}{what}: {reason}")
+                self._stop_successor(name, f"{reason}; the previous process keeps running")
             case _:
-                assert_never(verdict.outcome)
+                assert_never(outcome)
 
     def _stop_successor(self, name: str, reason: str) -> None:
-        self._send_event_to_member_state_machines([to_successor_id(name)], StopRequested(reason=reason))
+        self._dispatch([to_successor_id(name)], StopRequested(reason=reason))
 
     def _switch_to_successor(self, name: str) -> None:
         """Make a successor the member's process, and drain and stop the previous process."""
@@ -1191,61 +1119,39 @@ class _AgentStateTransition:
         self._successors[name] = replace(previous, member_id=to_successor_id(name))
         if self._is_successor_for_change(name):
             self._update_configuration_trial(
-                trial.record_switch_to_new_spec(self._agent_state.trial, [name], self._now, is_proven=True)
+                trial.record_switch_to_new_spec(self._trial, [name], self._now, is_proven=True)
             )
         if to_successor_id(name) not in self._process_ids_offered_by_balancers:
             self._pause_rollout_until_members_offered([name])
         self._effects.append(PromoteSuccessor(member_id=name))
-        if self._supervision_settings.has_health_check:
+        if self._rules.has_health_check:
             self._effects.append(StartProbe(member_id=name, incarnation=successor.incarnation))
         if previous.drained is not None:
-            self._send_event_to_member_state_machines([name], DrainRequested(reason=previous.drained))
+            self._dispatch([name], DrainRequested(reason=previous.drained))
         elif successor.port is not None:
             registered = RegisterMember(member_id=name, incarnation=successor.incarnation, port=successor.port)
             self._effects.append(registered)
         self._stop_successor(name, "its successor serves")
 
-    def _update_settle_time(self) -> None:
-        change = self._agent_state.trial
-        if self._supervision_settings.is_one_off:
-            at = min(self._list_one_off_step_deadlines().values(), default=None)
-        else:
-            at = trial.find_settle_time(
-                change, self._members, self._successors, self._supervision_settings.settle_time_s
-            )
-            # After the settling time, only the balancers' answer is missing.
-            at = (
-                None
-                if at is not None
-                and at <= self._now
-                and self._agent_state.pending_balancer_offers.process_ids_for_balancer_query
-                else at
-            )
-        if at != self._agent_state.settles_at:
-            self._agent_state = replace(self._agent_state, settles_at=at)
+    def _find_settle_time(self) -> float | None:
+        if self._rules.is_one_off:
+            return min(self._list_one_off_step_deadlines().values(), default=None)
+        at = trial.find_settle_time(self._trial, self._members, self._successors, self._rules.settle_time_s)
+        # After the settling time, only the balancers' answer is missing.
+        return None if at is not None and at <= self._now and self._offers.process_ids_for_balancer_query else at
 
     # What the balancers offer
 
-    def _store_balancer_confirmation_state(self, new_offers: PendingOffers) -> None:
-        if new_offers is not self._agent_state.pending_balancer_offers:
-            self._agent_state = replace(self._agent_state, pending_balancer_offers=new_offers)
-
     def _pause_rollout_until_members_offered(self, names: list[str]) -> None:
         """Make the rollout wait until the balancers offer the new processes of these members to clients."""
-        if names and self._supervision_settings.balancer_offer_timeout_s is not None:
-            self._store_balancer_confirmation_state(
-                replace(
-                    self._agent_state.pending_balancer_offers,
-                    members_not_yet_offered=self._agent_state.pending_balancer_offers.members_not_yet_offered.union(
-                        names
-                    ),
-                )
-            )
+        if names and self._rules.balancer_offer_timeout_s is not None:
+            unconfirmed = self._offers.members_not_yet_offered.union(names)
+            self._offers = replace(self._offers, members_not_yet_offered=unconfirmed)
 
     def _needs_balancer_confirmation(self, name: str) -> bool:
         """Return whether a member's successor must still be confirmed as offered by the balancers."""
         if (
-            self._supervision_settings.balancer_offer_timeout_s is None
+            self._rules.balancer_offer_timeout_s is None
             or name not in self._members
             or to_successor_id(name) in self._process_ids_offered_by_balancers
         ):
@@ -1253,25 +1159,20 @@ class _AgentStateTransition:
         return offers.has_separate_location(self._successors[name], self._members[name])
 
     def _handle_is_offered_query_answers(self, event: OfferAnswersReceived) -> None:
-        limit_s = self._supervision_settings.balancer_offer_timeout_s
+        limit_s = self._rules.balancer_offer_timeout_s
         for answer in event.answers:
             name, process = answer.member_id, self._find_process(answer.member_id)
             if (
-                name not in self._agent_state.pending_balancer_offers.process_ids_for_balancer_query
+                name not in self._offers.process_ids_for_balancer_query
                 or process is None
                 or process.incarnation != answer.incarnation
             ):
                 continue
-            self._store_balancer_confirmation_state(
-                offers.record_balancer_answer(self._agent_state.pending_balancer_offers, answer, self._now)
-            )
+            self._offers = offers.record_balancer_answer(self._offers, answer, self._now)
             if not answer.not_offered_reason:
                 self._process_ids_offered_by_balancers.add(name)
-            elif (
-                limit_s is not None
-                and self._now >= self._agent_state.pending_balancer_offers.objections[name].since + limit_s
-            ):
-                self._errors_of_processes_never_offered[name] = (
+            elif limit_s is not None and self._now >= self._offers.objections[name].since + limit_s:
+                self._offer_errors[name] = (
                     f"its new process was not offered within {limit_s:g} s: {answer.not_offered_reason}"
                 )
 
@@ -1280,70 +1181,57 @@ class _AgentStateTransition:
 
         The change waits for as long as that is undecided.
         """
-        change = self._agent_state.trial
+        change = self._trial
         if event.change_number != change.change_number or not change.compares_error_rates:
             return
-        watch, failures = failing_calls.compare_error_rates(
-            self._agent_state.error_rate_monitor,
+        self._error_rate_monitor, failures = failing_calls.compare_error_rates(
+            self._error_rate_monitor,
             event.call_counts,
             self._now,
             has_stopped_old=bool(change.members_serving_before_switch),
         )
-        self._agent_state = replace(self._agent_state, error_rate_monitor=watch)
         for watched, reason in failures.items():
             name, second = watched.member, self._successors.get(watched.member)
             if second is not None and second.should_run and second.incarnation == watched.incarnation:
                 self._stop_successor(name, f"{reason}; the previous process keeps running")
             change = trial.fail_trial(change, name, reason)
-        self._update_configuration_trial(
-            replace(
-                change,
-                seems_to_raise_error_rate=not failures and failing_calls.should_wait_for_more_calls(watch, self._now),
-            )
-        )
+        must_wait = not failures and failing_calls.should_wait_for_more_calls(self._error_rate_monitor, self._now)
+        self._update_configuration_trial(replace(change, seems_to_raise_error_rate=must_wait))
 
     def _fail_members_not_offered_in_time(self) -> None:
         """Fail a change or rolling restart if the balancers have not offered a new process to clients in time.
 
         Also stop waiting for the balancers' confirmation of members that no longer hold up a change or restart.
         """
-        if not (unconfirmed := self._agent_state.pending_balancer_offers.members_not_yet_offered):
+        if not (unconfirmed := self._offers.members_not_yet_offered):
             return
-        for name in sorted(unconfirmed & self._errors_of_processes_never_offered.keys()):
-            if self._agent_state.trial.is_in_progress and self._agent_state.trial.is_member_new_or_changed(name):
-                self._update_configuration_trial(
-                    trial.fail_trial(self._agent_state.trial, name, self._errors_of_processes_never_offered[name])
-                )
-            if name in self._agent_state.rollout.restarting_members:
-                aborted = rolling.abort_rollout(
-                    self._agent_state.rollout, f"{name}: {self._errors_of_processes_never_offered[name]}"
-                )
-                self._agent_state = replace(self._agent_state, rollout=aborted)
-        group = self._agent_state
-        has_outdated = bool(rolling.list_outdated_members(self._members, group.configured_fingerprints))
+        for name in sorted(unconfirmed & self._offer_errors.keys()):
+            if self._trial.is_in_progress and self._trial.is_member_new_or_changed(name):
+                self._update_configuration_trial(trial.fail_trial(self._trial, name, self._offer_errors[name]))
+            if name in self._rollout.restarting_members:
+                self._rollout = rolling.abort_rollout(self._rollout, f"{name}: {self._offer_errors[name]}")
+        has_outdated = bool(rolling.list_outdated_members(self._members, self._configured))
         awaited = frozenset(
             name
             for name in unconfirmed
-            if self._supervision_settings.balancer_offer_timeout_s is not None
-            and name not in group.rollout.remaining_members
-            and offers.can_be_offered(self._members.get(name), group.configured_fingerprints.get(name))
+            if self._rules.balancer_offer_timeout_s is not None
+            and name not in self._rollout.remaining_members
+            and offers.can_be_offered(self._members.get(name), self._configured.get(name))
             and (
                 has_outdated
-                or name in group.rollout.restarting_members
-                or (group.trial.is_in_progress and group.trial.is_member_new_or_changed(name))
+                or name in self._rollout.restarting_members
+                or (self._trial.is_in_progress and self._trial.is_member_new_or_changed(name))
             )
         )
         if awaited != unconfirmed:
-            self._store_balancer_confirmation_state(
-                replace(group.pending_balancer_offers, members_not_yet_offered=awaited)
-            )
+            self._offers = replace(self._offers, members_not_yet_offered=awaited)
 
     def _choose_processes_to_ask_balancers_about(self) -> None:
         """Update the list of new processes that the balancers must be asked whether they offer.
 
         These are the processes whose next step waits only for that answer.
         """
-        change, unconfirmed = self._agent_state.trial, self._agent_state.pending_balancer_offers.members_not_yet_offered
+        change, unconfirmed = self._trial, self._offers.members_not_yet_offered
         # A process may be offered at first, and withheld before it has proven the change.
         is_proving = change.is_in_progress and not change.is_proven
 
@@ -1353,7 +1241,7 @@ class _AgentStateTransition:
             is_settling = (
                 is_tried
                 and name not in self._successors_awaiting_offer
-                and self._now < process.since + self._supervision_settings.settle_time_s
+                and self._now < process.since + self._rules.settle_time_s
             )
             return process.state is MemberState.SERVING and not is_settling
 
@@ -1367,6 +1255,4 @@ class _AgentStateTransition:
             if self._needs_balancer_confirmation(name) and (name in self._successors_awaiting_offer or is_proving)
         )
         asked = (each.member_id for each in (*seconds, *members) if is_ready_for_balancer_query(each))
-        self._store_balancer_confirmation_state(
-            offers.with_processes_for_balancer_query(self._agent_state.pending_balancer_offers, tuple(asked))
-        )
+        self._offers = offers.with_processes_for_balancer_query(self._offers, tuple(asked))

@@ -112,9 +112,9 @@ def identify_run(member: SupervisedMember, group: AgentState) -> str:
     return f"{MemberName.parse(member.member_id).number_text}:{settings}"
 
 
-def list_successful_runs(members: Mapping[str, SupervisedMember], group: AgentState) -> set[str]:
+def list_successful_runs(group: AgentState) -> set[str]:
     """Return the runs of the members whose last process has succeeded."""
-    return {identify_run(each, group) for each in members.values() if each.completed and each.failed_at is None}
+    return {identify_run(each, group) for each in group.members.values() if each.completed and each.failed_at is None}
 
 
 def is_failure_excused(member: SupervisedMember, group: AgentState) -> bool:

@@ -8,7 +8,6 @@ from enum import Enum, auto
 from quaestor_actors.core.agent import trial
 from quaestor_actors.core.agent.trial import Trial, TrialStage
 from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, SupervisedMember, strip_successor_suffix
-from quaestor_actors.util.data_classes import dataclass
 
 
 class SuccessorOutcome(Enum):
@@ -23,18 +22,10 @@ class SuccessorOutcome(Enum):
     """The successor ends, and the old process keeps running. There is no automatic retry."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SuccessorVerdict:
-    """The decision about a successor, with a readable reason."""
-
-    outcome: SuccessorOutcome
-    reason: str = ""
-
-
 def decide_successor_outcome(
     successor: SupervisedMember, member: SupervisedMember, change: Trial, *, goal: str, is_manual_restart: bool
-) -> SuccessorVerdict:
-    """Decide whether a successor waits, replaces the old process, is not needed, or has failed.
+) -> tuple[SuccessorOutcome, str]:
+    """Decide whether a successor waits, replaces the old process, is not needed, or has failed, with the reason.
 
     Args:
         successor: the member's new process.
@@ -44,9 +35,9 @@ def decide_successor_outcome(
         is_manual_restart: whether an operator restarts the member.
     """
     if not member.should_run:
-        return SuccessorVerdict(outcome=SuccessorOutcome.NOT_NEEDED, reason="the member stops")
+        return SuccessorOutcome.NOT_NEEDED, "the member stops"
     if successor.fingerprint not in {"", goal} or (member.fingerprint == goal and not is_manual_restart):
-        return SuccessorVerdict(outcome=SuccessorOutcome.NOT_NEEDED, reason="the configuration changed again")
+        return SuccessorOutcome.NOT_NEEDED, "the configuration changed again"
     is_on_trial = (
         change.is_in_progress
         and not is_manual_restart
@@ -54,20 +45,19 @@ def decide_successor_outcome(
     )
     failure = trial.find_process_failure(successor)
     if failure and (is_on_trial or is_manual_restart):
-        return SuccessorVerdict(
-            outcome=SuccessorOutcome.FAILED,
-            reason=f"{failure}{_NEVER_RUN_TWICE_HINT if _RESOURCE_CONFLICT_PATTERN.search(failure) else ''}",
+        return SuccessorOutcome.FAILED, failure + (
+            _NEVER_RUN_TWICE_HINT if _RESOURCE_CONFLICT_PATTERN.search(failure) else ""
         )
     # Without a trial a successor that has failed is started again, as any member.
     if successor.state not in HEALTHY_STATES or (
         member.state in LIVE_STATES and member.process is None and not member.has_foreign_process
     ):
         # If the member starts at this moment, the answer would reach the wrong process.
-        return SuccessorVerdict(outcome=SuccessorOutcome.WAITS)
+        return SuccessorOutcome.WAITS, ""
     may_take_over = not is_on_trial or (
         change.is_proven and change.stage is TrialStage.REPLACE and not change.seems_to_raise_error_rate
     )
-    return SuccessorVerdict(outcome=SuccessorOutcome.TAKES_OVER if may_take_over else SuccessorOutcome.WAITS)
+    return SuccessorOutcome.TAKES_OVER if may_take_over else SuccessorOutcome.WAITS, ""
 
 
 _RESOURCE_CONFLICT_PATTERN = re.compile(

@@ -149,18 +149,18 @@ class Trial:
             return 0
         return sum(map(self.is_member_new_or_changed, self.new_fingerprints))
 
+    @property
+    def free_canary_places(self) -> int | None:
+        """How many more members may get the new specification, or None if all may."""
+        if self.max_members is None:
+            return None
+        return max(0, self.max_members - sum(map(self.is_member_new_or_changed, self.switch_time_by_member)))
+
     def is_member_new_or_changed(self, name: str) -> bool:
         """Return whether the configuration on trial adds this member, or changes how it is started."""
         if self.last_good_fingerprints is None or name not in self.new_fingerprints:
             return False
         return self.new_fingerprints[name] != self.last_good_fingerprints.get(name)
-
-    def is_member_running_new_spec(self, member: SupervisedMember) -> bool:
-        """Return whether a member is new or changed, and already runs with the configuration on trial."""
-        return (
-            self.is_member_new_or_changed(member.member_id)
-            and member.fingerprint == self.new_fingerprints[member.member_id]
-        )
 
     def is_process_running_new_spec(self, process: SupervisedMember) -> bool:
         """Return whether a process (or successor) of a changed member runs with the configuration on trial."""
@@ -177,14 +177,7 @@ class Trial:
 
     def list_pending_members(self) -> list[str]:
         """Return the members that have yet to get the new specification, now or at a later stage."""
-        if (
-            self.change_stop_reason
-            or self.last_good_fingerprints is None
-            or (
-                self.max_members is not None
-                and sum(map(self.is_member_new_or_changed, self.switch_time_by_member)) >= self.max_members
-            )
-        ):
+        if self.change_stop_reason or self.last_good_fingerprints is None or self.free_canary_places == 0:
             return []
         return [
             name
@@ -217,7 +210,7 @@ def begin_trial(before: Trial, members: Mapping[str, SupervisedMember], incoming
         running = (
             name
             for name, member in members.items()
-            if member.process is not None and incoming.is_member_running_new_spec(member)
+            if member.process is not None and incoming.is_process_running_new_spec(member)
         )
         return record_switch_to_new_spec(incoming, running, now, is_proven=False)
     # A canary's failures were the operator's to judge.
@@ -261,13 +254,7 @@ def _is_stopped_by_operator(member: SupervisedMember | None) -> bool:
 def count_pending_members(trial: Trial, members: Mapping[str, SupervisedMember]) -> int:
     """Return how many members have yet to be switched to the configuration on trial."""
     left = sum(not _is_stopped_by_operator(members.get(name)) for name in trial.list_pending_members())
-    return (
-        left
-        if trial.max_members is None
-        else max(
-            0, min(left, trial.max_members - sum(map(trial.is_member_new_or_changed, trial.switch_time_by_member)))
-        )
-    )
+    return left if (free := trial.free_canary_places) is None else min(left, free)
 
 
 def choose_old_or_new_fingerprints(
@@ -440,7 +427,7 @@ def _find_failed_members(trial: Trial, members: Mapping[str, SupervisedMember]) 
         member = members.get(name)
         if (
             member is None
-            or not trial.is_member_running_new_spec(member)
+            or not trial.is_process_running_new_spec(member)
             or not (is_watched or name in trial.switch_time_by_unproven_member)
         ):
             continue

@@ -302,7 +302,7 @@ def _build_basic_agent_report(group: AgentState, *, is_one_off: bool) -> AgentRe
         canary_count=change.max_members,
         has_processes=any(group.select_processes(_has_or_awaits_process)),
         members_affected_by_change=change.new_or_changed_member_count,
-        changed=sum(map(change.is_member_running_new_spec, on_trial)),
+        changed=sum(map(change.is_process_running_new_spec, on_trial)),
         settles_at=None if is_one_off else group.settles_at,
         is_one_off=is_one_off,
     )
@@ -357,25 +357,12 @@ def _on_agent_gave_up(cluster: ClusterAgents, name: str, agent: TrackedAgent, no
     reason = (
         f"{agent.agent_or_actor_label} {name} {_describe_giving_up(agent)} and is started afresh: {agent.report.reason}"
     )
-    companions = _list_other_agents_to_restart(cluster, name)
+    companions = cluster.strategy.list_companions(name, cluster.agents)
     return cluster, tuple(RestartAgent(agent=other, reason=reason) for other in (name, *companions))
 
 
 def _describe_giving_up(agent: TrackedAgent) -> str:
     return "gave up" if agent.agent_or_actor_label == "agent" else "was given up"
-
-
-def _list_other_agents_to_restart(cluster: ClusterAgents, name: str) -> list[str]:
-    match cluster.strategy:
-        case Strategy.ONE_FOR_ONE:
-            return []
-        case Strategy.ONE_FOR_ALL:
-            return [other for other in cluster.agents if other != name]
-        case Strategy.REST_FOR_ONE:
-            order = list(cluster.agents)
-            return order[order.index(name) + 1 :]
-        case _:
-            assert_never(cluster.strategy)
 
 
 def _shut_down_if_significant_agents_done(

@@ -19,6 +19,7 @@ from typing import Any
 import psutil
 import pytest
 from hypothesis import strategies as st
+from support.agent_story import create_agent_state
 from unit.config.config_fuzz_documents import documents, written
 from unit.config.config_fuzz_mutations import BYTE_MUTATIONS, MUTATIONS
 
@@ -32,7 +33,6 @@ from quaestor_actors.config import (
     managed_etcd,
 )
 from quaestor_actors.config import balancer as balancer_reader
-from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.agent.rules import build_member_rules, build_registrations
 from quaestor_actors.core.changes.plan import ChangePlan, build_plan
@@ -198,4 +198,4 @@ def _check_agent(agent: AgentSpec, spec: ClusterSpec) -> None:
     shlex.split(agent.arguments)
     if agent.process_count <= MOST_FINGERPRINTS:
         members = 0 if agent.floating is not None else agent.process_count
-        assert len(group.create_agent_state(compute_launch_fingerprints(agent)).members) == members
+        assert len(create_agent_state(compute_launch_fingerprints(agent)).members) == members

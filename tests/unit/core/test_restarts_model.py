@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
+from support.agent_story import create_agent_state
 from support.profiles import examples
 
 from quaestor_actors.core.agent import group
@@ -152,7 +153,7 @@ class RestartMachine(RuleBasedStateMachine):
         self.now = 100.0
         self.failing = 0
         self.predicted = Prediction(rules)
-        self.group = group.create_agent_state(WANTED)
+        self.group = create_agent_state(WANTED)
         self.feed(AgentStartRequested())
 
     def feed(self, *events: Event) -> None:

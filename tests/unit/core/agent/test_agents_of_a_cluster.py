@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from support.agent_story import create_agent_state
 
 from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.state import AgentStartRequested
@@ -122,7 +123,7 @@ def test__report__of_an_unknown_agent__changes_nothing() -> None:
 
 
 def report(*members: SupervisedMember, phase: AgentPhase = AgentPhase.RUNNING) -> AgentReport:
-    state = group.create_agent_state({each.member_id: "f1" for each in members})
+    state = create_agent_state({each.member_id: "f1" for each in members})
     return cluster_agents.build_agent_report(
         replace(state, phase=phase, members={each.member_id: each for each in members})
     )
@@ -152,7 +153,7 @@ def test__report_of__waiting_group__has_reached_nothing() -> None:
 
 def test__report_of__group_that_gave_up__carries_its_reason() -> None:
     state = group.apply_agent_events(
-        group.create_agent_state({"W/1": "f1"}), [AgentStartRequested()], 0.0, MemberRules(), 0.5
+        create_agent_state({"W/1": "f1"}), [AgentStartRequested()], 0.0, MemberRules(), 0.5
     )[0]
     found = cluster_agents.build_agent_report(replace(state, phase=AgentPhase.GAVE_UP, reason="too many restarts"))
     assert (found.phase, found.reason) == (AgentPhase.GAVE_UP, "too many restarts")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from types import MappingProxyType
 
 import pytest
+from support.agent_story import create_agent_state
 
 from quaestor_actors.core.agent import adoption, group
 from quaestor_actors.core.agent.adoption import TaggedMemberProcess
@@ -45,7 +46,7 @@ BACKOFF = Backoff(initial_s=0.5, jitter=0.0, stable_s=10.0)
 def serving(rules: MemberRules, names: list[str], now: float = 0.0) -> AgentState:
     """Return a group whose members all serve since then."""
     state, _ = group.apply_agent_events(
-        group.create_agent_state(dict.fromkeys(names, "f1")), [AgentStartRequested()], now, rules, 0.5
+        create_agent_state(dict.fromkeys(names, "f1")), [AgentStartRequested()], now, rules, 0.5
     )
     for name in names:
         process = ProcessId(pid=1, start_ticks=1)

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+from support.agent_story import create_agent_state
 from support.profiles import examples
 
 from quaestor_actors.core.agent import adoption, group, rolling
@@ -116,7 +117,7 @@ class GroupMachine(RuleBasedStateMachine):
         self.restarts: list[float] = []
         self.history: list[MemberEventReported] = []
         self.dies_after: int | None = None
-        self.group = group.create_agent_state(configured)
+        self.group = create_agent_state(configured)
         self.feed(AgentStartRequested(can_start_members=gate_open))
         self.all_is_well_for_a_while()
 
@@ -174,7 +175,7 @@ class GroupMachine(RuleBasedStateMachine):
             for name, old, new in kept
             if new.consecutive_failures > old.consecutive_failures and new.state in again and new.should_run
         ]
-        failed = [name for name in failed if not before.trial.is_member_running_new_spec(before.members[name])]
+        failed = [name for name in failed if not before.trial.is_process_running_new_spec(before.members[name])]
         alone = self.kept_by.strategy is Strategy.ONE_FOR_ONE
         counted = failed if alone else [name for name in failed if name not in before.held_members][:1]
         self.restarts += [self.now for _ in counted]

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from hypothesis import event, given, settings
 from hypothesis import strategies as st
+from support.agent_story import create_agent_state
 from support.profiles import examples
 
 from quaestor_actors.core.agent import group
@@ -64,7 +65,7 @@ happenings = st.one_of(
 @given(rules=rules_of_agents, story=st.lists(st.tuples(st.sampled_from([0.0, 3.0, 9.0]), happenings), max_size=12))
 def test__foretold_start__is_asked_for(rules: MemberRules, story: list[tuple[float, tuple[str, object]]]) -> None:
     now = 0.0
-    state = carried_out(group.create_agent_state(dict.fromkeys(NAMES, "")), [AgentStartRequested()], now, rules)
+    state = carried_out(create_agent_state(dict.fromkeys(NAMES, "")), [AgentStartRequested()], now, rules)
     for pause, (kind, what) in story:
         now += pause
         if kind != "ends":
@@ -86,7 +87,7 @@ def test__foretold_start__is_asked_for(rules: MemberRules, story: list[tuple[flo
 
 def test__members_that_serve__start_again_at_once() -> None:
     rules = MemberRules(has_health_check=False)
-    state = carried_out(group.create_agent_state(dict.fromkeys(NAMES, "")), [AgentStartRequested()], 0.0, rules)
+    state = carried_out(create_agent_state(dict.fromkeys(NAMES, "")), [AgentStartRequested()], 0.0, rules)
     exits = {name: _exit(state, name, ENDS[0]) for name in NAMES[:2]}
     assert predict_immediate_restarts(state, exits, 1.0, rules) == tuple(
         SpawnProcess(member_id=name, incarnation=2) for name in NAMES[:2]

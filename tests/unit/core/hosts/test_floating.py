@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from quaestor_actors.core.agent.group import apply_agent_events, create_agent_state
+from support.agent_story import create_agent_state
+
+from quaestor_actors.core.agent.group import apply_agent_events
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.agent.rules import build_member_rules
 from quaestor_actors.core.agent.state import AgentSpecChanged, AgentStartRequested
