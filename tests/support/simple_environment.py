@@ -39,7 +39,6 @@ from quaestor_actors.core.balancing.live_view import (
     LiveView,
     LocationOffered,
     OfferStatus,
-    ServiceLocations,
 )
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.objections import (
@@ -415,9 +414,7 @@ class RecordingBalancer:
             entries.setdefault((location.scope, location.service_name), {})[location] = entry.with_load_report(
                 report, now=0
             )
-        return LiveView(
-            services={key: ServiceLocations().with_all_entries_replaced(found) for key, found in entries.items()}
-        )
+        return LiveView(services=dict(entries))
 
     def drain(self, grace_s: float) -> None:
         """There are no clients."""

@@ -16,7 +16,7 @@ dropped.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from enum import StrEnum
 from typing import assert_never
@@ -163,40 +163,11 @@ class LiveLocation:
         )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServiceLocations:
-    """The entries of one scope and service, in no particular order. Treat the mapping as read-only."""
-
-    entries: Mapping[Location, LiveLocation] = field(default_factory=dict)
-
-    def __iter__(self) -> Iterator[Location]:
-        return iter(self.entries)
-
-    def __getitem__(self, location: Location) -> LiveLocation:
-        return self.entries[location]
-
-    def get(self, location: Location) -> LiveLocation | None:
-        """Return the entry of the location, or None."""
-        return self.entries.get(location)
-
-    def iter_entries(self) -> Iterator[LiveLocation]:
-        """Yield every entry."""
-        return iter(self.entries.values())
-
-    def with_entries(self, entries: Iterable[LiveLocation]) -> ServiceLocations:
-        """Return a copy in which the entries of some locations are added or replaced."""
-        return ServiceLocations(entries=copy_with(self.entries, {each.registration.location: each for each in entries}))
-
-    def remove_locations(self, locations: Collection[Location]) -> ServiceLocations:
-        """Return a copy without these locations."""
-        return ServiceLocations(entries=copy_with(self.entries, {}, locations))
-
-    def with_all_entries_replaced(self, entries: Mapping[Location, LiveLocation]) -> ServiceLocations:
-        """Return a copy with exactly these entries, or this object if nothing has changed."""
-        return ServiceLocations(entries=copy_with({}, entries)) if list_changed_keys(self.entries, entries) else self
+ServiceLocations = Mapping[Location, LiveLocation]
+"""The entries of one scope and service, in no particular order."""
 
 
-_NO_LOCATIONS = ServiceLocations()
+_NO_LOCATIONS: ServiceLocations = {}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -210,7 +181,7 @@ class LiveView:
     def iter_entries(self) -> Iterator[LiveLocation]:
         """Yield every entry, service by service."""
         for service in self.services.values():
-            yield from service.iter_entries()
+            yield from service.values()
 
     def find_live_location(self, registration: Registration) -> LiveLocation | None:
         """Return the entry with exactly this location and incarnation, or None if there is none."""
@@ -353,7 +324,7 @@ def decide(view: LiveView, event: Event, *, now: float) -> tuple[LiveView, tuple
         case _:
             assert_never(event)
     key = get_service_key(event.registration.location)
-    services = copy_with(view.services, {key: view.services[key].with_entries((after,))})
+    services = copy_with(view.services, {key: copy_with(view.services[key], {after.registration.location: after})})
     updated = LiveView(services=services, has_complete_list=view.has_complete_list)
     return updated, _list_transition_effects(before, after)
 
@@ -389,7 +360,7 @@ def list_usable_entries(view: LiveView, *, scope: str, service_name: str) -> lis
 
     They are in no particular order.
     """
-    entries = list(view.services.get((scope, service_name), _NO_LOCATIONS).iter_entries())
+    entries = list(view.services.get((scope, service_name), _NO_LOCATIONS).values())
     usable = [each for each in entries if each.is_usable]
     return usable or [each for each in entries if each.fallback_candidate_while_busy is not None]
 
@@ -399,7 +370,7 @@ def is_service_known(view: LiveView, service: tuple[str, str]) -> bool:
 
     Until then, no protocol may answer that the service has no locations, however long that takes.
     """
-    entries = view.services.get(service, _NO_LOCATIONS).iter_entries()
+    entries = view.services.get(service, _NO_LOCATIONS).values()
     return view.has_complete_list and not any(
         each.may_have_clients and each.status is OfferStatus.PENDING for each in entries
     )
@@ -410,9 +381,7 @@ def is_last_usable_location(view: LiveView, registration: Registration) -> bool:
     entry = view.find_live_location(registration)
     if entry is None or not entry.is_usable:
         return False
-    others = (
-        each for each in view.services[get_service_key(registration.location)].iter_entries() if each is not entry
-    )
+    others = (each for each in view.services[get_service_key(registration.location)].values() if each is not entry)
     return not any(each.is_usable for each in others)
 
 
@@ -445,10 +414,10 @@ def _replace_all_locations(view: LiveView, event: LocationListReplaced) -> tuple
         if known is None:
             effects.append(ConnectLocation(registration=registration))
         entries.setdefault(get_service_key(location), {})[location] = known or _create_entry(view, registration)
-    services = {
-        key: view.services.get(key, _NO_LOCATIONS).with_all_entries_replaced(wanted_here)
-        for key, wanted_here in entries.items()
-    }
+    services: dict[tuple[str, str], ServiceLocations] = {}
+    for key, after in entries.items():
+        before = view.services.get(key, _NO_LOCATIONS)
+        services[key] = copy_with({}, after) if list_changed_keys(before, after) else before
     return LiveView(services=services, has_complete_list=True), tuple(effects)
 
 
@@ -459,19 +428,18 @@ def _update_locations(view: LiveView, event: LocationsAddedOrRemoved) -> tuple[L
         service = view.services.get(key, _NO_LOCATIONS)
         gone = [entry for location in locations if (entry := service.get(location)) is not None]
         effects += [effect for entry in gone for effect in _list_removal_effects(entry, None)]
-        services[key] = service.remove_locations([entry.registration.location for entry in gone])
+        services[key] = copy_with(service, {}, [entry.registration.location for entry in gone])
     new = {
         added.location: added for added in event.added_registrations if view.find_registration(added.location) != added
     }
     for key, locations in _group_by_service(new).items():
-        service = services.get(key) or view.services.get(key, _NO_LOCATIONS)
+        service = services.get(key, view.services.get(key, _NO_LOCATIONS))
         replaced = [entry for location in locations if (entry := service.get(location)) is not None]
         effects += [
             effect for entry in replaced for effect in _list_removal_effects(entry, new[entry.registration.location])
         ]
         effects += [ConnectLocation(registration=new[location]) for location in locations]
-        entries = [_create_entry(view, new[location]) for location in locations]
-        services[key] = service.with_entries(entries)
+        services[key] = copy_with(service, {location: _create_entry(view, new[location]) for location in locations})
     kept = {key: service for key, service in services.items() if any(service)}
     return replace(view, services=copy_with(view.services, kept, services.keys() - kept.keys())), tuple(effects)
 

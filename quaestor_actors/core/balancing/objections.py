@@ -49,7 +49,7 @@ def collect_call_counts_per_location(
         (name, each.registration.location.address): each.registration.location
         for name in {name for name, _ in places}
         if (service := view.services.get(("", name))) is not None
-        for each in service.iter_entries()
+        for each in service.values()
     }
 
     def count_at_address(name: str, address: str) -> LocationCallCounts:
@@ -78,7 +78,7 @@ def explain_unsafe_replacement(view: LiveView, question: IsSuccessorOfferedQuery
     if not question.replaced:
         return ""
     service = view.services.get(("", question.service))
-    entries = {} if service is None else {each.registration.location.address: each for each in service.iter_entries()}
+    entries = {} if service is None else {each.registration.location.address: each for each in service.values()}
     usable = list_usable_entries(view, scope="", service_name=question.service)
     listed = {each.registration for each in usable}
     alike = {each.registration for each in select_locations_in_majority_tls_mode(usable)}

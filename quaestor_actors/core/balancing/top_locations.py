@@ -304,7 +304,7 @@ class TopLocations:
 
     def _list_busy_candidates(self, locations: ServiceLocations) -> list[Candidate]:
         """Return the locations that are too busy to report their load, with their last reports."""
-        busy = (entry for entry in locations.iter_entries() if entry.fallback_candidate_while_busy is not None)
+        busy = (entry for entry in locations.values() if entry.fallback_candidate_while_busy is not None)
         return [candidate for entry in busy if (candidate := self.find_candidate(entry)) is not None]
 
     def _build_ranking_update(

@@ -43,7 +43,7 @@ def choose_locations(
     """
     scope, service_name = service
     usable = list_usable_entries(view, scope=scope, service_name=service_name)
-    usable += [each for each in view.services[service].iter_entries() if each.registration in non_grpc_servers]
+    usable += [each for each in view.services[service].values() if each.registration in non_grpc_servers]
     shuffle(usable)
     usable.sort(key=_compute_free_capacity, reverse=True)
     del usable[MAX_LOCATIONS_PER_ANSWER:]

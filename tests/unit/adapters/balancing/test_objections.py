@@ -13,7 +13,7 @@ from testbed.ports import free_port
 from testbed.waiting import wait_until
 from unit.adapters.plain_servers import AnswerServer
 
-from quaestor_actors.core.balancing.live_view import LiveLocation, LiveView, LocationWithheld, ServiceLocations
+from quaestor_actors.core.balancing.live_view import LiveLocation, LiveView, LocationWithheld
 from quaestor_actors.core.balancing.objections import PublishedLocations, explain_unsafe_replacement
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Health
@@ -96,7 +96,7 @@ def view_of(*registrations: Registration) -> LiveView:
         each.location: LiveLocation(registration=each, health=Health.SERVING, reports_no_load=True)
         for each in registrations
     }
-    return LiveView(services={("", "Worker"): ServiceLocations().with_all_entries_replaced(entries)})
+    return LiveView(services={("", "Worker"): entries})
 
 
 @pytest.mark.parametrize(("field", "name"), [("is_in_xds", "xDS"), ("has_dns_address", "DNS")])
