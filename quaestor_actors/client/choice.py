@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import random
 from collections.abc import Collection, Container, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from hashlib import blake2b
 from operator import attrgetter
 
@@ -110,64 +111,45 @@ class DurationEstimate:
         return log - self._mean_log_duration
 
 
+@dataclass(slots=True, eq=False)
 class MemberStats:
     """The load, latency and call counts of one member, from the balancer and from this process."""
 
-    __slots__ = (
-        "address_hash",
-        "capacity",
-        "ended_calls",
-        "failed_calls",
-        "failures_in_a_row",
-        "host_table_row",
-        "is_local",
-        "latency_sample_count",
-        "likely_speed_log",
-        "location",
-        "mean_log_relative_latency",
-        "other_hosts_calls",
-        "relative_capacity",
-        "reported_load",
-        "running_calls",
-        "share",
-        "slowness",
-        "used_as",
-    )
+    location: ServiceLocation
+    address_hash: int = field(init=False)
+    capacity: int = 1
+    relative_capacity: float = 1.0
+    """The member's capacity relative to the mean capacity."""
+    share: float | None = None
+    """The member's share of calls as set by the balancer, or None for the full share."""
+    is_local: bool = False
+    host_table_row: int | None = None
+    running_calls: int = 0
+    """The number of running calls from this process."""
+    reported_load: float = 0.0
+    """The member's own measure of its load, as a number of running calls."""
+    other_hosts_calls: int = 0
+    """Its running calls from other hosts. They tell whether it is full, but are too old to compare members by."""
+    failures_in_a_row: int = 0
+    ended_calls: int = 0
+    failed_calls: int = 0
+    """The number of failed calls since the last report to a balancer.
 
-    def __init__(self, location: ServiceLocation) -> None:
-        """Create the statistics for a location that has had no calls yet."""
-        self.location = location
-        self.address_hash = _hash_to_uint64(location.address.encode())
-        self.capacity = 1
-        self.relative_capacity = 1.0
-        """The member's capacity relative to the mean capacity."""
-        self.share: float | None = None
-        """The member's share of calls as set by the balancer, or None for the full share."""
-        self.is_local = False
-        self.host_table_row: int | None = None
-        self.running_calls = 0
-        """The number of running calls from this process."""
-        self.reported_load = 0.0
-        """The member's own measure of its load, as a number of running calls."""
-        self.other_hosts_calls = 0
-        """Its running calls from other hosts. They tell whether it is full, but are too old to compare members by."""
-        self.failures_in_a_row = 0
-        self.ended_calls = 0
-        self.failed_calls = 0
-        """The number of failed calls since the last report to a balancer.
+    `ended_calls` covers the same period.
+    """
+    used_as: int = 0
+    """The sequence number of this process's last call to the member, to find the least recently used one."""
+    slowness: float = 1.0
+    mean_log_relative_latency: float = 0.0
+    latency_sample_count: float = 0.0
+    likely_speed_log: float = 0.0
+    """How much slower than usual the member probably is, as the mean of log(duration / usual duration).
 
-        `ended_calls` covers the same period.
-        """
-        self.used_as = 0
-        """The sequence number of this process's last call to the member, to find the least recently used one."""
-        self.slowness = 1.0
-        self.mean_log_relative_latency = 0.0
-        self.latency_sample_count = 0.0
-        self.likely_speed_log = 0.0
-        """How much slower than usual the member probably is, as the mean of log(duration / usual duration).
+    With few samples, the value is scaled towards 0, because the difference may be chance.
+    """
 
-        With few samples, the value is scaled towards 0, because the difference may be chance.
-        """
+    def __post_init__(self) -> None:
+        self.address_hash = _hash_to_uint64(self.location.address.encode())
 
     @property
     def fixed_share(self) -> float | None:

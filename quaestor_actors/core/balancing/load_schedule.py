@@ -14,6 +14,7 @@ from __future__ import annotations
 import math
 from collections import OrderedDict
 from collections.abc import Hashable
+from dataclasses import field
 from enum import StrEnum
 from itertools import islice
 from typing import Generic, TypeVar
@@ -164,46 +165,21 @@ class SetWakeUpTimer:
 Effect = WatchLoad[Key] | PollLoad[Key] | MarkLoadUnknown[Key] | SetWakeUpTimer
 
 
+@dataclass(slots=True, eq=False)
 class _LoadCallQueue(Generic[Key]):
     """A rate-limited FIFO queue of locations that wait for a `WatchLoad` or `ReportLoad` call."""
 
-    __slots__ = (
-        "call_interval_with_clients_s",
-        "call_interval_without_clients_s",
-        "enqueued_at",
-        "is_for_watch_load_calls",
-        "last_call_at",
-        "next_call_without_clients_at",
-        "wait_with_clients_s",
-        "wait_without_clients_s",
-    )
-
-    def __init__(
-        self,
-        busy_s: float,
-        *,
-        idle_s: float | None = None,
-        busy_calls_per_s: float = math.inf,
-        idle_calls_per_s: float = math.inf,
-        is_for_watching: bool = False,
-    ) -> None:
-        """Create an empty queue with its waiting times and rate limits.
-
-        Args:
-            busy_s: How long a location waits.
-            idle_s: The same while no client asks; None: equal.
-            busy_calls_per_s: The queue's own limit.
-            idle_calls_per_s: The same while no client asks.
-            is_for_watching: The locations wait for `WatchLoad`, not for `ReportLoad`.
-        """
-        self.wait_with_clients_s = busy_s
-        self.wait_without_clients_s = busy_s if idle_s is None else idle_s
-        self.call_interval_with_clients_s = 1 / busy_calls_per_s
-        self.call_interval_without_clients_s = 1 / idle_calls_per_s
-        self.is_for_watch_load_calls = is_for_watching
-        self.enqueued_at: OrderedDict[Key, float] = OrderedDict()
-        self.last_call_at = -math.inf
-        self.next_call_without_clients_at = -math.inf
+    wait_with_clients_s: float
+    wait_without_clients_s: float
+    """How long a location waits while no client asks."""
+    call_interval_with_clients_s: float = 0.0
+    call_interval_without_clients_s: float = 0.0
+    """The queue's own limit while no client asks."""
+    is_for_watching: bool = False
+    """Whether the locations wait for `WatchLoad`, not for `ReportLoad`."""
+    enqueued_at: OrderedDict[Key, float] = field(default_factory=OrderedDict)
+    last_call_at: float = -math.inf
+    next_call_without_clients_at: float = -math.inf
 
 
 class _LoadWatchState(StrEnum):
@@ -248,26 +224,29 @@ class LoadSchedule(Generic[Key]):
     def __init__(self) -> None:
         """Create an empty schedule, with no locations and no recent client requests."""
         self._locations: dict[Key, _ScheduledLocation[Key]] = {}
-        self._first_watch_attempt_queue = _LoadCallQueue[Key](0.0, is_for_watching=True)
-        self._first_report_queue = _LoadCallQueue[Key](FIRST_REPORT_TIMEOUT_S)
-        self._immediate_poll_queue = _LoadCallQueue[Key](0.0)
-        self._periodic_poll_queue = _LoadCallQueue[Key](BUSY_POLL_INTERVAL_S, idle_s=IDLE_POLL_INTERVAL_S)
+        self._first_watch_attempt_queue = _LoadCallQueue[Key](0.0, 0.0, is_for_watching=True)
+        self._first_report_queue = _LoadCallQueue[Key](FIRST_REPORT_TIMEOUT_S, FIRST_REPORT_TIMEOUT_S)
+        self._immediate_poll_queue = _LoadCallQueue[Key](0.0, 0.0)
+        self._periodic_poll_queue = _LoadCallQueue[Key](BUSY_POLL_INTERVAL_S, IDLE_POLL_INTERVAL_S)
         self._poll_after_silence_queue = _LoadCallQueue[Key](
             BUSY_SILENCE_TIMEOUT_S,
-            idle_s=IDLE_SILENCE_TIMEOUT_S,
-            busy_calls_per_s=MAX_SILENT_LOCATION_POLLS_BUSY_PER_S,
-            idle_calls_per_s=MAX_SILENT_LOCATION_POLLS_IDLE_PER_S,
+            IDLE_SILENCE_TIMEOUT_S,
+            call_interval_with_clients_s=1 / MAX_SILENT_LOCATION_POLLS_BUSY_PER_S,
+            call_interval_without_clients_s=1 / MAX_SILENT_LOCATION_POLLS_IDLE_PER_S,
         )
         self._poll_after_hand_out_queue = _LoadCallQueue[Key](
             CLIENT_ARRIVAL_S,
-            busy_calls_per_s=SUSPECTED_HANG_POLLS_PER_S,
-            idle_calls_per_s=SUSPECTED_HANG_POLLS_PER_S,
+            CLIENT_ARRIVAL_S,
+            call_interval_with_clients_s=1 / SUSPECTED_HANG_POLLS_PER_S,
+            call_interval_without_clients_s=1 / SUSPECTED_HANG_POLLS_PER_S,
         )
-        self._hung_location_poll_queue = _LoadCallQueue[Key](HUNG_LOCATION_POLL_DELAY_S)
+        self._hung_location_poll_queue = _LoadCallQueue[Key](HUNG_LOCATION_POLL_DELAY_S, HUNG_LOCATION_POLL_DELAY_S)
         self._watch_retry_queues = tuple(
-            _LoadCallQueue[Key](delay_s, is_for_watching=True) for delay_s in WATCH_RETRY_DELAYS_S
+            _LoadCallQueue[Key](delay_s, delay_s, is_for_watching=True) for delay_s in WATCH_RETRY_DELAYS_S
         )
-        self._too_many_watchers_retry_queue = _LoadCallQueue[Key](WATCHER_LIMIT_RETRY_DELAY_S, is_for_watching=True)
+        self._too_many_watchers_retry_queue = _LoadCallQueue[Key](
+            WATCHER_LIMIT_RETRY_DELAY_S, WATCHER_LIMIT_RETRY_DELAY_S, is_for_watching=True
+        )
         watched = (self._poll_after_hand_out_queue, self._poll_after_silence_queue)
         unwatched = (
             self._first_watch_attempt_queue,
@@ -485,7 +464,7 @@ class LoadSchedule(Generic[Key]):
         queue.next_call_without_clients_at = now + queue.call_interval_without_clients_s
         key, _ = queue.enqueued_at.popitem(last=False)
         location = self._locations[key]
-        if not queue.is_for_watch_load_calls:
+        if not queue.is_for_watching:
             location.queue_for_next_poll = None
             location.poll_started_at = now
             return PollLoad(key)

@@ -14,6 +14,7 @@ from abc import ABC, abstractmethod
 from bisect import bisect_left, insort
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from dataclasses import field
 from functools import lru_cache
 from heapq import heappop, heappush, heapreplace
 from typing import Any, NamedTuple, Protocol
@@ -312,6 +313,7 @@ class _HostCandidates(HostLoad):
         """
 
 
+@dataclass(slots=True, eq=False)
 class IncrementalRanking:
     """The candidates of one service, kept sorted by a `KeyedRanking` and updated in place.
 
@@ -320,31 +322,19 @@ class IncrementalRanking:
     moves one host. After a method has raised, the order must not be used any more.
     """
 
-    __slots__ = (
-        "_best_candidate_per_host",
-        "_entries",
-        "_heap_sequence_number",
-        "_hosts",
-        "_rerank_time_heap",
-        "next_rerank_at",
-        "ranking",
-    )
+    ranking: KeyedRanking
+    next_rerank_at: float = math.inf
+    """The time before which no location is due to be ranked again."""
+    _entries: dict[Location, _RankingEntry] = field(default_factory=dict)
+    _hosts: dict[str, _HostCandidates] = field(default_factory=dict)
+    _best_candidate_per_host: list[tuple[Key, Location, str]] = field(default_factory=list)
+    _rerank_time_heap: list[tuple[float, int, Location]] = field(default_factory=list)
+    """A heap of the times at which locations must be ranked again.
 
-    def __init__(self, ranking: KeyedRanking) -> None:
-        """Start without candidates."""
-        self.ranking = ranking
-        self.next_rerank_at = math.inf
-        """The time before which no location is due to be ranked again."""
-        self._entries: dict[Location, _RankingEntry] = {}
-        self._hosts: dict[str, _HostCandidates] = {}
-        self._best_candidate_per_host: list[tuple[Key, Location, str]] = []
-        self._rerank_time_heap: list[tuple[float, int, Location]] = []
-        """A heap of the times at which locations must be ranked again.
-
-        Items whose entry is gone or has another time are ignored. The number in the middle is unique, so that the heap
-        never compares locations, which is slow.
-        """
-        self._heap_sequence_number = 0
+    Items whose entry is gone or has another time are ignored. The number in the middle is unique, so that the heap
+    never compares locations, which is slow.
+    """
+    _heap_sequence_number: int = 0
 
     def __len__(self) -> int:
         return len(self._entries)
