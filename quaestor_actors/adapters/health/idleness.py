@@ -8,8 +8,7 @@ busy.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Hashable
-from typing import Generic, TypeVar
+from collections.abc import Callable
 
 import grpc
 
@@ -22,6 +21,7 @@ from quaestor_actors.adapters.connections.server_connection import (
     is_server_responsive,
     to_printable_line,
 )
+from quaestor_actors.adapters.health.target_tasks import TargetKeyT, TargetTasks
 from quaestor_actors.errors import OperationError
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
 from quaestor_actors.util.data_classes import dataclass
@@ -43,8 +43,6 @@ MAX_POLLS_PER_S = 500
 IDLE_DETAIL = "no request is running"
 """The report for a server whose services have all said so. Any other report explains why that is unknown."""
 
-TargetKeyT = TypeVar("TargetKeyT", bound=Hashable)
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IdlenessTarget:
@@ -65,7 +63,7 @@ class IdlenessTarget:
         return self.address, self.credentials
 
 
-class IdlenessPoller(Generic[TargetKeyT]):
+class IdlenessPoller(TargetTasks[TargetKeyT]):
     """Polls any number of servers, and reports each of them once, when it is idle.
 
     Call all methods on the loop (`LoopThread.post`). `on_idle` runs there, never before `add` has returned. It gets the
@@ -74,31 +72,12 @@ class IdlenessPoller(Generic[TargetKeyT]):
 
     def __init__(self, *, loop: LoopThread, on_idle: Callable[[TargetKeyT, str], None]) -> None:
         """Create a poller that has no servers yet."""
-        self._loop = loop
+        super().__init__(loop)
         self._on_idle = on_idle
-        self._tasks: dict[TargetKeyT, asyncio.Task[None]] = {}
-        self._cancelled_tasks: set[asyncio.Task[None]] = set()
 
     def add(self, key: TargetKeyT, target: IdlenessTarget) -> None:
         """Start polling a server under the caller's key, replacing any previous server with that key."""
-        self.remove(key)
-        self._tasks[key] = self._loop.spawn(self._report_when_idle(key, target))
-
-    def remove(self, key: TargetKeyT) -> None:
-        """Stop polling the server with this key, if there is one."""
-        task = self._tasks.pop(key, None)
-        if task is None:
-            return
-        task.cancel()
-        self._cancelled_tasks.add(task)
-        task.add_done_callback(self._cancelled_tasks.discard)
-
-    async def close(self) -> None:
-        """Stop polling all servers, and return when all connections are closed."""
-        for key in list(self._tasks):
-            self.remove(key)
-        if self._cancelled_tasks:
-            await asyncio.wait(list(self._cancelled_tasks))
+        self._replace_task(key, self._report_when_idle(key, target))
 
     async def _report_when_idle(self, key: TargetKeyT, target: IdlenessTarget) -> None:
         try:

@@ -26,7 +26,6 @@ from collections.abc import Awaitable, Callable, Hashable, Mapping
 from contextlib import suppress
 from dataclasses import asdict, field, replace
 from functools import partial
-from typing import Generic, TypeVar
 from urllib.parse import quote
 
 from quaestor_actors.adapters.connections.awake_timeout import AwakeTimeout
@@ -36,6 +35,7 @@ from quaestor_actors.adapters.connections.server_connection import to_printable_
 from quaestor_actors.adapters.connections.tcp import MAX_LINE_BYTES, describe_connection_error, open_tcp_connection
 from quaestor_actors.adapters.connections.tls import load_client_context
 from quaestor_actors.adapters.health.grpc_health import HealthReport
+from quaestor_actors.adapters.health.target_tasks import TargetKeyT, TargetTasks
 from quaestor_actors.adapters.machine import spawning
 from quaestor_actors.adapters.members.launching import (
     remove_pwd_variables_that_may_hang,
@@ -113,8 +113,6 @@ _STATUS_LINE = re.compile(rb"HTTP/1\.[01] ([1-9][0-9]{2})(?: .*)?\r?\n", re.DOTA
 # Characters with a meaning in a request target stay. Everything else, above all line breaks, is percent-encoded.
 _SAFE_URL_CHARACTERS = "/?:@!$&'()*+,;=~%[]"
 
-TargetKeyT = TypeVar("TargetKeyT", bound=Hashable)
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckResult:
@@ -174,7 +172,7 @@ class NonGrpcProbeTarget:
             raise ValueError(f"probe {self.probe_spec.kind} needs a port")
 
 
-class NonGrpcHealthChecker(Generic[TargetKeyT]):
+class NonGrpcHealthChecker(TargetTasks[TargetKeyT]):
     """Checks any number of targets and reports every change of their health.
 
     Call all methods on the loop (`LoopThread.post`). `on_report` runs there, after a target's first check and whenever
@@ -192,35 +190,14 @@ class NonGrpcHealthChecker(Generic[TargetKeyT]):
 
         `on_check` gets the target and the duration of each check, answered or not.
         """
-        self._loop = loop
+        super().__init__(loop)
         self._on_health_changed = on_report
         self._on_check_duration = on_check
-        self._tasks: dict[TargetKeyT, asyncio.Task[None]] = {}
-        self._cancelled_tasks: set[asyncio.Task[None]] = set()
-        self._last_health_reports: dict[TargetKeyT, HealthReport[TargetKeyT]] = {}
         self._concurrent_check_semaphore = asyncio.Semaphore(MAX_CONCURRENT_CHECKS)
 
     def add(self, key: TargetKeyT, target: NonGrpcProbeTarget) -> None:
         """Start checking a target under the caller's key, replacing any previous target with that key."""
-        self.remove(key)
-        self._tasks[key] = self._loop.spawn(self._probe_target(key, target))
-
-    def remove(self, key: TargetKeyT) -> None:
-        """Stop checking a target, and kill its running command; no effect if the key is unknown."""
-        task = self._tasks.pop(key, None)
-        if task is None:
-            return
-        self._last_health_reports.pop(key, None)
-        task.cancel()
-        self._cancelled_tasks.add(task)
-        task.add_done_callback(self._cancelled_tasks.discard)
-
-    async def close(self) -> None:
-        """Stop all checks, and return when every connection is closed and every command has ended."""
-        for key in list(self._tasks):
-            self.remove(key)
-        if self._cancelled_tasks:
-            await asyncio.wait(list(self._cancelled_tasks))
+        self._replace_task(key, self._probe_target(key, target))
 
     async def _probe_target(self, key: TargetKeyT, target: NonGrpcProbeTarget) -> None:
         if target.process is None:
@@ -233,8 +210,17 @@ class NonGrpcHealthChecker(Generic[TargetKeyT]):
     async def _check_periodically(
         self, key: TargetKeyT, target: NonGrpcProbeTarget, check: HealthCheckFunction
     ) -> None:
+        last: CheckResult | None = None
+
+        def report(verdict: CheckResult) -> None:
+            nonlocal last
+            if verdict != last:
+                last = verdict
+                self._on_health_changed(
+                    HealthReport(key=key, health=verdict.health, detail=verdict.detail, services=())
+                )
+
         limited = partial(self._run_check_with_concurrency_limit, key, check)
-        report = partial(self._report_health_if_changed, key)
         await check_periodically(target, limited, report, _compute_stagger_fraction(key))
 
     def _build_check(self, target: NonGrpcProbeTarget) -> HealthCheckFunction:
@@ -264,12 +250,6 @@ class NonGrpcHealthChecker(Generic[TargetKeyT]):
             release_semaphore()
             if self._on_check_duration is not None:
                 self._on_check_duration(key, time.monotonic() - began)
-
-    def _report_health_if_changed(self, key: TargetKeyT, verdict: CheckResult) -> None:
-        report = HealthReport(key=key, health=verdict.health, detail=verdict.detail, services=())
-        if report != self._last_health_reports.get(key):
-            self._last_health_reports[key] = report
-            self._on_health_changed(report)
 
 
 async def check_periodically(
