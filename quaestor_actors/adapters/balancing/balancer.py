@@ -17,6 +17,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Sequence
+from contextlib import ExitStack
 from dataclasses import asdict, field
 from functools import partial
 from pathlib import Path
@@ -89,8 +90,8 @@ from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
+    from quaestor_actors.adapters.dns.answers import DnsResponder
     from quaestor_actors.adapters.dns.location_watch import LocationWatch
-    from quaestor_actors.adapters.dns.server import DnsServer
     from quaestor_actors.adapters.xds.control_plane import XdsControlPlane
 
 HEALTH_HEARTBEAT_INTERVAL_S = 300.0
@@ -385,11 +386,11 @@ class _BalancerEngine:
         timing = HealthTiming(
             response_timeout_s=spec.response_timeout_s, heartbeat_interval_s=HEALTH_HEARTBEAT_INTERVAL_S
         )
-        self._ca_certificate_file = spec.ca_certificate_file
         self._credentials = WeakValueDictionary[ClientTls, Credentials]()
         """The credentials for each set of TLS files, while a watched location uses them."""
         self._health_watch: HealthWatch[Registration] | LocationWatch
-        self._dns_server: DnsServer | None = None
+        self._dns: DnsResponder | None = None
+        self._dns_listeners = ExitStack()
         self._non_grpc_registrations: Container[Registration] = ()
         if spec.dns is None:
             self._health_watch = HealthWatch(
@@ -399,19 +400,11 @@ class _BalancerEngine:
                 may_use_other_protocol=lambda one: not one.is_static,
             )
         else:
-            # Imported here because nobody else needs dnspython.
+            # Imported here because only DNS needs it.
             from quaestor_actors.adapters.dns.location_watch import LocationWatch  # noqa: PLC0415
-            from quaestor_actors.adapters.dns.server import DnsServer  # noqa: PLC0415
 
             self._health_watch = watch = LocationWatch(loop=loop, timing=timing, on_report=self._on_health_report)
             self._non_grpc_registrations = watch.non_grpc_servers
-            self._dns_server = DnsServer(
-                spec.dns,
-                is_shared=spec.frontends > 1,
-                loop=loop,
-                discovery=self,
-                non_grpc_servers=watch.non_grpc_servers,
-            )
         self._load_watch = LoadWatch(
             loop=loop,
             response_timeout_s=spec.response_timeout_s,
@@ -523,7 +516,7 @@ class _BalancerEngine:
             return ("has not checked all locations since its start",) * len(questions)
         protocols = PublishedLocations(
             is_in_xds=None if self.xds is None else self.xds.is_published,
-            has_dns_address=None if self._dns_server is None else self._dns_server.has_address,
+            has_dns_address=None if self._dns is None else self._dns.has_address,
             non_grpc_servers=self._non_grpc_registrations,
         )
         return tuple(explain_unsafe_replacement(self.view, question, protocols) for question in questions)
@@ -586,8 +579,18 @@ class _BalancerEngine:
         if self._hand_out_exchange is not None:
             self._hand_out_exchange.start(self._on_remote_hand_outs, self._apply_client_report)
         port = await self.frontend.start()
-        if self._dns_server is not None:
-            await self._dns_server.start()
+        if self._spec.dns is not None:
+            # Imported here because nobody else needs dnspython.
+            from quaestor_actors.adapters.dns.server import start_dns_server  # noqa: PLC0415
+
+            self._dns = await start_dns_server(
+                self._spec.dns,
+                self._dns_listeners,
+                is_shared=self._spec.frontends > 1,
+                loop=self._loop,
+                discovery=self,
+                non_grpc_servers=self._non_grpc_registrations,
+            )
         if self._spec.xds is not None:
             self.xds = await self._start_xds(self._spec.xds)
         return port
@@ -629,8 +632,7 @@ class _BalancerEngine:
             self._flush_timer.cancel()
         if self._hand_out_exchange is not None:
             self._hand_out_exchange.close()
-        if self._dns_server is not None:
-            self._dns_server.close()
+        self._dns_listeners.close()
         self._load_watch.close()
         await self._health_watch.close()
 
@@ -671,8 +673,8 @@ class _BalancerEngine:
         for effect in effects:
             self._perform_effect(effect)
         if isinstance(event, LocationListReplaced | LocationsAddedOrRemoved):
-            if self._dns_server is not None:
-                self._dns_server.update_service_names()
+            if self._dns is not None:
+                self._dns.update_service_names()
             self._notify_clients_of_changed_services(_list_affected_services(event, before, self.view))
         elif effects or _affects_offered_locations(event, before, self.view):
             self._track_or_forget_member_traffic(event.registration)
@@ -706,8 +708,8 @@ class _BalancerEngine:
             self.frontend.set_serving()
             if self.xds is not None:
                 self.xds.start_serving()
-            if self._dns_server is not None:
-                self._dns_server.start_serving()
+            if self._dns is not None:
+                self._dns.start_serving()
 
     def _perform_effect(self, effect: Effect) -> None:
         match effect:
@@ -750,7 +752,7 @@ class _BalancerEngine:
         """Return the cached credentials for some TLS files, so that a server's locations share a connection."""
         if (credentials := self._credentials.get(tls)) is None:
             files = asdict(tls)
-            files["ca_certificate_file"] = files["ca_certificate_file"] or self._ca_certificate_file
+            files["ca_certificate_file"] = files["ca_certificate_file"] or self._spec.ca_certificate_file
             credentials = self._credentials[tls] = partial(load_channel_credentials, **files)
         return credentials
 

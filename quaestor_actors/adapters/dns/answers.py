@@ -133,9 +133,9 @@ class DnsResponder:
         """Index the registered services, and let go of the removed ones."""
         self._service_names.update(self._discovery.view.services)
 
-    def has_address(self, location: Location) -> bool:
+    def has_address(self, registration: Registration) -> bool:
         """Return whether a location's IP address is known, and start a lookup if it is not."""
-        return self._get_cached_address(location) is not None
+        return self._get_cached_address(registration.location) is not None
 
     async def answer(self, question: bytes, *, is_udp: bool) -> bytes | None:
         """Return the response to a DNS message, or None if the message must not be answered."""

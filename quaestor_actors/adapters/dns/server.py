@@ -42,78 +42,39 @@ _ANCILLARY_BYTES = socket.CMSG_SPACE(_IN6_PKTINFO.size)
 _AncillaryData = tuple[int, int, bytes]
 
 
-class DnsServer:
-    """A DNS server for UDP and TCP. Call all methods on the loop."""
+async def start_dns_server(
+    spec: DnsSpec,
+    listeners: ExitStack,
+    *,
+    is_shared: bool,
+    loop: LoopThread,
+    discovery: DnsLocationSource,
+    non_grpc_servers: Container[Registration],
+) -> DnsResponder:
+    """Listen for UDP and TCP on each address of the host, and return the responder that answers.
 
-    def __init__(
-        self,
-        spec: DnsSpec,
-        *,
-        is_shared: bool,
-        loop: LoopThread,
-        discovery: DnsLocationSource,
-        non_grpc_servers: Container[Registration],
-    ) -> None:
-        """Store the settings, without listening until `start` is called.
+    Args:
+        spec: The address and the domain.
+        listeners: Closing it, on the loop, stops listening. Queries that are under way end with the loop.
+        is_shared: Other processes of this user may listen there, too. While one restarts, the others answer.
+        loop: Runs everything.
+        discovery: The balancer.
+        non_grpc_servers: The servers that speak no gRPC, and serve.
 
-        Args:
-            spec: The address and the domain.
-            is_shared: Other processes of this user may listen there, too. While one restarts, the others answer.
-            loop: Runs everything.
-            discovery: The balancer.
-            non_grpc_servers: The servers that speak no gRPC, and serve.
-        """
-        self._spec = spec
-        self._is_shared = is_shared
-        self._loop = loop
-        self._discovery = discovery
-        self._non_grpc_servers = non_grpc_servers
-        self._responder: DnsResponder | None = None
-        self._listeners: list[asyncio.Server | _DnsUdpListener] = []
-
-    async def start(self) -> None:
-        """Listen on each address of the host.
-
-        Raises:
-            ConflictError: Another process uses the port; the message names it.
-            OperationError: The host or the port cannot be used.
-        """
-        with ExitStack() as sockets:
-            pairs = _bind_sockets(self._spec, sockets, is_shared=self._is_shared)
-            first_host = pairs[0][0].getsockname()[0]
-            responder = self._responder = DnsResponder(
-                self._discovery,
-                non_grpc_servers=self._non_grpc_servers,
-                domain=self._spec.domain,
-                host=ip_address(first_host),
-            )
-            connections = _DnsTcpHandler(responder)
-            for tcp, udp in pairs:
-                self._listeners.append(await asyncio.start_server(connections.serve, sock=tcp))
-                self._listeners.append(_DnsUdpListener(udp, responder, self._loop))
-            sockets.pop_all()
-
-    def start_serving(self) -> None:
-        """Start answering DNS queries without delay, now that the balancer has checked all locations once."""
-        if self._responder is not None:
-            self._responder.start_serving()
-
-    def update_service_names(self) -> None:
-        """Index the registered services, and let go of the removed ones."""
-        if self._responder is not None:
-            self._responder.update_service_names()
-
-    def has_address(self, registration: Registration) -> bool:
-        """Return whether a location's IP address is known, so that DNS answers can include it."""
-        return self._responder is not None and self._responder.has_address(registration.location)
-
-    def close(self) -> None:
-        """Stop listening for DNS queries.
-
-        Queries that are under way end with the loop.
-        """
-        while self._listeners:
-            self._listeners.pop().close()
+    Raises:
+        ConflictError: Another process uses the port; the message names it.
+        OperationError: The host or the port cannot be used.
+    """
+    with ExitStack() as sockets:
+        pairs = _bind_sockets(spec, sockets, is_shared=is_shared)
+        first_host = ip_address(pairs[0][0].getsockname()[0])
+        responder = DnsResponder(discovery, non_grpc_servers=non_grpc_servers, domain=spec.domain, host=first_host)
+        connections = _DnsTcpHandler(responder)
+        for tcp, udp in pairs:
+            listeners.callback((await asyncio.start_server(connections.serve, sock=tcp)).close)
+            listeners.callback(_DnsUdpListener(udp, responder, loop).close)
+        sockets.pop_all()
+    return responder
 
 
 class _DnsUdpListener:

@@ -60,8 +60,8 @@ class XdsDiscoveryService:
                 is new.
             on_rejection: Called with each resource that a client rejects.
         """
-        self._build_catalog = build_catalog
-        self._on_rejection = on_rejection
+        self.build_catalog = build_catalog
+        self.on_rejection = on_rejection
         self._open_streams: set[_OpenStream] = set()
 
     def __len__(self) -> int:
@@ -102,9 +102,7 @@ class XdsDiscoveryService:
         return tuple(stream.describe_client(now) for stream in list(self._open_streams))
 
     async def _serve_stream(self, is_delta: bool, _requests: object, context: _GrpcServicerContext) -> None:  # noqa: FBT001 - by `partial`
-        stream = _OpenStream(
-            context, is_delta=is_delta, build_catalog=self._build_catalog, on_rejection=self._on_rejection
-        )
+        stream = _OpenStream(self, context, is_delta=is_delta)
         self._open_streams.add(stream)
         try:
             await stream.run()
@@ -115,18 +113,10 @@ class XdsDiscoveryService:
 class _OpenStream:
     """The open xDS stream of one client."""
 
-    def __init__(
-        self,
-        context: _GrpcServicerContext,
-        *,
-        is_delta: bool,
-        build_catalog: _ClientCatalogFactory,
-        on_rejection: Callable[[XdsRejected], None],
-    ) -> None:
+    def __init__(self, service: XdsDiscoveryService, context: _GrpcServicerContext, *, is_delta: bool) -> None:
+        self._service = service
         self._context = context
         self._parse_request = _parse_delta_request if is_delta else _parse_state_of_world_request
-        self._build_catalog = build_catalog
-        self._on_rejection = on_rejection
         self._opened_at = time.monotonic()
         self._address = _parse_peer_address(context.peer())
         self._subscription_state = XdsStreamState(is_delta=is_delta)
@@ -137,7 +127,6 @@ class _OpenStream:
         That request says what kind of client it is.
         """
         self._update_event = asyncio.Event()
-        self._has_ended = False
 
     def is_subscribed_to_any(self, names: Collection[str]) -> bool:
         """Return whether the client subscribes to any of these services."""
@@ -173,7 +162,7 @@ class _OpenStream:
             if self._catalog is None:
                 self._client_node_info = node
                 is_new = request is not None and is_from_new_client(request)
-                self._catalog = self._build_catalog(node, split_address(self._address)[0], is_new)
+                self._catalog = self._service.build_catalog(node, split_address(self._address)[0], is_new)
             if request is None:
                 continue
             before = self._subscription_state
@@ -182,7 +171,9 @@ class _OpenStream:
             except TooManyNamesError as error:
                 raise _RequestRefusedError(grpc.StatusCode.RESOURCE_EXHAUSTED, str(error)) from error
             for rejection in rejected:
-                self._on_rejection(XdsRejected(client=self.describe_client(time.monotonic()), rejection=rejection))
+                self._service.on_rejection(
+                    XdsRejected(client=self.describe_client(time.monotonic()), rejection=rejection)
+                )
             if asks_for_resources(before, self._subscription_state, request.kind):
                 self.wake_sender()
 
