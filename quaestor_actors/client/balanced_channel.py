@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import wait
 from contextlib import nullcontext
 from functools import partial
+from operator import methodcaller
 from types import TracebackType
 from typing import Any, Self
 
@@ -107,27 +108,22 @@ class _BalancedChannel(grpc.Channel):
         self._notify_lock = threading.RLock()
 
     def unary_unary(self, method: str, *serializers: Any, **more: Any) -> Any:
-        bind = _make_grpc_method_factory("unary_unary", method, serializers, more)
+        bind = methodcaller("unary_unary", method, *serializers, **more)
         return UnaryResponseMethod(
             self._call_router, bind, max_tries=self._max_tries, usual_duration=self._durations_by_method[method]
         )
 
     def unary_stream(self, method: str, *serializers: Any, **more: Any) -> Any:
-        return StreamResponseMethod(
-            self._call_router,
-            _make_grpc_method_factory("unary_stream", method, serializers, more),
-            max_tries=self._max_tries,
-        )
+        bind = methodcaller("unary_stream", method, *serializers, **more)
+        return StreamResponseMethod(self._call_router, bind, max_tries=self._max_tries)
 
     def stream_unary(self, method: str, *serializers: Any, **more: Any) -> Any:
-        return UnaryResponseMethod(
-            self._call_router, _make_grpc_method_factory("stream_unary", method, serializers, more), max_tries=None
-        )
+        bind = methodcaller("stream_unary", method, *serializers, **more)
+        return UnaryResponseMethod(self._call_router, bind, max_tries=None)
 
     def stream_stream(self, method: str, *serializers: Any, **more: Any) -> Any:
-        return StreamResponseMethod(
-            self._call_router, _make_grpc_method_factory("stream_stream", method, serializers, more), max_tries=None
-        )
+        bind = methodcaller("stream_stream", method, *serializers, **more)
+        return StreamResponseMethod(self._call_router, bind, max_tries=None)
 
     def subscribe(self, callback: ConnectivityCallback, try_to_connect: bool = False) -> None:  # noqa: FBT001, FBT002 - gRPC's
         watch = self._router.service_watch
@@ -171,12 +167,6 @@ class _BalancedChannel(grpc.Channel):
                         log.exception("a subscriber of a channel has failed")
             if not self._subscribers:
                 self._router.service_watch.remove_listener(self._notify_subscribers)
-
-
-def _make_grpc_method_factory(
-    kind: str, method: str, serializers: tuple[Any, ...], more: dict[str, Any]
-) -> GrpcMethodFactory:
-    return lambda channel: getattr(channel, kind)(method, *serializers, **more)
 
 
 class BlockingCallRouter:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import random
 import time
 import weakref
@@ -16,7 +15,7 @@ import grpc
 
 from quaestor_actors.client.connections import make_balancer_pool
 from quaestor_actors.client.errors import NoLocationError
-from quaestor_actors.client.rotation import BalancerFailover, BalancerRotation
+from quaestor_actors.client.rotation import BalancerFailover
 from quaestor_actors.client.service_location import ServiceLocation, parse_locations
 from quaestor_actors.client.service_watch import ServiceWatchRegistry
 from quaestor_actors.client.xds import XdsTarget, build_xds_target
@@ -59,25 +58,14 @@ class BaseBalancers:
         self._timeout_s = timeout_s
         self._scope = scope
         self._has_tls = credentials is not None
-        # Clients that start at the same time should not all begin with the same balancer.
-        first = random.randrange(len(self._addresses))  # noqa: S311 - spreads load, keeps no secret
-        self._rotation = BalancerRotation(len(self._addresses), first=first)
-        self.watches = ServiceWatchRegistry(
-            self._addresses, credentials=credentials, timeout_s=timeout_s, scope=scope, rotation=self._rotation
-        )
+        self.watches = ServiceWatchRegistry(self._addresses, credentials=credentials, timeout_s=timeout_s, scope=scope)
         """The background watches of services, shared by all channels that use these balancers."""
         weakref.finalize(self, self.watches.close)
         self._connections = make_balancer_pool(credentials, self._GRPC_API)
 
     def has_lost(self, target: XdsTarget) -> bool:
         """Return whether the balancer behind an xDS target has failed since `find_xds` returned the target."""
-        return self._rotation.count_outages(target.balancer) != target.balancer_outage_count
-
-    def _begin_failover(self, timeout_s: float | None) -> BalancerFailover:
-        deadline = math.inf if timeout_s is None else time.monotonic() + timeout_s
-        return BalancerFailover(
-            addresses=self._addresses, rotation=self._rotation, timeout_s=self._timeout_s, deadline=deadline
-        )
+        return self.watches.balancer_rotation.count_outages(target.balancer) != target.balancer_outage_count
 
     @contextmanager
     def _asking(self, failover: BalancerFailover, number: int) -> Iterator[tuple[Any, float]]:
@@ -90,14 +78,14 @@ class BaseBalancers:
             if failover.record_failure(number, error, time.monotonic()):
                 self._connections.retire(connection)
         else:
-            self._rotation.record_success(number)
+            self.watches.balancer_rotation.record_success(number)
         finally:
             self._connections.release(connection, time.monotonic())
 
     def _list_xds_sources(self) -> list[tuple[int, int]]:
         """Return the balancers to ask for an xDS target in random order, each with the count of its outages."""
         numbers = [] if self._has_tls else random.sample(range(len(self._addresses)), len(self._addresses))
-        return [(number, self._rotation.count_outages(number)) for number in numbers]
+        return [(number, self.watches.balancer_rotation.count_outages(number)) for number in numbers]
 
     @contextmanager
     def _asking_for_xds(self, number: int) -> Iterator[Any]:
@@ -185,8 +173,8 @@ class Balancers(BaseBalancers):
         now = time.monotonic()
         for channel, _ in self._connections.remove_unused_channels(now):
             channel.close()
-        failover = self._begin_failover(timeout_s)
-        for number in self._rotation.choose_balancer_order(now):
+        failover = self.watches.begin_failover(timeout_s)
+        for number in self.watches.balancer_rotation.choose_balancer_order(now):
             with self._asking(failover, number) as (stub, limit_s):
                 return ask(stub, limit_s)
         raise failover.build_final_error(time.monotonic())

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import grpc
 
-from quaestor_actors.client.connections import CHANNEL_OPTIONS
+from quaestor_actors.client.connections import open_channel
 from quaestor_actors.client.service_location import ServiceLocation, parse_locations
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
@@ -83,6 +83,5 @@ class ServiceDiscovery:
     def _open_channel(self) -> grpc.Channel:
         # Only the address matters here, so the service name is empty.
         address = ServiceLocation("", self.host_name, self.port_nr).address
-        if self.ssl_channel_credentials is None:
-            return grpc.insecure_channel(address, options=CHANNEL_OPTIONS)
-        return grpc.secure_channel(address, self.ssl_channel_credentials, options=CHANNEL_OPTIONS)
+        channel: grpc.Channel = open_channel(grpc, address, self.ssl_channel_credentials)
+        return channel

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 import os
+import random
 import secrets
 import socket
 import threading
@@ -91,13 +92,7 @@ class ServiceWatchRegistry:
     """The service watches of one `Balancers` object, and their connections. Thread-safe."""
 
     def __init__(
-        self,
-        addresses: tuple[str, ...],
-        *,
-        credentials: grpc.ChannelCredentials | None,
-        timeout_s: float,
-        scope: str,
-        rotation: BalancerRotation,
+        self, addresses: tuple[str, ...], *, credentials: grpc.ChannelCredentials | None, timeout_s: float, scope: str
     ) -> None:
         """Store the settings of the `Balancers`. No watch starts before the first call."""
         self.loop: asyncio.AbstractEventLoop | None = None
@@ -105,7 +100,9 @@ class ServiceWatchRegistry:
         self.addresses = addresses
         self.timeout_s = timeout_s
         self.scope = scope
-        self.balancer_rotation = rotation
+        # Clients that start at the same time should not all begin with the same balancer.
+        first = random.randrange(len(addresses))  # noqa: S311 - spreads load, keeps no secret
+        self.balancer_rotation = BalancerRotation(len(addresses), first=first)
         self.closed_event = threading.Event()
         self._pid = os.getpid()
         self._watches = WeakValueDictionary[str, ServiceWatch]()
@@ -118,6 +115,13 @@ class ServiceWatchRegistry:
         """Return the watch of a service."""
         with self._lock:
             return self._watches.get(service) or self._watches.setdefault(service, ServiceWatch(service, self))
+
+    def begin_failover(self, timeout_s: float | None) -> BalancerFailover:
+        """Begin a question that goes from balancer to balancer, for at most `timeout_s` in all."""
+        deadline = math.inf if timeout_s is None else time.monotonic() + timeout_s
+        return BalancerFailover(
+            addresses=self.addresses, rotation=self.balancer_rotation, timeout_s=self.timeout_s, deadline=deadline
+        )
 
     def list_timeout_failures(self) -> tuple[BalancerFailure, ...]:
         """Return a timeout failure for each balancer, for a call that timed out waiting for them."""
@@ -275,12 +279,7 @@ class ServiceWatch:
         watches = self._watch_registry
         for channel, _ in watches.connections.remove_unused_channels(time.monotonic()):
             channel.close()
-        question = BalancerFailover(
-            addresses=watches.addresses,
-            rotation=watches.balancer_rotation,
-            timeout_s=watches.timeout_s,
-            deadline=math.inf,
-        )
+        question = watches.begin_failover(None)
         last = self._last_balancer
         if last is not None and self._ask_balancer(last, question):
             return True

@@ -84,8 +84,8 @@ class Balancers(BaseBalancers):
         now = time.monotonic()
         for channel, _ in self._connections.remove_unused_channels(now):
             await channel.close()
-        failover = self._begin_failover(timeout_s)
-        for number in self._rotation.choose_balancer_order(now):
+        failover = self.watches.begin_failover(timeout_s)
+        for number in self.watches.balancer_rotation.choose_balancer_order(now):
             with self._asking(failover, number) as (stub, limit_s):
                 return await ask(stub, limit_s)
         raise failover.build_final_error(time.monotonic())
