@@ -63,15 +63,10 @@ from quaestor_actors.util.data_classes import dataclass
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import (
         FailureKind,
-        GetStateFields,
         GroupUpdateFields,
         JoinConfirmedFields,
         MessageFromDaemon,
-        RequestFailedFields,
-        SetStateFields,
         StopLeadingFields,
-        ValueReplyFields,
-        WriteSucceededFields,
     )
     from quaestor_actors.cluster.snapshot import GroupLeaderJson, GroupMemberJson
     from quaestor_actors.peers.links import PeersDaemonLink
@@ -331,41 +326,11 @@ class DaemonEtcdSession:
         """How often the members on this host have changed the shared states of each group."""
         return Counter() if self._shared_state_server is None else self._shared_state_server.change_count_by_group
 
-    def write_value(
-        self, connection: ControlConnection, request: Json, key: str, *, value: str | None, token: int
+    def answer_when_done(
+        self, connection: ControlConnection, request: Json, answer: Awaitable[MessageFromDaemon]
     ) -> None:
-        """Write or delete a group's value in etcd, on the condition that the writer's term still lasts.
-
-        Args:
-            connection: that of a member.
-            request: returned with the answer.
-            key: the name of the value.
-            value: None: delete it.
-            token: that of the term.
-        """
-        answer = self._write_value_if_still_leader(
-            self.session_state.local_members[connection.connection_id], request, key, value, token
-        )
+        """Send a member the answer to its request as soon as there is one, or the error of etcd."""
         self._daemon.loop.spawn(self._send_answer(connection, request, answer))
-
-    def read_value(self, connection: ControlConnection, request: Json, key: str) -> None:
-        """Read one of a group's values from etcd, and send it to the member that has asked."""
-        answer = self._fetch_value(self.session_state.local_members[connection.connection_id], request, key)
-        self._daemon.loop.spawn(self._send_answer(connection, request, answer))
-
-    def write_shared_state(self, connection: ControlConnection, request: Json, fields: SetStateFields) -> None:
-        """Change keys of a shared state for a member, and send it the outcome."""
-        answer = self.shared_state_server.write(
-            connection, self.session_state.local_members[connection.connection_id], fields
-        )
-        self._daemon.loop.spawn(self._send_answer(connection, request, _build_write_outcome(answer, request)))
-
-    def read_shared_state_key(self, connection: ControlConnection, request: Json, fields: GetStateFields) -> None:
-        """Read a key of a shared state, and send its value to the member that has asked."""
-        answer = self.shared_state_server.read(
-            self.session_state.local_members[connection.connection_id].group, fields["state"], fields["key"]
-        )
-        self._daemon.loop.spawn(self._send_answer(connection, request, _build_value_message(answer, request)))
 
     async def _send_answer(
         self, connection: ControlConnection, request: Json, answer: Awaitable[MessageFromDaemon]
@@ -379,9 +344,18 @@ class DaemonEtcdSession:
             reason = self.etcd_error if self.etcd_error and not is_denied else str(error)
             connection.send({"failed": {"id": request, "kind": kind, "reason": reason}})
 
-    async def _write_value_if_still_leader(
-        self, local: LocalMember, request: Json, key: str, value: str | None, token: int
+    async def write_value(
+        self, local: LocalMember, request: Json, key: str, *, value: str | None, token: int
     ) -> MessageFromDaemon:
+        """Write or delete a group's value in etcd, on the condition that the writer's term still lasts.
+
+        Args:
+            local: the writer.
+            request: returned with the answer.
+            key: the name of the value.
+            value: None: delete it.
+            token: that of the term.
+        """
         path = keys.build_group_data_key(local.group, key)
         operation: Operation = Delete(key=path) if value is None else Put(key=path, value=value)
         # The key with which a member leads is never changed, so its last revision is the token of the term.
@@ -394,7 +368,8 @@ class DaemonEtcdSession:
             return {"written": {"id": request, "revision": outcome.revision + self.session_state.fencing_token_offset}}
         return {"failed": {"id": request, "kind": "not_leader", "reason": f"the term {token} is over"}}
 
-    async def _fetch_value(self, local: LocalMember, request: Json, key: str) -> MessageFromDaemon:
+    async def read_value(self, local: LocalMember, request: Json, key: str) -> MessageFromDaemon:
+        """Read one of a group's values from etcd, and return the answer for the member that has asked."""
         path = keys.build_group_data_key(local.group, key)
         listing = await self._etcd_client.get(path)
         found = next((entry.value for entry in listing.entries), None)
@@ -651,19 +626,6 @@ def build_leader_document(group: GroupState, offset: int) -> GroupLeaderJson | N
     if group.leader is None or group.is_being_restored:
         return None
     return {"identifier": group.leader.value, "token": group.token + offset}
-
-
-async def _build_write_outcome(
-    answer: Awaitable[WriteSucceededFields | RequestFailedFields], request: Json
-) -> MessageFromDaemon:
-    found = await answer
-    if "kind" in found:
-        return {"failed": {**found, "id": request}}
-    return {"written": {**found, "id": request}}
-
-
-async def _build_value_message(answer: Awaitable[ValueReplyFields], request: Json) -> MessageFromDaemon:
-    return {"value": {**await answer, "id": request}}
 
 
 def _build_event(subject: str, before: str | None, after: str, reason: str, *, pid: int | None = None) -> RecordedEvent:

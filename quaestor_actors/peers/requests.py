@@ -9,6 +9,7 @@ import logging
 import socket
 import time
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
@@ -166,29 +167,26 @@ class RequestDispatcher:
         self, session: DaemonEtcdSession, connection: ControlConnection, name: str, fields: JsonObject
     ) -> None:
         """Handle a message that reads, writes or watches a group's stored values or shared states."""
+        local, request = session.session_state.local_members[connection.connection_id], fields.get("id")
+        answer = partial(session.answer_when_done, connection, request)
         match name:
             case "write":
-                session.write_value(
-                    connection,
-                    fields.get("id"),
-                    read_text_field(fields, "key", is_required=True),
-                    value=read_value_field(fields),
-                    token=read_integer_field(fields, "token"),
-                )
+                key, value = read_text_field(fields, "key", is_required=True), read_value_field(fields)
+                answer(session.write_value(local, request, key, value=value, token=read_integer_field(fields, "token")))
             case "read":
-                session.read_value(connection, fields.get("id"), read_text_field(fields, "key", is_required=True))
+                answer(session.read_value(local, request, read_text_field(fields, "key", is_required=True)))
             case "follow":
                 session.shared_state_server.subscribe_member(
-                    connection,
-                    session.session_state.local_members[connection.connection_id].group,
-                    read_state_subscription_fields(fields),
+                    connection, local.group, read_state_subscription_fields(fields)
                 )
             case "forget":
-                session.shared_state_server.cancel_request(connection, fields.get("id"))
+                session.shared_state_server.cancel_request(connection, request)
             case "set":
-                session.write_shared_state(connection, fields.get("id"), read_state_change(fields))
+                change = read_state_change(fields)
+                answer(session.shared_state_server.write(connection, local, change))
             case "get":
-                session.read_shared_state_key(connection, fields.get("id"), read_state_key(fields))
+                wanted = read_state_key(fields)
+                answer(session.shared_state_server.read(local.group, request, wanted))
             case _:
                 # A later version may send it.
                 self._log.info("a service sends %r, which this version does not know", name[:50])

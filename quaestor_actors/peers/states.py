@@ -46,6 +46,8 @@ from quaestor_actors.util.backoff import grow_delay
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import (
         FailureKind,
+        GetStateFields,
+        MessageFromDaemon,
         RequestFailedFields,
         SetStateFields,
         SubscribeStateFields,
@@ -234,17 +236,17 @@ class SharedStateServer:
 
     # Reading and writing
 
-    async def read(self, group: str, state: str, key: str) -> ValueReplyFields:
-        """Return the current revision and, if the key exists, the newest value of a shared state's key."""
-        listing = await self._etcd_client.get(keys.build_shared_state_prefix(group, state) + key)
+    async def read(self, group: str, request: Json, fields: GetStateFields) -> MessageFromDaemon:
+        """Return the answer to `get`: the current revision and, if the key exists, its newest value."""
+        listing = await self._etcd_client.get(keys.build_shared_state_prefix(group, fields["state"]) + fields["key"])
         found: ValueReplyFields = {"revision": listing.revision + self._get_restore_revision_offset()}
         if listing.entries:
             found["value"] = listing.entries[0].value
-        return found
+        return {"value": {**found, "id": request}}
 
     def write(
         self, connection: ControlConnection, local: LocalMember, fields: SetStateFields
-    ) -> Coroutine[None, None, WriteSucceededFields | RequestFailedFields]:
+    ) -> Coroutine[None, None, MessageFromDaemon]:
         """Return a coroutine that writes a member's changes to a shared state atomically and exactly once.
 
         Args:
@@ -255,7 +257,15 @@ class SharedStateServer:
         request_key = connection.connection_id, fields["id"]
         # The member may forget it before the task begins.
         self._pending_writes[request_key] = None, None
-        return self._write_with_retries(request_key, local, fields)
+        return self._answer_write(request_key, local, fields)
+
+    async def _answer_write(
+        self, request_key: tuple[int, Json], local: LocalMember, fields: SetStateFields
+    ) -> MessageFromDaemon:
+        found = await self._write_with_retries(request_key, local, fields)
+        if "kind" in found:
+            return {"failed": {**found, "id": fields["id"]}}
+        return {"written": {**found, "id": fields["id"]}}
 
     async def _write_with_retries(
         self, request_key: tuple[int, Json], local: LocalMember, fields: SetStateFields
