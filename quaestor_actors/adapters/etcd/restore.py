@@ -155,7 +155,7 @@ class BackupRestorer:
         entries = {entry.key: entry for entry in listing.entries}
         highest = max(self._backup.highest_revision, listing.revision + parse_revision_offset(entries.get(key)))
         put = Put(key=key, value=str(choose_revision_offset(time.time(), highest)))
-        conditions = [condition, cluster_keys.build_unchanged_condition(entries, key)]
+        conditions = [condition, *cluster_keys.build_unchanged_conditions(entries, key)]
         return (await call_with_retries(self._etcd.transact, [*operations, put], conditions=conditions)).succeeded
 
     async def _write_under_restore_lock(self, operations: Sequence[Operation]) -> None:

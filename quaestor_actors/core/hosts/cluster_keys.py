@@ -81,10 +81,9 @@ def to_fencing_token(entries: Mapping[str, KeyValue], cluster: str, revision: in
     return revision + parse_revision_offset(entries.get(build_fencing_token_offset_key(cluster)))
 
 
-def build_unchanged_condition(entries: Mapping[str, KeyValue], key: str) -> Condition:
-    """Return the transaction condition that a key is still as in `entries`, or still missing."""
-    found = entries.get(key)
-    return HasRevision(key=key, mod_revision=0 if found is None else found.mod_revision)
+def build_unchanged_conditions(entries: Mapping[str, KeyValue], *keys: str) -> list[Condition]:
+    """Return the transaction conditions that each key is still as in `entries`, or still missing."""
+    return [HasRevision(key=key, mod_revision=entries[key].mod_revision if key in entries else 0) for key in keys]
 
 
 def parse_host_key(cluster: str, key: str) -> str | None:

@@ -585,7 +585,7 @@ def _plan_member_claim(
         if claim not in state.entries and not is_withdrawn and len(operations) < _MAX_CLAIMS_PER_WRITE:
             operations.append(Put(key=claim, value=rules.host, lease=term.lease))
             # The coordinator may have moved the member meanwhile.
-            conditions += [_build_key_unchanged_condition(state, each) for each in (key, claim)]
+            conditions += cluster_keys.build_unchanged_conditions(state.entries, key, claim)
     if operations:
         return operations, conditions
     roles = build_placement_planner(state, rules)
@@ -620,7 +620,7 @@ def _plan_job_record_writes(
                 cluster_keys.build_claim_key(rules.cluster, slot),
             )
             operations.append(Put(key=key, value=record.text))
-            conditions += [_build_key_unchanged_condition(state, each) for each in (claim, slot_key, key)]
+            conditions += cluster_keys.build_unchanged_conditions(state.entries, claim, slot_key, key)
     return (operations, conditions) if operations else None
 
 
@@ -638,16 +638,7 @@ def _plan_claim_release(
     releasable = releasable[:_MAX_CLAIMS_PER_WRITE]
     released = [cluster_keys.build_claim_key(rules.cluster, slot) for slot in releasable]
     # If the coordinator has moved a member back here, it starts again under the claim that is still there.
-    places = [
-        _build_key_unchanged_condition(state, cluster_keys.build_member_placement_key(rules.cluster, slot))
-        for slot in releasable
-    ]
+    places = [cluster_keys.build_member_placement_key(rules.cluster, slot) for slot in releasable]
     # This change may take effect late, when the host has claimed a step anew under the same lease.
-    return [Delete(key=key) for key in released], [
-        *(_build_key_unchanged_condition(state, key) for key in released),
-        *places,
-    ]
-
-
-def _build_key_unchanged_condition(state: CoordinationState, key: str) -> Condition:
-    return cluster_keys.build_unchanged_condition(state.entries, key)
+    conditions = cluster_keys.build_unchanged_conditions(state.entries, *released, *places)
+    return [Delete(key=key) for key in released], conditions

@@ -33,7 +33,7 @@ def plan_move(
         ]
         claim = cluster_keys.build_claim_key(roles.cluster, slot)
         premises = (place, claim, cluster_keys.build_host_key(roles.cluster, move.host))
-        return operations, [cluster_keys.build_unchanged_condition(roles.entries, key) for key in premises]
+        return operations, cluster_keys.build_unchanged_conditions(roles.entries, *premises)
     return None
 
 
@@ -56,5 +56,5 @@ def plan_moved_state_cleanup(roles: PlacementPlanner, applied: Collection[Slot])
         if slot is not None and (
             slot in applied or cluster_keys.build_member_placement_key(roles.cluster, slot) not in roles.entries
         ):
-            return [Delete(key=key)], [cluster_keys.build_unchanged_condition(roles.entries, key)]
+            return [Delete(key=key)], cluster_keys.build_unchanged_conditions(roles.entries, key)
     return None

@@ -16,10 +16,11 @@ from quaestor_actors.core.hosts.agreement import (
     merge_host_config_into_agreement,
 )
 from quaestor_actors.core.hosts.agreement_text import format_agreement, parse_agreement
+from quaestor_actors.core.hosts.cluster_keys import build_unchanged_conditions
 from quaestor_actors.core.hosts.placement import place_members
 from quaestor_actors.core.hosts.step_claims import EtcdOperationsAndConditions
 from quaestor_actors.core.spec import Floating, Slot
-from quaestor_actors.core.store import MAX_OPERATIONS, Condition, Delete, HasLease, KeyValue, Operation, Put
+from quaestor_actors.core.store import MAX_OPERATIONS, Delete, HasLease, KeyValue, Operation, Put
 from quaestor_actors.util.data_classes import dataclass
 
 
@@ -100,11 +101,8 @@ class PlacementPlanner:
             operations.append(Put(key=key, value=self.host, lease=lease))
         if after is not before:
             operations.append(Put(key=shared, value=format_agreement(after)))
-        return (
-            (operations, self._build_keys_unchanged_conditions(*(each.key for each in operations)))
-            if operations
-            else None
-        )
+        conditions = build_unchanged_conditions(self.entries, *(each.key for each in operations))
+        return (operations, conditions) if operations else None
 
     def plan_write_withdrawing_this_host(
         self, lease: int, *, keeps_members: bool = False
@@ -135,7 +133,7 @@ class PlacementPlanner:
         found = self.entries.get(key)
         # A host of version 0.2 does not withdraw by itself. All its changes depend on this key's lease.
         if found is None or self.is_host_excluded_from_cluster(found.value):
-            return [Put(key=key, value=self.host, lease=lease)], self._build_keys_unchanged_conditions(key)
+            return [Put(key=key, value=self.host, lease=lease)], build_unchanged_conditions(self.entries, key)
         if found.lease != lease:
             return None
         # There are two conditions more than operations.
@@ -143,8 +141,8 @@ class PlacementPlanner:
         if not operations:
             return None
         # An earlier change of ours that timed out may still take effect after this one was decided on.
-        unchanged = self._build_keys_unchanged_conditions(
-            cluster_keys.build_agreement_key(self.cluster), *(each.key for each in operations)
+        unchanged = build_unchanged_conditions(
+            self.entries, cluster_keys.build_agreement_key(self.cluster), *(each.key for each in operations)
         )
         return operations, [HasLease(key=key, lease=lease), *unchanged]
 
@@ -208,6 +206,3 @@ class PlacementPlanner:
             for key, each in self.entries.items()
             if (slot := cluster_keys.parse_placement_key(self.cluster, key))
         }
-
-    def _build_keys_unchanged_conditions(self, *keys: str) -> list[Condition]:
-        return [cluster_keys.build_unchanged_condition(self.entries, key) for key in keys]

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from quaestor_actors.core.hosts import cluster_keys, step_record
+from quaestor_actors.core.hosts.cluster_keys import build_unchanged_conditions
 from quaestor_actors.core.hosts.grants import HostOneOffSteps, OneOffRunAnswer, OneOffRunOutcome, OneOffRunRequest
 from quaestor_actors.core.hosts.step_record import RecordedOneOffRuns
 from quaestor_actors.core.spec import Slot
@@ -95,7 +96,7 @@ class OneOffStepClaimPlanner:
             if counts and self.find_running_step_digest(slot, result.token) is not None:
                 key, runs = cluster_keys.build_one_off_step_key(self.cluster, slot), self._read_stored_runs(slot)
                 text = step_record.format_one_off_run_record(step_record.end_run(runs, result))
-                return [Put(key=key, value=text)], self._build_keys_unchanged_conditions(key)
+                return [Put(key=key, value=text)], build_unchanged_conditions(self.entries, key)
         return None
 
     def plan_claim(
@@ -114,7 +115,7 @@ class OneOffStepClaimPlanner:
                     step_record.begin_run(self._read_stored_runs(slot), request.digest, self.host)
                 )
                 puts: list[Operation] = [Put(key=claim, value=self.host, lease=lease), Put(key=record, value=text)]
-                return puts, self._build_keys_unchanged_conditions(claim, record)
+                return puts, build_unchanged_conditions(self.entries, claim, record)
             if (change := self._plan_moving_placement_to_this_host(slot)) is not None:
                 return change
         return None
@@ -132,7 +133,7 @@ class OneOffStepClaimPlanner:
         holder = self.entries[claim].value
         if place not in self.entries or self.entries[place].value != holder or holder == self.host:
             return None
-        return [Put(key=place, value=self.host)], self._build_keys_unchanged_conditions(place, claim)
+        return [Put(key=place, value=self.host)], build_unchanged_conditions(self.entries, place, claim)
 
     def _convert_revision_to_fencing_token(self, revision: int) -> int:
         return cluster_keys.to_fencing_token(self.entries, self.cluster, revision)
@@ -150,6 +151,3 @@ class OneOffStepClaimPlanner:
             return self._read_stored_runs(slot)
         except ValueError:
             return None
-
-    def _build_keys_unchanged_conditions(self, *keys: str) -> list[Condition]:
-        return [cluster_keys.build_unchanged_condition(self.entries, key) for key in keys]
