@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
@@ -119,7 +119,6 @@ def read_last_error(
     *,
     since: int,
     until: int | None = None,
-    max_chars: int = _MAX_EXCERPT_CHARS,
     is_shared: bool = False,
     mask: Callable[[str], str] = str,
 ) -> str:
@@ -129,7 +128,6 @@ def read_last_error(
         path: the file.
         since: its size when the writer started, as for `read_log_excerpt`.
         until: its size when the writer ended, likewise.
-        max_chars: the maximum length of the result.
         is_shared: whether another process writes to the same file. Its lines may follow the error.
         mask: as for `read_log_excerpt`.
     """
@@ -143,7 +141,7 @@ def read_last_error(
     for foreign in range(1, min(len(lines), _MAX_FOREIGN_LINES_AFTER_ERROR + 1) if is_shared and not error else 0):
         if error := find_error_line(lines[:-foreign]):
             break
-    return _join_lines([mask(_make_printable(mask(error)))], max_chars)
+    return _join_lines([mask(_make_printable(mask(error)))], _MAX_EXCERPT_CHARS)
 
 
 def _try_read_tail(path: Path, since: int, until: int | None, max_bytes: int) -> list[str]:
@@ -203,32 +201,13 @@ def _join_lines(newest_first: list[str], max_chars: int, separator: str = _EXCER
     return joined
 
 
-def read_last_lines(
-    path: Path, wanted: int | None, *, end: int | None = None, max_bytes: int | None = None
-) -> list[bytes]:
-    """Return the last lines of a log and its rotated files as one list, which must fit into memory.
-
-    The arguments are those of `iter_last_line_batches`.
-    """
-    return [line for lines in iter_last_line_batches(path, wanted, end=end, max_bytes=max_bytes) for line in lines]
-
-
-def iter_last_line_batches(
-    path: Path, wanted: int | None, *, end: int | None = None, max_bytes: int | None = None
-) -> Iterator[list[bytes]]:
-    """Yield the last lines of a file and its rotated files, the oldest first, in batches.
-
-    Args:
-        path: the file.
-        wanted: how many lines; None: all.
-        end: the offset in the file at which to stop; None: at its end.
-        max_bytes: a limit in bytes. If there is more, one byte more than that is read, and the first line may lack its
-            beginning.
+def read_last_lines(path: Path, wanted: int | None) -> list[bytes]:
+    """Return the last `wanted` lines (None: all) of a log and its rotated files as a list, which must fit into memory.
 
     Raises:
         OperationError: a file cannot be read.
     """
-    return (lines for _, lines in read_lines_in_order(path, LogLineQuery(count=wanted, end=end, max_bytes=max_bytes)))
+    return [line for _, lines in read_lines_in_order(path, LogLineQuery(count=wanted)) for line in lines]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

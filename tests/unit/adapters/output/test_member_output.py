@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from support.appending_process import AppendingProcess
 
+from quaestor_actors.adapters.output.log_parts import LogLineQuery, read_lines_in_order
 from quaestor_actors.adapters.output.member_output import (
     LogTailReader,
     find_log_paths,
-    iter_last_line_batches,
     read_last_error,
     read_last_lines,
     read_log_excerpt,
@@ -71,7 +71,8 @@ def test__follower__begins_where_the_last_lines_ended(path: Path) -> None:
     with path.open("a") as file:
         file.write("unfin")
     follower = LogTailReader(path)
-    assert read_last_lines(path, 10, end=follower.start_offset) == [b"1", b"2"]
+    before = read_lines_in_order(path, LogLineQuery(count=10, end=follower.start_offset))
+    assert [line for _, lines in before for line in lines] == [b"1", b"2"]
     write(path, "ished", "3")
     assert follower.read_new_lines() == [b"unfinished", b"3"]
     assert follower.read_new_lines() == []
@@ -133,7 +134,7 @@ def test__output__of_many_short_lines_and_a_long_one__is_complete(path: Path) ->
     content = b"".join(b"%d\n" % number for number in range(1_000_000)) + b"x" * 9_000_000 + b"\nunfinished"
     path.with_name(f"{path.name}.1").write_bytes(content[:3_000_001])
     path.write_bytes(content[3_000_001:])
-    batches = list(iter_last_line_batches(path, None))
+    batches = [lines for _, lines in read_lines_in_order(path, LogLineQuery())]
     assert b"\n".join(line for lines in batches for line in lines) == content
     assert max(sum(map(len, lines)) for lines in batches) < 20_000_000
     assert [len(line) for line in read_last_lines(path, 2)] == [9_000_000, 10]
@@ -142,7 +143,7 @@ def test__output__of_many_short_lines_and_a_long_one__is_complete(path: Path) ->
 def test__output__of_a_file_that_is_rotated_meanwhile__is_complete(path: Path) -> None:
     write(path.with_name(f"{path.name}.1"), "1")
     write(path, "2")
-    output = iter_last_line_batches(path, None)
+    output = (lines for _, lines in read_lines_in_order(path, LogLineQuery()))
     seen = next(output)
     rotate_now(path)
     write(path, "3")
