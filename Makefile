@@ -146,10 +146,9 @@ soak: $(TEST_READY)
 	$(BIN)/quaestor chaos --minutes 60 --report soak.json
 
 reference: $(TEST_READY)  ## Write the generated tables of the manual, the JSON schemas and the OpenAPI document
-	$(BIN)/python -m quaestor_actors.web.api.openapi_generator docs/reference/schemas
 	QUAESTOR_REWRITE_GOLDEN=1 $(BIN)/python -m pytest -q tests/unit/config/test_documented.py \
 	  tests/unit/cli/test_documented_commands.py tests/unit/web/test_documented_operations.py \
-	  tests/unit/actors/metrics/test_documented_metrics.py
+	  tests/unit/actors/metrics/test_documented_metrics.py tests/unit/web/test_openapi_generator.py
 
 screenshots: $(TEST_READY) $(NODE_READY)  ## Take the pictures of the manual again
 	$(BIN)/python docs/reference/screenshots/take.py

@@ -1,7 +1,7 @@
 """Builds the documents of `-o json`, `-o yaml` and the HTTP API from their declarations.
 
 A document is declared as a `TypedDict`. Its JSON follows from that by `build_document`, and its schema in
-docs/reference/schemas by `web.api.schema_generator`. So its docstrings are for users:
+docs/reference/schemas by `make reference`. So its docstrings are for users:
 
 - That of a field, or else that of the field's class, is the description in the schema.
 - That of a whole output is the title of the schema.

@@ -1,6 +1,6 @@
 """Serves the OpenAPI 3.1 description of the HTTP API.
 
-`web.api.openapi_generator` writes it, so the server only sends a file.
+`make reference` writes it, so the server only sends a file.
 """
 
 from __future__ import annotations

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Annotated, NotRequired, TypedDict, final, get_type_hints
 
 import pytest
+from support.schema_generator import build_schema
 
 from quaestor_actors.actors.messages import view
 from quaestor_actors.core.diagnosis.problems import Finding
@@ -23,7 +24,6 @@ from quaestor_actors.operations.views import (
     xds,
 )
 from quaestor_actors.operations.views.fields import Age, Count, Field, Filled, Time, build_document, rounded
-from quaestor_actors.web.api.schema_generator import build_schema
 
 
 @pytest.mark.parametrize(

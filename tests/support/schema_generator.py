@@ -1,7 +1,4 @@
-"""Derives the JSON schema of each document from its declaration. `openapi_generator` writes them.
-
-No command and no server loads this module.
-"""
+"""Derives the JSON schema of each document from its declaration."""
 
 from __future__ import annotations
 

@@ -1,16 +1,12 @@
-"""Writes openapi.json and the JSON schemas, from the API's operations and the declarations of the documents.
-
-The server never loads this module.
-
-In a checkout: `python -m quaestor_actors.web.api.openapi_generator docs/reference/schemas`
-"""
+"""Derives openapi.json and the JSON schemas from the API's operations and the declarations of the documents."""
 
 from __future__ import annotations
 
-import argparse
 import json
 from collections.abc import Iterable
 from pathlib import Path
+
+from support.schema_generator import DOCUMENTS, build_schema
 
 from quaestor_actors.core.access.api_access import ApiPermission
 from quaestor_actors.util.json_types import Json, JsonObject
@@ -18,7 +14,6 @@ from quaestor_actors.web.api.app import OPERATIONS
 from quaestor_actors.web.api.guards import TOKEN_HEADER
 from quaestor_actors.web.api.openapi import OPENAPI_DOCUMENT_PATH
 from quaestor_actors.web.api.operations import JSON_MEDIA_TYPE, ApiOperation, ApiParameter
-from quaestor_actors.web.api.schema_generator import DOCUMENTS, build_schema
 from quaestor_actors.web.documents import ErrorDocument, RemarksFields
 
 _SELECT_PARAMETER = ApiParameter(
@@ -143,22 +138,10 @@ def _build_schema_reference(schema: str) -> dict[str, str]:
 
 def render_files(schema_directory: Path) -> dict[Path, str]:
     """Return the texts of openapi.json and of the schemas, by their paths."""
-    files = {OPENAPI_DOCUMENT_PATH: json.dumps(_build_openapi_document(), indent=1) + "\n"}
+    files = {OPENAPI_DOCUMENT_PATH: json.dumps(_build_openapi_document(), indent=1)}
     for name, document in DOCUMENTS.items():
         schema = build_schema(document)
         # openapi.json has no titles, because tools would name classes after them.
         head = {"$schema": "http://json-schema.org/draft-07/schema#", "title": schema.pop("description")}
-        files[schema_directory / f"{name}.json"] = json.dumps(head | schema, indent=2) + "\n"
+        files[schema_directory / f"{name}.json"] = json.dumps(head | schema, indent=2)
     return files
-
-
-def main() -> None:
-    """Write openapi.json into the package, and the schemas into the manual."""
-    parser = argparse.ArgumentParser(description=f"Write {OPENAPI_DOCUMENT_PATH} and the JSON schemas.")
-    parser.add_argument("schemas", type=Path, help="the directory docs/reference/schemas of the repository")
-    for path, text in render_files(parser.parse_args().schemas).items():
-        path.write_text(text, encoding="utf-8")
-
-
-if __name__ == "__main__":
-    main()
