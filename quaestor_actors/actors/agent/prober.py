@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
 from functools import partial
@@ -30,7 +29,7 @@ from quaestor_actors.actors.messages.prober import (
     WatchIdleness,
     WatchMember,
 )
-from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, CarriedActorAddress, StopActor
+from quaestor_actors.actors.messages.supervision import CarriedActorAddress, StopActor
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.tls import load_channel_credentials
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
@@ -125,8 +124,7 @@ class ProberActor(ProcessActor):
                 self._unwatch_agent(message, sender)
             case StopActor():
                 self._event_loop_thread.stop()
-                self.send(self.parent, ActorStopped(identity=self.identity))
-                self.end()
+                self.finish()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
@@ -138,7 +136,7 @@ class ProberActor(ProcessActor):
         self._idleness_watch = self.env.create_adapter(
             IdlenessPoller, loop=self._event_loop_thread, on_idle=self._report_idle
         )
-        self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
+        self.report_ready()
 
     # Members
 

@@ -6,7 +6,6 @@ this package perform the effects. The state is written to a file, so the next su
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -29,7 +28,7 @@ from quaestor_actors.actors.messages.agent import (
 from quaestor_actors.actors.messages.offers import OffersReply
 from quaestor_actors.actors.messages.prober import HealthUpdate, ProberAvailable
 from quaestor_actors.actors.messages.signals import SignalMembers
-from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
+from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.core.agent import start_slots
 from quaestor_actors.core.agent.group import (
     apply_agent_events,
@@ -92,7 +91,7 @@ class AgentSupervisor(AgentParts):
         self._run_periodic_check()
         monitor = self.get_shared_part(SharedHostMonitor)
         monitor.follow_directory(self, self.state_path.parent, self._run_periodic_check, file_name=self.state_path.name)
-        self.send(self.parent, ActorReady(identity=self.identity, pid=os.getpid()))
+        self.report_ready()
         self.offers.enable()
 
     def _sync_job_with_plan(self) -> None:
@@ -295,8 +294,7 @@ class AgentSupervisor(AgentParts):
             group.phase is AgentPhase.STOPPING or not self.orphans.has_orphans(group.members)
         ):
             self.recorder.remove_state_file()
-        self.send(self.parent, ActorStopped(identity=self.identity))
-        self.end()
+        self.finish()
 
     def on_exit(self) -> None:
         """Stop watching the members' processes and files, and leave the processes running."""

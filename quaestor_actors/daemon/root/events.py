@@ -43,6 +43,7 @@ class RootEventRecorder:
         """Create the recorder without writing to the event log yet."""
         self._cluster = cluster
         self._event_recorder = EventRecorder(owner, log_directory / EVENT_LOG_FILE_NAME)
+        self._record = self._event_recorder.record
         self._phase: str | None = None
 
     def record_start(self, incarnation: int) -> None:
@@ -147,9 +148,6 @@ class RootEventRecorder:
             self._build_event(EventKind.CONFIGURATION, agent, after=f"scaled by {by or 'hand'}", reason=str(action))
             for action in summarize_actions(plan.actions)
         )
-
-    def _record(self, kind: EventKind, subject: str, *, before: str | None = None, after: str, reason: str) -> None:
-        self._event_recorder.write([self._build_event(kind, subject, before=before, after=after, reason=reason)])
 
     def _build_event(
         self, kind: EventKind, subject: str, *, before: str | None = None, after: str, reason: str

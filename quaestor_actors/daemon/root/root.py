@@ -5,7 +5,6 @@ It dispatches each message to a part, which owns its state.
 
 from __future__ import annotations
 
-import os
 from functools import partial
 
 from thespian.actors import ActorAddress
@@ -52,7 +51,7 @@ from quaestor_actors.actors.messages.signals import SignalReply, SignalRequest
 from quaestor_actors.actors.messages.silences import SilenceRequest
 from quaestor_actors.actors.messages.spec_difference import ApplySpecDifference
 from quaestor_actors.actors.messages.status import StatusRequest
-from quaestor_actors.actors.messages.supervision import ActorReady, ListenStatusReported, SetLogLevel, StopActor
+from quaestor_actors.actors.messages.supervision import ListenStatusReported, SetLogLevel, StopActor
 from quaestor_actors.actors.messages.user_actor import FindActor, FindActorOnThisHost
 from quaestor_actors.adapters.records.counter_file import remove_counter_files
 from quaestor_actors.core.hosts.capabilities import ROOT_ADDRESS_CAPABILITY
@@ -125,7 +124,7 @@ class RootSupervisor(RootContext):
         self.children.start(self.plans.take_changed_plans()[0], previous=self.plans.plan_removed_agent_supervisors())
         if start.spec.has_other_hosts:
             self.updateCapability(ROOT_ADDRESS_CAPABILITY, self.myAddress)
-        self.send(launcher, ActorReady(identity=self.identity, pid=os.getpid()))
+        self.report_ready()
 
     def receive(self, message: object, sender: ActorAddress) -> None:  # noqa: C901, PLR0912, PLR0915 - a table
         """Dispatch a message to the part of the root that handles it."""
