@@ -55,8 +55,11 @@ from quaestor_actors.peers.sessions import SessionPool
 from quaestor_actors.peers.stores import ChosenEtcd
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
+    from quaestor_actors.cluster.protocol import MessageFromDaemon, RequestFailedFields, WriteSucceededFields
     from quaestor_actors.peers.links import PeersDaemonLink
-    from quaestor_actors.util.json_types import JsonObject
+    from quaestor_actors.util.json_types import Json, JsonObject
 
 _MESSAGES_ALLOWED_TO_FAIL = frozenset({"change", "hand_over", "write", "read", "ask", "tell", "follow", "set", "get"})
 """The names of the messages whose errors are answered with `failed`.
@@ -183,7 +186,7 @@ class RequestDispatcher:
                 session.shared_state_server.cancel_request(connection, request)
             case "set":
                 change = read_state_change(fields)
-                answer(session.shared_state_server.write(connection, local, change))
+                answer(_build_write_outcome(session.shared_state_server.write(connection, local, change), request))
             case "get":
                 wanted = read_state_key(fields)
                 answer(session.shared_state_server.read(local.group, request, wanted))
@@ -290,3 +293,12 @@ def _build_default_identifier(environment_tag: str, machine: str, pid: int) -> s
     """Return `Worker/2@HOST` for a member of a cluster, and `HOST-PID` for any other process."""
     member = stores.parse_member_name(environment_tag)
     return f"{member}@{machine}" if member else f"{machine}-{pid}"
+
+
+async def _build_write_outcome(
+    answer: Awaitable[WriteSucceededFields | RequestFailedFields], request: Json
+) -> MessageFromDaemon:
+    found = await answer
+    if "kind" in found:
+        return {"failed": {**found, "id": request}}
+    return {"written": {**found, "id": request}}

@@ -246,7 +246,7 @@ class SharedStateServer:
 
     def write(
         self, connection: ControlConnection, local: LocalMember, fields: SetStateFields
-    ) -> Coroutine[None, None, MessageFromDaemon]:
+    ) -> Coroutine[None, None, WriteSucceededFields | RequestFailedFields]:
         """Return a coroutine that writes a member's changes to a shared state atomically and exactly once.
 
         Args:
@@ -257,15 +257,7 @@ class SharedStateServer:
         request_key = connection.connection_id, fields["id"]
         # The member may forget it before the task begins.
         self._pending_writes[request_key] = None, None
-        return self._answer_write(request_key, local, fields)
-
-    async def _answer_write(
-        self, request_key: tuple[int, Json], local: LocalMember, fields: SetStateFields
-    ) -> MessageFromDaemon:
-        found = await self._write_with_retries(request_key, local, fields)
-        if "kind" in found:
-            return {"failed": {**found, "id": fields["id"]}}
-        return {"written": {**found, "id": fields["id"]}}
+        return self._write_with_retries(request_key, local, fields)
 
     async def _write_with_retries(
         self, request_key: tuple[int, Json], local: LocalMember, fields: SetStateFields
