@@ -72,6 +72,7 @@ def rotate_cookie(
     """
     if COOKIE_VARIABLE in os.environ:
         raise ConflictError(f"{COOKIE_VARIABLE} is set, and would keep the old cookie: unset it; nothing was changed")
+    cluster.require_recent_launcher()
     deadline = time.monotonic() + timeout_s
     with hold_rotation_lock(cluster.directory):
         rotation = _Rotation(cluster, supplied, report)

@@ -31,6 +31,7 @@ def wait_for_hosts(
         NotRunningError: this host or `host` stays silent.
         TimedOutError: the command's time is over.
     """
+    cluster.require_recent_launcher()
     hosts, answered_at = HostsSnapshot(host=host, views={}, agents={}), time.monotonic()
 
     def find_blocker() -> str:

@@ -82,7 +82,9 @@ def _reject_files_of_other_cluster(running: Path) -> None:
 
 
 def _fetch_member_settings(directory: Path, selector: str) -> MemberSettings:
-    reply = RunningCluster(directory).ask(MemberSettingsRequest(request_id="", selector=selector), MemberSettingsReply)
+    cluster = RunningCluster(directory)
+    cluster.require_recent_launcher()
+    reply = cluster.ask(MemberSettingsRequest(request_id="", selector=selector), MemberSettingsReply)
     if reply.settings is None:
         raise ConflictError(reply.refusal)
     # The launcher may be of a version with fewer keys.

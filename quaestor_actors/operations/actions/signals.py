@@ -58,10 +58,11 @@ def send_signal(cluster: RunningCluster, signal: str, selectors: Sequence[str], 
         by: who asks, for the events.
 
     Raises:
-        ConflictError: a selector names no member.
+        ConflictError: a selector names no member, or the launcher is too old.
         NotRunningError: the cluster does not answer.
         OperationError: a selector names only members of a host that cannot be reached.
     """
+    cluster.require_recent_launcher()
     hosts, own = cluster.fetch_hosts(), cluster.own_host
     chosen = select_reachable_members(hosts, selectors, cluster.name)
     requests = {

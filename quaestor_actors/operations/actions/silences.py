@@ -130,6 +130,7 @@ def _send_to_hosts(
     """Have this host store the next versions of silences, pass them to the others, and return them."""
     known = collect_silence_versions(hosts.values())
     request = SilenceRequest(request_id="", silences=tuple(build_next_version(each, known, at=at) for each in wanted))
+    cluster.require_recent_launcher()
     _, replies = cluster.ask_hosts({LOCAL_HOST_PLACEHOLDER: replace(request, is_new=True)})
     if refusal := replies[LOCAL_HOST_PLACEHOLDER].refusal:
         raise OperationError(f"{refusal}; nothing was done")

@@ -25,7 +25,7 @@ from quaestor_actors.adapters.records import refused_configuration, runtime_dire
 from quaestor_actors.adapters.records.runtime_directory import ActorSystemRecord
 from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.core.wire_message import WireMessage
-from quaestor_actors.errors import NotRunningError, OperationError
+from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.retries import poll_until
 from quaestor_actors.operations.views.status import ClusterStatus
@@ -138,6 +138,15 @@ class RunningCluster:
             raise OperationError(
                 f"the launcher of {self.name!r} was killed, so no change can be applied; start it again with: "
                 f"{format_launch_command(self.directory)}"
+            )
+
+    def require_recent_launcher(self) -> None:
+        """Raise a `ConflictError` if 0.2 or older has launched the cluster. It would ignore newer requests."""
+        record = runtime_directory.read_system_record(self.directory)
+        if record is not None and record.boot is None:
+            raise ConflictError(
+                f"the cluster {self.name!r} was launched by an earlier version of quaestor, which lacks this command; "
+                "nothing was done. Launch it again with this version"
             )
 
     def ask(self, request: Any, reply_type: type[ReplyT], *, timeout_s: float = ROOT_REPLY_TIMEOUT_S) -> ReplyT:

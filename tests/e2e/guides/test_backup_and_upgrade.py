@@ -148,6 +148,9 @@ def test__upgrade_from_0_2_0_and_downgrade__keep_members_leader_and_data(
     assert reader.run(f"{old} backup file")[0] == 2, "that release has no such command"
     start_storing(reader, tmp_path, old, sdk=sdk)
     before, token, given = pids(reader), await_leader(groups, "0.2.0"), build_given(tmp_path, old)
+    for command in ("signal CONT Lasting", "silence Lasting --for 1h", "exec Lasting -- true", "hosts rotate-cookie"):
+        code, output = reader.run(f"quaestor {command}")
+        assert (code, "was launched by an earlier version" in output) == (5, True), output
     lasting, stored = {"Lasting/1", "Lasting/2", "Billing/1"}, ({"starts": 1}, True, 1)
 
     steps = read_sections(GUIDE, "Upgrade one machine", "Upgrade your services")
