@@ -16,8 +16,8 @@ from quaestor_actors.chaos.cluster import ChaosCluster
 from quaestor_actors.chaos.disk import WriteProtectedDisk
 from quaestor_actors.chaos.plan import ChaosStep, PlannedFault
 from quaestor_actors.chaos.run import ChaosRunResult, run_chaos_plan
-from quaestor_actors.cli.commands.chaos import fetch_tree
 from quaestor_actors.config import CLUSTER_FILE
+from quaestor_actors.operations.queries.hosts import RunningCluster
 
 COMMAND_TIMEOUT_S = 110.0
 
@@ -33,7 +33,12 @@ def carry_out(folder: Path, *steps: Sequence[PlannedFault], edit: Callable[[str]
         ChaosStep(number=number, delay_s=0.0, planned_faults=tuple(actions))
         for number, actions in enumerate(steps, start=1)
     ]
-    with ChaosCluster(folder, environ=os.environ, fetch_tree=fetch_tree, make_disk=WriteProtectedDisk) as cluster:
+    with ChaosCluster(
+        folder,
+        environ=os.environ,
+        fetch_tree=lambda path: RunningCluster(path).fetch_tree(),
+        make_disk=WriteProtectedDisk,
+    ) as cluster:
         # pytest shows the timeline if an assertion fails.
         return run_chaos_plan(cluster, plan, seconds=None, print_line=print)
 
