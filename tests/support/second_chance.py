@@ -37,6 +37,10 @@ class SecondChance:
             lines = [line for line in report.longreprtext.splitlines() if line.startswith(("> ", "E "))]
             self._failed.setdefault(report.nodeid, lines[:ERROR_LINES])
 
+    def pytest_collectreport(self, report: pytest.CollectReport) -> None:
+        """Remember that a file cannot be imported, so its tests did not run."""
+        self._lost_tests = self._lost_tests or report.failed
+
     @pytest.hookimpl(optionalhook=True)
     def pytest_testnodedown(self, error: object) -> None:
         """Remember that a process of pytest-xdist has crashed, so the rest of its tests did not run."""

@@ -59,3 +59,9 @@ def test__fails_twice__the_run_fails_and_names_the_flaky_one_all_the_same(tmp_pa
 def test__process_of_the_tests_ends__nothing_makes_up_for_the_tests_that_never_ran(tmp_path: Path) -> None:
     code, flaky, _ = run(tmp_path, *IN_PROCESSES, a=CRASH, b=SOUND)
     assert (code != 0, flaky) == (True, [])
+
+
+@pytest.mark.long
+def test__file_that_cannot_be_imported__fails_the_run(tmp_path: Path) -> None:
+    code, _, output = run(tmp_path, *IN_PROCESSES, a="import missing_module", b=SOUND)
+    assert (code, "1 passed, 1 error" in output) == (1, True)
