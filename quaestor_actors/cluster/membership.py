@@ -60,6 +60,7 @@ REJOIN_DELAY_S = 1.0
 
 An attempt has failed after a refusal, or after a connection on which the member never joined.
 """
+LEAVE_REASON = "it leaves the group"
 LEAVE_ANSWER_TIMEOUT_S = 2.0
 """The seconds that a leaving member waits for the daemon's confirmation."""
 MAX_SINGLE_WAIT_S = 1.0
@@ -405,7 +406,7 @@ class GroupMembership:
         with self._change_condition:
             self._has_begun_leaving = True
             self._stop_heartbeats_at = min(self._stop_heartbeats_at, read_boot_clock() + timeout_s)
-            self._term_tracker.stop("it leaves the group")
+            self._term_tracker.stop(LEAVE_REASON)
             self._wake_all_waiters()
             self._wake_connection_thread()
 
@@ -622,6 +623,9 @@ class GroupMembership:
             case "leads":
                 fields = message[name]
                 self._term_tracker.apply_leadership_status(fields["token"], fields["until"])
+                if self._has_begun_leaving:
+                    # This term may have crossed `leave`, after which the next leader waits for no work.
+                    self._term_tracker.stop(LEAVE_REASON)
                 self._group_view_expires_at, self._is_awaiting_leadership_status, self._has_joined = (
                     fields["until"],
                     False,

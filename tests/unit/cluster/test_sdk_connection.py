@@ -215,3 +215,13 @@ def test__there_is_always_more_to_send__signs_of_life_go_out_between(
     assert "alive" in names
     telling.result()
     cluster.leave(0)
+
+
+def test__a_term_arrives_after_the_member_has_said_that_it_leaves__it_does_not_lead(daemon, cluster):
+    cluster.leave(0)
+    daemon.expect("leave")
+    daemon.send(leads={"token": 8, "until": read_boot_clock() + 60})
+    daemon.send(trouble={"reason": "sent after the term"})
+    wait_until(lambda: cluster._membership.last_error == "sent after the term")
+    assert not cluster.is_leader()
+    assert cluster.term is None
