@@ -91,7 +91,8 @@ def discover(host: HostCluster, service: str) -> set[str]:
 
 def places(host: HostCluster, agent: str) -> list[tuple[str, str]]:
     found = (each for name, each in sorted(host.members().items()) if name.startswith(f"{agent}/"))
-    return [(each["cluster_host"], each["state"]) for each in found]
+    # A host that is slow to start shows only itself at first.
+    return [(each.get("cluster_host", host.host), each["state"]) for each in found]
 
 
 def reboot(host: HostCluster) -> None:
