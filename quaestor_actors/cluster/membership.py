@@ -60,7 +60,6 @@ REJOIN_DELAY_S = 1.0
 
 An attempt has failed after a refusal, or after a connection on which the member never joined.
 """
-LEAVE_REASON = "it leaves the group"
 LEAVE_ANSWER_TIMEOUT_S = 2.0
 """The seconds that a leaving member waits for the daemon's confirmation."""
 MAX_SINGLE_WAIT_S = 1.0
@@ -406,7 +405,7 @@ class GroupMembership:
         with self._change_condition:
             self._has_begun_leaving = True
             self._stop_heartbeats_at = min(self._stop_heartbeats_at, read_boot_clock() + timeout_s)
-            self._term_tracker.stop(LEAVE_REASON)
+            self._term_tracker.stop("it leaves the group")
             self._wake_all_waiters()
             self._wake_connection_thread()
 
@@ -621,16 +620,7 @@ class GroupMembership:
             case "group":
                 self._on_group_changed(message[name])
             case "leads":
-                fields = message[name]
-                self._term_tracker.apply_leadership_status(fields["token"], fields["until"])
-                if self._has_begun_leaving:
-                    # This term may have crossed `leave`, after which the next leader waits for no work.
-                    self._term_tracker.stop(LEAVE_REASON)
-                self._group_view_expires_at, self._is_awaiting_leadership_status, self._has_joined = (
-                    fields["until"],
-                    False,
-                    True,
-                )
+                self._on_leadership_status(message[name]["token"], message[name]["until"])
             case "stop":
                 self._on_stop_request(message[name])
             case "trouble":
@@ -643,6 +633,15 @@ class GroupMembership:
                 self._message_handler(message[name])
             case _:
                 """A later version of the daemon may send other messages, which are ignored."""
+
+    def _on_leadership_status(self, token: int | None, until: float) -> None:
+        if self._has_begun_leaving and token != self._term_tracker.token:
+            # A new term may have crossed `leave`, after which the next leader waits for no work.
+            token = None
+        self._term_tracker.apply_leadership_status(token, until)
+        self._group_view_expires_at = until
+        self._is_awaiting_leadership_status = False
+        self._has_joined = True
 
     def _on_stop_request(self, fields: StopLeadingFields) -> None:
         self._term_tracker.stop(fields["why"], token=fields["token"])
