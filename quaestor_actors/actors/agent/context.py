@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from abc import abstractmethod
+
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.actors.event_ring import EventRecorder
@@ -31,18 +33,18 @@ class AgentContext(CarriedActor):
         """The agent's current settings."""
         return self.specs.plan
 
+    @abstractmethod
     def apply_events(self, *events: Event) -> None:
         """Decide on events, and perform the effects. Even without any, cleanups and deferred starts go on."""
-        raise NotImplementedError
 
+    @abstractmethod
     def on_start_slot_free(self) -> None:
         """Start the members that have waited for a slot."""
-        raise NotImplementedError
 
+    @abstractmethod
     def follow_main_process(self, member_id: str, pid: int) -> ProcessId | None:
         """See `MemberProcesses.follow_main_process`."""
-        raise NotImplementedError
 
+    @abstractmethod
     def poll_logs(self) -> None:
         """See `MemberLogFiles.poll_logs`."""
-        raise NotImplementedError
