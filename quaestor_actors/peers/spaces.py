@@ -8,7 +8,8 @@ from functools import partial
 
 from quaestor_actors.adapters.etcd.space import DatabaseSizeReader
 from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
-from quaestor_actors.core.etcd.space import DatabaseSpace, EtcdQuotaSettings
+from quaestor_actors.core.etcd.agent import EtcdQuotaSettings
+from quaestor_actors.core.etcd.space import DatabaseSpace
 from quaestor_actors.peers.group_session import DaemonEtcdSession
 from quaestor_actors.peers.stores import ChosenEtcd
 

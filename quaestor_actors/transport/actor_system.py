@@ -17,7 +17,7 @@ from thespian.system.transport import ReceiveEnvelope, SendStatus
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.hosts.capabilities import Capabilities
 from quaestor_actors.errors import NotRunningError, OperationError
-from quaestor_actors.transport import convention, settings
+from quaestor_actors.transport import settings
 from quaestor_actors.transport.transport import SealedTCPTransport
 from quaestor_actors.util.data_classes import dataclass
 
@@ -95,6 +95,8 @@ def start_system(admin_port: int, *, peers: tuple[str, ...] = (), host: str = ""
     """
     capabilities = _build_capabilities(admin_port)
     if peers or host:
+        from quaestor_actors.transport import convention  # noqa: PLC0415 - only with several hosts
+
         settings.update_access(peer_admin_addresses=peers)
         convention.install()
         capabilities |= convention.build_capabilities(start_id=uuid.uuid4().hex, host=host)

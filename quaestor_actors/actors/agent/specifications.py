@@ -16,9 +16,12 @@ from quaestor_actors.adapters.members import start_prerequisites
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.core.agent import earlier_specs, one_off
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
-from quaestor_actors.core.agent.rules import build_registrations, must_end_before_other_settings_start
+from quaestor_actors.core.agent.rules import (
+    build_registrations,
+    build_spec_changed_event,
+    must_end_before_other_settings_start,
+)
 from quaestor_actors.core.agent.state import AgentSpecChanged, AgentState
-from quaestor_actors.core.hosts.floating import build_spec_changed_event
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import MemberRules, SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.member_name import MemberName

@@ -11,7 +11,7 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.messages.view import RegistryView
-from quaestor_actors.core.etcd.space import EtcdQuotaSettings
+from quaestor_actors.core.etcd.agent import EtcdQuotaSettings
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.spec import HostSpec, StoreSpec
 from quaestor_actors.util.data_classes import dataclass

@@ -16,7 +16,8 @@ from contextlib import aclosing
 
 from quaestor_actors.adapters.etcd.exposure import probe_unprotected_addresses
 from quaestor_actors.adapters.etcd.space import DatabaseSizeReader
-from quaestor_actors.core.etcd.space import DatabaseSpace, EtcdQuotaSettings
+from quaestor_actors.core.etcd.agent import EtcdQuotaSettings
+from quaestor_actors.core.etcd.space import DatabaseSpace
 from quaestor_actors.core.spec import StoreSpec
 
 

@@ -21,12 +21,8 @@ from quaestor_actors.adapters.etcd.connection import (
 from quaestor_actors.adapters.etcd.pages import fetch_page
 from quaestor_actors.adapters.etcd.status import parse_status
 from quaestor_actors.adapters.etcd.stubs import etcdrpc
-from quaestor_actors.core.etcd.space import (
-    DatabaseSpace,
-    EtcdQuotaSettings,
-    compute_quota_usage,
-    describe_space_warning,
-)
+from quaestor_actors.core.etcd.agent import EtcdQuotaSettings
+from quaestor_actors.core.etcd.space import DatabaseSpace, compute_quota_usage, describe_space_warning
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import StoreDeniedError, StoreError

@@ -33,7 +33,7 @@ from quaestor_actors.adapters.etcd.connection import (
     to_store_error,
 )
 from quaestor_actors.adapters.etcd.stubs import etcdrpc, kv_pb2
-from quaestor_actors.core.diagnosis.problems import check_etcd_version, describe_etcd_data_loss_risk
+from quaestor_actors.core.diagnosis.versions import check_etcd_version, describe_etcd_data_loss_risk
 from quaestor_actors.core.etcd import known_bugs
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.registry import location_key

@@ -9,8 +9,8 @@ from pathlib import Path
 from quaestor_actors.adapters.keeper.data import EtcdFiles
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd
 from quaestor_actors.adapters.keeper.peer_port import EtcdPeerTlsFiles
+from quaestor_actors.core.etcd.agent import read_quota
 from quaestor_actors.core.etcd.founding import EtcdMemberHost
-from quaestor_actors.core.etcd.space import read_quota
 from quaestor_actors.core.etcd.upkeep import MAX_HISTORY_REVISIONS, EtcdMaintenanceSettings
 
 

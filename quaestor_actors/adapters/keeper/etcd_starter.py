@@ -28,10 +28,9 @@ from quaestor_actors.core.etcd.flags import (
     convert_variable_to_flag,
     has_initial_state_override,
     parse_flags,
-    strip_workaround_arguments,
     uses_cookie_certificates,
 )
-from quaestor_actors.core.etcd.known_bugs import Version
+from quaestor_actors.core.etcd.known_bugs import Version, strip_workaround_arguments
 from quaestor_actors.core.spec import StoreSpec
 
 

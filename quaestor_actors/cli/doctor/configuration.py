@@ -24,9 +24,8 @@ from quaestor_actors.core.agent.known_programs import describe_second_process_ri
 from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.diagnosis.problems import Finding, Severity, check_certificate_expiry, check_descriptor_limit
 from quaestor_actors.core.environment import COOKIE_VARIABLE
-from quaestor_actors.core.etcd.agent import find_certificate_directory, find_etcd_agent
+from quaestor_actors.core.etcd.agent import derive_quota_settings, find_certificate_directory, find_etcd_agent
 from quaestor_actors.core.etcd.exposure import find_unprotected_addresses
-from quaestor_actors.core.etcd.space import derive_quota_settings
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import OperationError

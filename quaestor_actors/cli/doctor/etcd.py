@@ -12,7 +12,8 @@ from itertools import starmap
 from typing import NamedTuple
 
 from quaestor_actors.adapters.connections.tls import load_client_context
-from quaestor_actors.core.diagnosis.problems import Finding, Severity, check_clock_skew, check_etcd_version
+from quaestor_actors.core.diagnosis.problems import Finding, Severity, check_clock_skew
+from quaestor_actors.core.diagnosis.versions import check_etcd_version
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.errors import OperationError
 

@@ -8,8 +8,9 @@ from collections.abc import Iterator, Sequence
 from itertools import starmap
 
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
+from quaestor_actors.core.etcd.agent import EtcdQuotaSettings
 from quaestor_actors.core.etcd.exposure import OPEN_ETCD_REMEDY, OPEN_ETCD_WARNING
-from quaestor_actors.core.etcd.space import DatabaseSpace, EtcdQuotaSettings, describe_space_warning
+from quaestor_actors.core.etcd.space import DatabaseSpace, describe_space_warning
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.util import running_code

@@ -9,7 +9,8 @@ from importlib import metadata
 from pathlib import Path
 
 import quaestor_actors
-from quaestor_actors.core.diagnosis.problems import Finding, Severity, check_package_version
+from quaestor_actors.core.diagnosis.problems import Finding, Severity
+from quaestor_actors.core.diagnosis.versions import check_package_version
 from quaestor_actors.operations.queries.restart_due import (
     CODE_REPLACED_MESSAGE,
     describe_how_to_restart,

@@ -1,9 +1,13 @@
-"""The rules and the registrations of an agent's members, derived from its specification."""
+"""The rules, settings and registrations of an agent's members, derived from its specification."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.agent.offers import MIN_OFFER_TIMEOUT_S
 from quaestor_actors.core.agent.one_off import DEFAULT_ONE_OFF_TIMEOUT_S
+from quaestor_actors.core.agent.state import AgentSpecChanged
 from quaestor_actors.core.etcd.agent import is_multi_host_etcd
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import MemberRules
@@ -115,4 +119,18 @@ def build_registrations(agent: AgentSpec, port: int, incarnation: int) -> tuple[
             tls=agent.tls,
         )
         for name in agent.service_names
+    )
+
+
+def build_spec_changed_event(agent: AgentSpec) -> AgentSpecChanged:
+    """Return the event that tells an agent to apply new settings at once, without a trial."""
+    ports = {name: port for name, number in agent.members.items() if (port := agent.find_port(number))}
+    event = AgentSpecChanged(configured_fingerprints=compute_launch_fingerprints(agent), ports=ports)
+    if agent.floating is None or agent.step_digest:
+        return event
+    return replace(
+        event,
+        reason_for_added_members="placed on this host",
+        reason_for_first_members="placed on this host",
+        reason_for_removed_members="no longer placed on this host",
     )

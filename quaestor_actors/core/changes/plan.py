@@ -10,8 +10,7 @@ from quaestor_actors.core.agent.launch import LAUNCH_SPEC_FIELD_NAMES, compute_l
 from quaestor_actors.core.changes.conflicts import find_moved_values
 from quaestor_actors.core.changes.differences import ValueChange, describe_changes, diff_specs, format_ranges
 from quaestor_actors.core.changes.host_list import describe_tree_move, find_own_endpoint
-from quaestor_actors.core.etcd.agent import find_etcd_agent, find_managed_etcd, is_multi_host_etcd, read_etcd_flags
-from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
+from quaestor_actors.core.etcd.agent import find_etcd_agent
 from quaestor_actors.core.keys.cluster import ClusterKeys
 from quaestor_actors.core.keys.declaration import ChangeEffect
 from quaestor_actors.core.location import ClientTls
@@ -194,19 +193,12 @@ def _explain_why_change_is_refused(old: ClusterSpec, new: ClusterSpec) -> str | 
         return "; ".join(new.lacks)
     if fixed := _list_changed_immutable_settings(old, new):
         return f"{' and '.join(fixed)} cannot change while the cluster runs, as {_WHY_SETTING_CANNOT_CHANGE_TEXT}"
-    if (
-        old.hosts
-        and _has_floating_agents(old)
-        and _has_floating_agents(new)
-        and _has_no_etcd_endpoint_in_common(old, new)
-    ):
-        return (
-            "etcd cannot change while members float, as hosts with different etcds would run the same members; "
-            "stop the cluster on all hosts, or keep an endpoint of the old etcd"
-        )
-    return (
-        _check_etcd_data_directory(old, new) or _check_etcd_keeps_majority(old, new) or _check_floating_values(old, new)
-    )
+    if old.hosts or find_etcd_agent(old) is not None:
+        from quaestor_actors.core.changes.etcd_refusals import check_etcd_change  # noqa: PLC0415 - only with etcd
+
+        if refusal := check_etcd_change(old, new):
+            return refusal
+    return _check_floating_values(old, new)
 
 
 def _check_floating_values(old: ClusterSpec, new: ClusterSpec) -> str | None:
@@ -222,41 +214,6 @@ def _check_floating_values(old: ClusterSpec, new: ClusterSpec) -> str | None:
     return None
 
 
-def _check_etcd_data_directory(old: ClusterSpec, new: ClusterSpec) -> str | None:
-    """Return an error if a change moves a single-member etcd to another data directory, else None.
-
-    That etcd would begin empty in the new directory.
-    """
-    before, after = find_etcd_agent(old), find_etcd_agent(new)
-    if before is None or after is None or not (before.process_count and after.process_count):
-        return None
-    is_kept = find_managed_etcd(old) is not None or find_managed_etcd(new) is not None
-    first, second = (read_etcd_flags(each).get("data-dir", "default.etcd") for each in (before, after))
-    if not is_kept or is_multi_host_etcd(before) or first == second:
-        return None
-    return (
-        f"etcd has its data in {first}, and would continue with {second}; keep the directory in dataDirectory, or run "
-        "`quaestor down --members`, move the directory, and start the cluster again"
-    )
-
-
-def _check_etcd_keeps_majority(old: ClusterSpec, new: ClusterSpec) -> str | None:
-    """Return an error if a change leaves less than a majority of the cluster's etcd hosts, else None.
-
-    Too few etcd members would be left to pass the data on.
-    """
-    before, after = (() if (agent := find_etcd_agent(spec)) is None else agent.hosts for spec in (old, new))
-    staying = [host for host in before if host in after]
-    if not before or not after or len(staying) >= compute_majority(len(before)):
-        return None
-    return (
-        f"etcd on {format_address_list(before)} would lose its majority, and {format_address_list(after)} "
-        "could not continue with its data; "
-        "first add hosts to its list, then remove one at a time, as `quaestor hosts remove` does "
-        "(docs/reference/etcd.md#etcd-on-several-hosts)"
-    )
-
-
 def _list_changed_immutable_settings(old: ClusterSpec, new: ClusterSpec) -> list[str]:
     if describe_tree_move(old, new):
         return []
@@ -264,15 +221,6 @@ def _list_changed_immutable_settings(old: ClusterSpec, new: ClusterSpec) -> list
     return fixed or (
         ["the address and adminPort of this host"] if find_own_endpoint(old) != find_own_endpoint(new) else []
     )
-
-
-def _has_floating_agents(spec: ClusterSpec) -> bool:
-    return any(agent.floating is not None for agent in spec.agents)
-
-
-def _has_no_etcd_endpoint_in_common(old: ClusterSpec, new: ClusterSpec) -> bool:
-    before, after = ({endpoint for store in spec.stores[:1] for endpoint in store.endpoints} for spec in (old, new))
-    return not before & after
 
 
 def _describe_member_count(agent: AgentSpec) -> str:

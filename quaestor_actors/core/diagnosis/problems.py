@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
 from enum import StrEnum
 
-from quaestor_actors.core.etcd import known_bugs
-from quaestor_actors.core.etcd.advice import ETCD_RELEASES_URL
 from quaestor_actors.util.data_classes import dataclass
 
 MAX_CLOCK_SKEW_S = 2.0
@@ -17,14 +15,6 @@ MAX_CLOCK_SKEW_S = 2.0
 A larger difference makes times in logs and leases misleading. etcd reports its time only in whole seconds.
 """
 
-_ETCD_BUGS = (
-    (
-        "a leader whose disk has hung ends leases that are kept alive, so floating members may run twice for a moment",
-        known_bugs.LEASE_EXPIRY_BUG,
-    ),
-    ("a single server that is killed may forget what it has just confirmed", known_bugs.EARLY_ACK_BUG),
-    ("a server that is killed may forget a change, and then differs from the others", known_bugs.LOST_WRITE_BUG),
-)
 BASE_FILE_DESCRIPTORS = 256
 """How many descriptors an actor's process needs in addition to its connections."""
 FILE_DESCRIPTORS_PER_MEMBER = 5
@@ -132,52 +122,4 @@ def check_certificate_expiry(begins: datetime, ends: datetime, *, now: datetime,
         what=(f"the certificate {'has expired' if is_over else 'expires'} on {ends:%Y-%m-%d at %H:%M} UTC"),
         where=file,
         remedy="write a new certificate and its key to the same files; they take effect without a restart",
-    )
-
-
-def check_package_version(
-    package: str, *, installed: str | None, needed: tuple[int, ...], where: str, format_command: Callable[[str], str]
-) -> Finding | None:
-    """Return a finding if a package is missing or older than the generated code needs, else None.
-
-    `format_command` returns the command line that installs a requirement.
-    """
-    wanted = ".".join(map(str, needed))
-    if installed is not None and known_bugs.parse_version(installed) >= needed:
-        return None
-    there = "is not installed" if installed is None else f"{installed} is installed"
-    return Finding(
-        check="versions",
-        severity=Severity.ERROR,
-        what=f"{package} {there}, and the generated code needs {wanted} or newer",
-        where=where,
-        remedy=format_command(f"{package}>={wanted}"),
-    )
-
-
-def check_etcd_version(version: str, *, where: str) -> Finding | None:
-    """Return a finding if this version of etcd has known bugs, else None."""
-    numbers = known_bugs.parse_version(version)
-    fixed_in = {what: end for what, spans in _ETCD_BUGS for first, end in spans if first <= numbers < end}
-    if not numbers or not fixed_in:
-        return None
-    wanted = ".".join(map(str, max(fixed_in.values())))
-    return Finding(
-        check="etcd",
-        severity=Severity.WARNING,
-        what=f"etcd {version} has known bugs: {'; '.join(fixed_in)}",
-        where=where,
-        remedy=f"run etcd {wanted} or later of the same minor version, from your distribution or {ETCD_RELEASES_URL}; "
-        "a cluster takes its etcd from PATH, or from executablePath",
-        is_advice=True,
-    )
-
-
-def describe_etcd_data_loss_risk(version: str, *, where: str) -> str:
-    """Return a warning with a remedy if this version of etcd may lose data, or "" if it is safe."""
-    if not known_bugs.has_bug(known_bugs.LOST_WRITE_BUG, known_bugs.parse_version(version)):
-        return ""
-    return (
-        f"etcd {version} at {where} may lose data when a server is killed: run 3.5.3 or later, or accept that with "
-        "state(..., unsafe=True)"
     )

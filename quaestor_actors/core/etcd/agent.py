@@ -6,6 +6,7 @@ The agent is in the configuration of every host, even of a host that runs no etc
 from __future__ import annotations
 
 import shlex
+from collections.abc import Mapping
 from typing import Final
 
 from quaestor_actors.core.etcd.flags import (
@@ -16,8 +17,20 @@ from quaestor_actors.core.etcd.flags import (
 )
 from quaestor_actors.core.placeholders import fill_placeholders
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
+from quaestor_actors.util.data_classes import dataclass
 
 ETCD_MEMBER_NAME: Final = f"{KEY_VALUE_STORE}/1"
+DEFAULT_QUOTA_BYTES: Final = 2 << 30
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EtcdQuotaSettings:
+    """The configured facts about an etcd that decide when its database counts as nearly full."""
+
+    is_managed: bool = False
+    """Whether a cluster or the peers daemon manages the etcd."""
+    quota_bytes: int = DEFAULT_QUOTA_BYTES
+    """The quota in bytes to assume for an etcd that does not report its own, or 0 for no quota."""
 
 
 def find_etcd_agent(spec: ClusterSpec) -> AgentSpec | None:
@@ -75,6 +88,25 @@ def read_etcd_flags(agent: AgentSpec) -> dict[str, str]:
     return variables | parse_flags(
         fill_placeholders(word, host_name=agent.host_name, port=port) for word in _split_arguments(agent)
     )
+
+
+def derive_quota_settings(spec: ClusterSpec) -> EtcdQuotaSettings:
+    """Return the quota of a cluster's etcd and whether it is managed, according to the configuration."""
+    agent = find_etcd_agent(spec)
+    return EtcdQuotaSettings(
+        is_managed=manages_etcd(spec), quota_bytes=read_quota({} if agent is None else read_etcd_flags(agent))
+    )
+
+
+def read_quota(flags: Mapping[str, str]) -> int:
+    """Return the quota in bytes that etcd's flags set, or 0 if it has no quota."""
+    try:
+        quota = int(flags.get("quota-backend-bytes") or "0", base=0)
+    except ValueError:
+        # etcd itself refuses that.
+        quota = 0
+    # A negative number switches the quota off.
+    return max(0, quota or DEFAULT_QUOTA_BYTES)
 
 
 def _split_arguments(agent: AgentSpec) -> list[str]:

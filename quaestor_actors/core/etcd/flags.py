@@ -11,7 +11,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Final
 
-from quaestor_actors.core.etcd.known_bugs import STANDALONE_WORKAROUND_ARGUMENTS
 from quaestor_actors.core.location import join_address
 from quaestor_actors.util.data_classes import dataclass
 
@@ -136,19 +135,6 @@ def has_initial_state_override(arguments: Sequence[str]) -> bool:
     That flag says whether etcd founds a cluster or joins one.
     """
     return "initial-cluster-state" in parse_flags(arguments[len(GENERATED_FLAGS) :])
-
-
-def strip_workaround_arguments(arguments: Sequence[str]) -> tuple[str, ...]:
-    """Return etcd's generated arguments without the appended workaround for its lost-write bug.
-
-    The configuration appends the arguments of `list_workaround_arguments`.
-    """
-    derived, rest = tuple(arguments[: len(GENERATED_FLAGS)]), tuple(arguments[len(GENERATED_FLAGS) :])
-    return derived + (
-        rest[len(STANDALONE_WORKAROUND_ARGUMENTS) :]
-        if rest[: len(STANDALONE_WORKAROUND_ARGUMENTS)] == STANDALONE_WORKAROUND_ARGUMENTS
-        else rest
-    )
 
 
 def build_tls_arguments(data_directory: str) -> tuple[str, ...]:

@@ -5,7 +5,10 @@ They are taken from etcd's changelogs.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
+
+from quaestor_actors.core.etcd.flags import GENERATED_FLAGS
 
 Version = tuple[int, ...]
 VersionRanges = tuple[tuple[Version, Version], ...]
@@ -52,6 +55,19 @@ def list_workaround_arguments(version: Version, *, is_attended: bool) -> tuple[s
     if not has_bug(LOST_WRITE_BUG, version):
         return ()
     return _DAEMON_WORKAROUND_ARGUMENTS if is_attended else STANDALONE_WORKAROUND_ARGUMENTS
+
+
+def strip_workaround_arguments(arguments: Sequence[str]) -> tuple[str, ...]:
+    """Return etcd's generated arguments without the appended workaround for its lost-write bug.
+
+    The configuration appends the arguments of `list_workaround_arguments`.
+    """
+    derived, rest = tuple(arguments[: len(GENERATED_FLAGS)]), tuple(arguments[len(GENERATED_FLAGS) :])
+    return derived + (
+        rest[len(STANDALONE_WORKAROUND_ARGUMENTS) :]
+        if rest[: len(STANDALONE_WORKAROUND_ARGUMENTS)] == STANDALONE_WORKAROUND_ARGUMENTS
+        else rest
+    )
 
 
 def parse_version(version: str) -> Version:

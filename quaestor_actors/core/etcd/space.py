@@ -8,12 +8,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from quaestor_actors.core.etcd.agent import find_etcd_agent, manages_etcd, read_etcd_flags
-from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
 
-DEFAULT_QUOTA_BYTES: Final = 2 << 30
 QUOTA_WARNING_FRACTION: Final = 0.8
 """The fraction of the quota from which a warning is given."""
 
@@ -48,16 +45,6 @@ SPACE_METRIC_DESCRIPTIONS: Final = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EtcdQuotaSettings:
-    """The configured facts about an etcd that decide when its database counts as nearly full."""
-
-    is_managed: bool = False
-    """Whether a cluster or the peers daemon manages the etcd."""
-    quota_bytes: int = DEFAULT_QUOTA_BYTES
-    """The quota in bytes to assume for an etcd that does not report its own, or 0 for no quota."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class DatabaseSpace:
     """The size and the quota of one etcd server's database."""
 
@@ -69,25 +56,6 @@ class DatabaseSpace:
     """The file size at which etcd refuses all changes, or 0 if there is no quota."""
     has_alarm: bool
     """Whether etcd refuses all changes, because the file of one of its servers has reached the quota."""
-
-
-def derive_quota_settings(spec: ClusterSpec) -> EtcdQuotaSettings:
-    """Return the quota of a cluster's etcd and whether it is managed, according to the configuration."""
-    agent = find_etcd_agent(spec)
-    return EtcdQuotaSettings(
-        is_managed=manages_etcd(spec), quota_bytes=read_quota({} if agent is None else read_etcd_flags(agent))
-    )
-
-
-def read_quota(flags: Mapping[str, str]) -> int:
-    """Return the quota in bytes that etcd's flags set, or 0 if it has no quota."""
-    try:
-        quota = int(flags.get("quota-backend-bytes") or "0", base=0)
-    except ValueError:
-        # etcd itself refuses that.
-        quota = 0
-    # A negative number switches the quota off.
-    return max(0, quota or DEFAULT_QUOTA_BYTES)
 
 
 def is_database_full_error(error: str) -> bool:

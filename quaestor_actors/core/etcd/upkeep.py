@@ -10,7 +10,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Final
 
-from quaestor_actors.core.etcd.space import DEFAULT_QUOTA_BYTES
+from quaestor_actors.core.etcd.agent import DEFAULT_QUOTA_BYTES
 from quaestor_actors.util.data_classes import dataclass
 
 MAX_HISTORY_REVISIONS: Final = 10_000

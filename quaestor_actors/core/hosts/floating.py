@@ -9,15 +9,8 @@ from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
-from quaestor_actors.core.agent.launch import compute_launch_fingerprints
-from quaestor_actors.core.agent.state import AgentSpecChanged
 from quaestor_actors.core.member_name import MemberName
-from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Floating, Slot
-
-
-def list_placeable_agents(spec: ClusterSpec) -> tuple[Floating, ...]:
-    """Return the floating agents that the coordinator places: all but one-off steps."""
-    return tuple(agent.floating for agent in spec.agents if agent.floating is not None and not agent.step_digest)
+from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Slot
 
 
 def limit_spec_to_granted_members(spec: ClusterSpec, slots: Mapping[Slot, int]) -> ClusterSpec:
@@ -31,20 +24,6 @@ def _limit_agent_to_granted_members(agent: AgentSpec, slots: Mapping[Slot, int])
         return agent
     mine = sorted(slot for slot in slots if slot.agent == agent.agent_type and slot.number <= agent.process_count)
     return replace(agent, numbers=tuple(slot.number for slot in mine), tokens=tuple(slots[slot] for slot in mine))
-
-
-def build_spec_changed_event(agent: AgentSpec) -> AgentSpecChanged:
-    """Return the event that tells an agent to apply new settings at once, without a trial."""
-    ports = {name: port for name, number in agent.members.items() if (port := agent.find_port(number))}
-    event = AgentSpecChanged(configured_fingerprints=compute_launch_fingerprints(agent), ports=ports)
-    if agent.floating is None or agent.step_digest:
-        return event
-    return replace(
-        event,
-        reason_for_added_members="placed on this host",
-        reason_for_first_members="placed on this host",
-        reason_for_removed_members="no longer placed on this host",
-    )
 
 
 def parse_floating_member_names(members: Iterable[str], agents: AbstractSet[str]) -> frozenset[Slot]:

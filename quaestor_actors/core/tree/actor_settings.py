@@ -6,10 +6,9 @@ also derives those settings. A child that only the new or only the old configura
 
 from __future__ import annotations
 
-from quaestor_actors.core.etcd.agent import find_managed_etcd
-from quaestor_actors.core.etcd.space import derive_quota_settings
+from quaestor_actors.core.etcd.agent import derive_quota_settings, find_managed_etcd
 from quaestor_actors.core.location import ClientTls, Location, Registration
-from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.spec import ClusterSpec, Floating
 from quaestor_actors.core.xds.bootstrap import list_balancer_addresses
 
 
@@ -54,6 +53,11 @@ def list_queue_balancers(spec: ClusterSpec) -> tuple[str, ...]:
         return ()
     addresses = list_balancer_addresses(spec, balancer, balancer.port)
     return tuple(sorted(addresses)) if len(addresses) > 1 else ()
+
+
+def list_placeable_agents(spec: ClusterSpec) -> tuple[Floating, ...]:
+    """Return the floating agents that the coordinator places: all but one-off steps."""
+    return tuple(agent.floating for agent in spec.agents if agent.floating is not None and not agent.step_digest)
 
 
 def is_registry_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:

@@ -42,9 +42,7 @@ from quaestor_actors.core.agent.state import Dependencies, MovedMemberState
 from quaestor_actors.core.alerts.links import list_page_addresses
 from quaestor_actors.core.changes.progress import ChangeProgress, extract_settings_for_all_agents
 from quaestor_actors.core.diagnosis.certificates import list_certificates
-from quaestor_actors.core.etcd.agent import find_managed_etcd
-from quaestor_actors.core.etcd.space import derive_quota_settings
-from quaestor_actors.core.hosts.floating import list_placeable_agents
+from quaestor_actors.core.etcd.agent import derive_quota_settings, find_managed_etcd
 from quaestor_actors.core.hosts.grants import MemberMove, OneOffRunPermission
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.restart import RestartType
@@ -53,6 +51,7 @@ from quaestor_actors.core.spec import LOAD_BALANCER, ActorSpec, AgentSpec, Clust
 from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.core.tree.actor_settings import (
     collect_registry_tls,
+    list_placeable_agents,
     list_queue_balancers,
     list_static_registrations,
 )
@@ -109,7 +108,7 @@ def preload_actor_modules(spec: ClusterSpec) -> None:
     if spec.balancer is not None:
         import quaestor_actors.actors.balancer.balancer_actor
     if _uses_tls(spec):
-        import quaestor_actors.util.pem  # noqa: F401
+        import quaestor_actors.util.pem  # noqa: F401 - for the forks
 
 
 def _uses_tls(spec: ClusterSpec) -> bool:

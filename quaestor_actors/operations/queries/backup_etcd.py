@@ -14,7 +14,8 @@ from urllib.parse import quote
 
 from quaestor_actors.adapters.records import store_file
 from quaestor_actors.cluster.control_socket import open_unix_socket_address
-from quaestor_actors.core.etcd.space import DEFAULT_QUOTA_BYTES, DatabaseSpace, EtcdQuotaSettings
+from quaestor_actors.core.etcd.agent import DEFAULT_QUOTA_BYTES, EtcdQuotaSettings
+from quaestor_actors.core.etcd.space import DatabaseSpace
 from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, ClientTls, join_address, split_address
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.spec import StoreSpec

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from unit.config.config_hosts import ETCD, agent, be, by_type, complaints, load
 
-from quaestor_actors.core.hosts.floating import list_placeable_agents
+from quaestor_actors.core.tree.actor_settings import list_placeable_agents
 
 STEP = "floating: {}, restart: transient, probe: none"
 WEB = agent("Web", "hosts: [a2], dependsOn: {Migrate: completed}")

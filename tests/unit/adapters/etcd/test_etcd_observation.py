@@ -15,7 +15,8 @@ from testbed.etcd import run_etcd
 from testbed.ports import free_port
 
 from quaestor_actors.adapters.etcd.observation import observe_etcd
-from quaestor_actors.core.etcd.space import EtcdQuotaSettings, describe_space_warning
+from quaestor_actors.core.etcd.agent import EtcdQuotaSettings
+from quaestor_actors.core.etcd.space import describe_space_warning
 from quaestor_actors.core.location import ClientTls
 
 QUOTA = 1 << 20

@@ -12,9 +12,8 @@ from quaestor_actors.core.diagnosis.problems import (
     check_certificate_expiry,
     check_clock_skew,
     check_descriptor_limit,
-    check_etcd_version,
-    check_package_version,
 )
+from quaestor_actors.core.diagnosis.versions import check_etcd_version, check_package_version
 
 
 @pytest.mark.parametrize(

@@ -7,9 +7,8 @@ from quaestor_actors.core.etcd.flags import (
     drop_foreign_etcd_variables,
     has_generated_arguments,
     has_initial_state_override,
-    strip_workaround_arguments,
 )
-from quaestor_actors.core.etcd.known_bugs import STANDALONE_WORKAROUND_ARGUMENTS
+from quaestor_actors.core.etcd.known_bugs import STANDALONE_WORKAROUND_ARGUMENTS, strip_workaround_arguments
 
 OURS = tuple(f"--{flag}=x" for flag in GENERATED_FLAGS)
 ENVIRONMENT = {"ETCD_NAME": "other", "ETCD_WAL_DIR": "/other", "ETCDCTL_API": "3", "PATH": "/bin"}

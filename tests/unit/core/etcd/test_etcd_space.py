@@ -4,12 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.etcd.space import (
-    DEFAULT_QUOTA_BYTES,
-    DatabaseSpace,
-    derive_quota_settings,
-    describe_space_warning,
-)
+from quaestor_actors.core.etcd.agent import DEFAULT_QUOTA_BYTES, derive_quota_settings
+from quaestor_actors.core.etcd.space import DatabaseSpace, describe_space_warning
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
 
 

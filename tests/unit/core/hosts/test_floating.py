@@ -8,16 +8,15 @@ from support.agent_story import create_agent_state
 
 from quaestor_actors.core.agent.group import apply_agent_events
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
-from quaestor_actors.core.agent.rules import build_member_rules
+from quaestor_actors.core.agent.rules import build_member_rules, build_spec_changed_event
 from quaestor_actors.core.agent.state import AgentSpecChanged, AgentStartRequested
 from quaestor_actors.core.hosts.floating import (
-    build_spec_changed_event,
     find_grant_applied_by_all_agents,
     limit_spec_to_granted_members,
-    list_placeable_agents,
     parse_floating_member_names,
 )
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Floating, Slot
+from quaestor_actors.core.tree.actor_settings import list_placeable_agents
 
 CRON = Floating(agent="Cron", count=2)
 SPEC = ClusterSpec(

@@ -33,16 +33,20 @@ NEVER = {
     "quaestor_actors.adapters.members.etcd_start",
     "quaestor_actors.adapters.records.term_file",
     "quaestor_actors.core.follower",
-    "quaestor_actors.core.hosts.coordination",
-    "quaestor_actors.core.hosts.floating_step",
-    "quaestor_actors.core.hosts.membership",
     "quaestor_actors.core.registry.registrar",
     "quaestor_actors.daemon.launcher.cookie_changes",
     "quaestor_actors.daemon.launcher.host_list_edits",
     "quaestor_actors.daemon.launcher.joining",
     "quaestor_actors.daemon.root.floating_agents",
+    "quaestor_actors.transport.convention",
 }
 """Modules for the configuration, other hosts, etcd and so on."""
+
+ALWAYS = {
+    "quaestor_actors.core.etcd.": {"agent", "flags"},
+    "quaestor_actors.core.hosts.": {"capabilities", "finding", "grants", "member_choice", "near_names", "selector"},
+}
+"""All that one machine loads of these packages. It tells whether an agent is an etcd, and has names and messages."""
 
 GRPC = {"grpc", "google.protobuf"}
 TLS = {"cryptography.x509"}
@@ -59,4 +63,6 @@ def test__launcher__loads_only_what_its_cluster_needs(needs: list[str], expected
     loaded = set(ended.stdout.split())
     assert "quaestor_actors.daemon.root.root" in loaded
     assert NEVER & loaded == set()
+    for package, modules in ALWAYS.items():
+        assert {name.removeprefix(package) for name in loaded if name.startswith(package)} <= modules
     assert (GRPC | TLS) & loaded == expected
