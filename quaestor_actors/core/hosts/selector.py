@@ -34,21 +34,28 @@ class MemberSelection:
 
 def match_name_ignoring_case(name: str, known: Iterable[str]) -> str:
     """Return the known name that matches `name` ignoring case, or `name` if there is no unique match."""
-    names = dict.fromkeys(known)
-    alike = [] if name in names else [each for each in names if each.lower() == name.lower()]
-    return alike[0] if len(alike) == 1 else name
+    return _index_spellings(known).get(name.lower()) or name
+
+
+def _index_spellings(names: Iterable[str]) -> dict[str, str | None]:
+    """Return each name by its lower case, or None where several names share that."""
+    spellings: dict[str, str | None] = {}
+    for name in set(names):
+        spellings[name.lower()] = None if name.lower() in spellings else name
+    return spellings
 
 
 def expand_wildcard_selectors(selectors: Iterable[str], agents: Iterable[str]) -> list[str]:
     """Return selectors with `all` and `*` expanded to every agent, and the case of agent names corrected."""
     known = dict.fromkeys(agents)
-    return list(dict.fromkeys(name for selector in selectors for name in _expand_selector(selector, known)))
+    spellings = _index_spellings(known)
+    return list(dict.fromkeys(name for selector in selectors for name in _expand_selector(selector, known, spellings)))
 
 
-def _expand_selector(selector: str, agents: Collection[str]) -> Collection[str]:
+def _expand_selector(selector: str, agents: Collection[str], spellings: Mapping[str, str | None]) -> Collection[str]:
     agent, suffix = MemberName.parse(selector)
     name = agent or selector
-    name = name if name in agents else match_name_ignoring_case(name, agents)
+    name = spellings.get(name.lower()) or name
     name = str(MemberName(name, suffix)) if agent else name
     return agents if name.lower() in ALL_SELECTORS and name not in agents else [name]
 
@@ -59,10 +66,11 @@ def select_members(selectors: Iterable[str], members: Iterable[str]) -> MemberSe
     by_agent: dict[str, list[str]] = {}
     for name in places:
         by_agent.setdefault(MemberName.parse(name).agent, []).append(name)
+    spellings = _index_spellings(by_agent)
     chosen: dict[str, None] = {}
     unknown_selectors = []
     for selector in selectors:
-        names = _expand_selector(selector, by_agent)
+        names = _expand_selector(selector, by_agent, spellings)
         agents = {*names, *(name.removesuffix("/*") for name in names)}
         named = (name for name in names if name in places)
         found = sorted(

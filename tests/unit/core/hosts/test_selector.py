@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import cProfile
+
 import pytest
 
 from quaestor_actors.core.hosts.selector import (
@@ -148,3 +150,12 @@ def test__floating_member_on_a_reachable_host__is_on_no_lost_one(
 
 def test__on_one_machine__an_at_sign_belongs_to_the_member() -> None:
     assert split_selector("my@Worker/1", [""]) == ("my@Worker/1", None)
+
+
+def test__agents_without_members_yet__take_the_same_work_each_among_thousands():
+    def count_calls(agents):
+        with cProfile.Profile() as profile:
+            select_members([f"A{n}" for n in range(agents)], [f"A{n}/1" for n in range(agents // 2)])
+        return sum(each.callcount for each in profile.getstats()) / agents
+
+    assert count_calls(2000) < 1.2 * count_calls(20)
