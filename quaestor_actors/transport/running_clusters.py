@@ -197,15 +197,10 @@ def find_orphans_by_runtime_directory(environ: Mapping[str, str], name: str | No
 
 def list_stopped_clusters(environ: Mapping[str, str], name: str | None) -> list[Path]:
     """Return the runtime directories of this user's clusters that do not run, but still have state files."""
-    # A cluster may have a file for each of hundreds of agents.
-    directories = {
-        file.parents[1] for place in _list_base_directories(environ) for file in place.glob("*/agents/*.json")
-    }
-    return sorted(
-        each
-        for each in directories
-        if name in {None, each.name} and is_cluster_directory_readable(each) and not is_cluster_alive(each)
-    )
+    directories = {each.parent for place in _list_base_directories(environ) for each in place.glob("*/agents")}
+    readable = (each for each in directories if name in {None, each.name} and is_cluster_directory_readable(each))
+    # The files come last, because a running cluster may have thousands.
+    return sorted(each for each in readable if not is_cluster_alive(each) and any(each.glob("agents/*.json")))
 
 
 def find_all_orphans(environ: Mapping[str, str]) -> dict[str, dict[int, str]]:
