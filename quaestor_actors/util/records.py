@@ -55,6 +55,13 @@ def dumps(value: object) -> str:
     return json.dumps(encode(value), separators=(",", ":"))
 
 
+def are_stored_alike(first: Any, second: Any) -> bool:
+    """Return whether two records have the same JSON form. That is quick if no stored field was replaced."""
+    stored = _list_stored_fields(first.__class__, is_inline=False)
+    is_untouched = all(getattr(first, each.name) is getattr(second, each.name) for each in stored)
+    return is_untouched or encode(first) == encode(second)
+
+
 def decode(kind: type[T], document: object) -> T:
     """Build a value of a type from its JSON form, or raise one of `DAMAGED`."""
     annotation: Any = kind

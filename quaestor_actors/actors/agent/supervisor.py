@@ -112,6 +112,8 @@ class AgentSupervisor(AgentParts):
         match message:
             case StartAgent():
                 self._start_agent(message)
+            case Dependencies() if message == self.state.dependencies:
+                """The root repeats them after the start, because they may have changed meanwhile."""
             case Dependencies():
                 gate_events = self.gate.check_prerequisites()
                 self.apply_events(*gate_events, *(self.gate.open() if message.are_met else ()), message)

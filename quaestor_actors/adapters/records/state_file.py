@@ -169,8 +169,8 @@ def _iter_journal_lines_for_changes(before: AgentState, after: AgentState) -> It
     gone += [to_successor_id(name) for name in before.successors if name not in after.successors]
     for name in gone:
         yield {"gone": name}
-    if records.encode(before) != (group := records.encode(after)):
-        yield {"group": group}
+    if not records.are_stored_alike(before, after):
+        yield {"group": records.encode(after)}
 
 
 def _serialize_member(member: SupervisedMember) -> _Line:
