@@ -72,6 +72,7 @@ def plan(
             )
         reading = read_for_command(config_directory, host=host, cluster=name, allow_missing=True)
         cluster = find_running_cluster(reading.spec.name if name is None else name)
+        cluster.require_recent_launcher(since=(0, 2))
         reply = cluster.ask(PlanRequest(request_id="", spec=reading.spec), PlanReply)
         if reply.plan.refusal is not None:
             raise reading.prerequisite_error or ConflictError(reply.plan.refusal)

@@ -118,6 +118,7 @@ def send_member_command_to_hosts(
         ConflictError: on one machine, a member is not there any more. Among several hosts, others may have carried it
             out.
     """
+    cluster.require_recent_launcher(since=(0, 2))
     requests = {
         host: CommandRequest(request_id="", command=command, selectors=names, by=by) for host, names in members.items()
     }

@@ -48,6 +48,7 @@ def scale_agent(cluster: RunningCluster, agent: str, count: int, *, by: str = ""
         ScalingRefusedError: the agent cannot have that many members.
         OperationError: the host cannot be reached, or does not answer.
     """
+    cluster.require_recent_launcher(since=(0, 2))
     here = cluster.own_host
     agent, host = _split_agent_and_host(agent, here)
     other_host = "" if host.lower() == here.lower() else host

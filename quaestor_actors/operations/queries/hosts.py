@@ -140,13 +140,16 @@ class RunningCluster:
                 f"{format_launch_command(self.directory)}"
             )
 
-    def require_recent_launcher(self) -> None:
-        """Raise a `ConflictError` if 0.2 or older has launched the cluster. It would ignore newer requests."""
-        record = runtime_directory.read_system_record(self.directory)
-        if record is not None and record.boot is None:
+    def require_recent_launcher(self, since: tuple[int, int] = (0, 3)) -> None:
+        """Raise a `ConflictError` if a version before `since` has launched the cluster. It would ignore the request."""
+        if (record := runtime_directory.read_system_record(self.directory)) is None or record.boot is not None:
+            return
+        # Records name no version, but 0.2 has added the log directory, and 0.3 the boot.
+        version = (0, 1) if record.log_directory is None else (0, 2)
+        if version < since:
             raise ConflictError(
-                f"the cluster {self.name!r} was launched by an earlier version of quaestor, which lacks this command; "
-                "nothing was done. Launch it again with this version"
+                f"the cluster {self.name!r} was launched by an earlier version of quaestor, which cannot take this "
+                "command; nothing was done. Launch it again with this version"
             )
 
     def ask(self, request: Any, reply_type: type[ReplyT], *, timeout_s: float = ROOT_REPLY_TIMEOUT_S) -> ReplyT:

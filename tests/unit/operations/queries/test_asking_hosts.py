@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from dataclasses import replace
 
 import pytest
 from support.simulation import Simulation, agent
@@ -16,8 +17,8 @@ from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.queries import hosts
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, ROOT_REPLY_TIMEOUT_S, find_running_cluster
 
-ANSWERED_BY_VERSION_1 = {"CommandRequest", "LoadsRequest", "ScaleRequest", "StatusRequest"}
-"""The requests that the root of version 0.1.0 answers on one machine; a `HostsRequest` gets an empty answer."""
+ANSWERED_BY_0_2 = {"CommandRequest", "LoadsRequest", "ScaleRequest", "StatusRequest"}
+"""Requests that the root of version 0.2.0 answers on one machine; a `HostsRequest` gets an empty answer."""
 
 
 @pytest.fixture
@@ -49,9 +50,20 @@ def test__answers__are_those_of_the_one_host(cluster: Simulation) -> None:
 def test__verbs__ask_only_what_an_earlier_version_answers(cluster: Simulation) -> None:
     for verb in ("status", "tree", "explain Worker/1", "restart Worker/1", "scale Worker 3", "wait", "logs Worker/1"):
         assert quaestor(*verb.split()).code in {0, 5}, verb
-    assert (
-        {"CommandRequest", "ScaleRequest", "StatusRequest"} <= set(cluster._machine.requests) <= ANSWERED_BY_VERSION_1
-    )
+    assert {"CommandRequest", "ScaleRequest", "StatusRequest"} <= set(cluster._machine.requests) <= ANSWERED_BY_0_2
+
+
+@pytest.mark.parametrize("command", ["restart Worker/1", "scale Worker 3", "apply --yes"])
+@pytest.mark.parametrize(("logs", "code"), [(None, 5), ("logs", 0)], ids=["0.1", "0.2"])
+@pytest.mark.usefixtures("cluster")
+def test__changes__are_refused_only_for_a_launcher_of_0_1(monkeypatch, command, logs, code):
+    running = find_running_cluster(None)
+    old = replace(running.record, boot=None, log_directory=logs)
+    # Without a boot in the record, the admin is known by its title, which the simulation's lacks.
+    admin = runtime_directory.find_running_actor_system(running.directory)
+    monkeypatch.setattr(runtime_directory, "find_running_actor_system", lambda _: admin)
+    monkeypatch.setattr(runtime_directory, "read_system_record", lambda _: old)
+    assert quaestor(*command.split()).code == code
 
 
 def test__cluster_that_ends_meanwhile__is_not_waited_for_until_the_time_is_over(cluster: Simulation) -> None:
