@@ -100,7 +100,7 @@ async def fetch_members(url: str, tls: EtcdPeerTlsFiles) -> EtcdClusterView | Et
             if isinstance(found, dict)
             else EtcdClusterView(cluster_id, tuple(map(_parse_member, cast("list[_EtcdMemberJson]", found))))
         )
-    except (ValueError, LookupError, TypeError):
+    except records.DAMAGED:
         return MissingReportReason.LOST
 
 
