@@ -32,7 +32,7 @@ class EventKind(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Event(WireMessage):
-    """One change of state in the cluster."""
+    """One change of state in the cluster. Its fields keep their names, which messages between hosts use."""
 
     at: float
     """The time of the change, in seconds since the epoch."""

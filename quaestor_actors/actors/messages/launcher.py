@@ -48,7 +48,7 @@ class StartRoot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TreeChanged:
-    """One step of the tree, as the launcher logs it. A user's `Narrator` gets it, so its fields stay."""
+    """One step of the tree, as the launcher logs it. The feed would merge a crash with its quick restart."""
 
     members: tuple[MemberView, ...] = ()
     gone: tuple[str, ...] = ()

@@ -42,7 +42,10 @@ class PendingNotification:
     last_error: Annotated[str, Key("problem")] = ""
     """Why the last attempt failed."""
     due_at: Annotated[float, NOT_STORED] = 0.0
-    """The monotonic time at which the next delivery attempt is due, or 0 for at once."""
+    """The monotonic time at which the next delivery attempt is due, or 0 for at once.
+
+    It is not stored, because that clock begins anew with the machine.
+    """
     deferred_recipients: Annotated[tuple[str, ...], NOT_STORED] = ()
     """The recipients that still lack the mail, or none if nobody has it. After a restart, all get it again."""
 
