@@ -45,7 +45,11 @@ def watch_hosts(find: Callable[[], RunningCluster], deadline: float, *, only_her
         try:
             cluster = find()
             wait_s = max(0.0, min(max_wait_s, deadline - time.monotonic()))
-            look = _get_shared_looks(cluster.directory, only_here=only_here).fetch(cluster, asked_at, wait_s)
+            if wait_s:
+                look = _get_shared_looks(cluster.directory, only_here=only_here).fetch(cluster, asked_at, wait_s)
+            else:
+                # The cluster may be holding the shared request.
+                look = Look(cluster.fetch_hosts(only_here=only_here))
         except NotRunningError as error:
             look = Look({}, error)
         yield look
