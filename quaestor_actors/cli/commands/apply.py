@@ -130,6 +130,8 @@ def change_local_configuration(
     """
     read = partial(read_running_configuration, cluster, previous=previous)
     rollout = HostRollout(cluster=cluster, request=request)
+    # A plan may take long, so a root that hangs would be noticed late.
+    cluster.fetch_tree()
     reply = ask_for_plans(rollout)[LOCAL_HOST_PLACEHOLDER]
     # For an earlier configuration, the launcher overlooks what this machine lacks.
     if reply.warnings is None or previous is not None:
