@@ -28,8 +28,7 @@ def adopt_members(agent: AgentParts, reconfiguration: AgentSpecChanged) -> Agent
     alive = [member.member_id for member in plan.agent_state.all_processes if processes.adopt(member)]
     if agent.plan.previous_spec is not None:
         agent.specs.remember_spec_of_running_members(plan.agent_state.members, agent.plan.previous_spec)
-    if alive:
-        agent.log.info("adopted %d members", len(alive))
+    agent.log.info("adopted %d members", len(alive))
     for member in plan.agent_state.all_processes:
         main = None if member.has_foreign_process else member.process
         if main and not processes.find(member.member_id, main) and agent.stopper.resume(member, main, plan.agent_state):
