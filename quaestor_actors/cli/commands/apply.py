@@ -130,6 +130,7 @@ def change_local_configuration(
     """
     read = partial(read_running_configuration, cluster, previous=previous)
     rollout = HostRollout(cluster=cluster, request=request)
+    cluster.require_recent_launcher(since=(0, 2))
     # A plan may take long, so a root that hangs would be noticed late.
     cluster.fetch_tree()
     reply = ask_for_plans(rollout)[LOCAL_HOST_PLACEHOLDER]

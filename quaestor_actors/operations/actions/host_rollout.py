@@ -255,7 +255,6 @@ def _send_config_request_to_hosts(
 
     If a host refuses or does not answer, the field `refusal` of its reply says why.
     """
-    rollout.cluster.require_recent_launcher(since=(0, 2))
     views, replies = rollout.cluster.ask_hosts(dict.fromkeys(hosts, request), timeout_s=CONFIG_READ_TIMEOUT_S)
     for host in hosts:
         reply = replies.get(host) or ConfigurationReply(request_id="", refusal=views[host].reason or "does not answer")
