@@ -1,4 +1,7 @@
-"""Fetches the pages that etcd serves over HTTP, such as its metrics."""
+"""Fetches the pages that etcd serves over HTTP, such as its metrics.
+
+`http.client` would load `ssl` and need a thread, which costs the peers daemon over 3 MB.
+"""
 
 from __future__ import annotations
 
