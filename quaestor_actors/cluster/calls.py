@@ -8,6 +8,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from types import ModuleType
 from typing import Any
 
 import grpc
@@ -94,8 +95,8 @@ def time_left(context: Any) -> float | None:
     return None if found is None or found > _NO_DEADLINE_THRESHOLD_S else found
 
 
-class LeaderOnlyCalls(grpc.ServerInterceptor):
-    """A gRPC server interceptor that forwards calls of chosen methods to the group's leader."""
+class BaseLeaderOnlyCalls:
+    """The base class with the non-blocking methods of `LeaderOnlyCalls`."""
 
     def __init__(
         self,
@@ -118,7 +119,24 @@ class LeaderOnlyCalls(grpc.ServerInterceptor):
         self._routing_rule = Route(cluster, methods, address, is_forwarding=forward)
         self._credentials = credentials
         self._lock = threading.Lock()
-        self._channel: tuple[str, grpc.Channel] | None = None
+        self._channel: tuple[str, Any] | None = None
+
+    def _get_leader_channel(self, address: str, api: ModuleType) -> Any:
+        """Return a channel of `grpc` or `grpc.aio`, which is kept until another address is asked for."""
+        with self._lock:
+            if self._channel is not None and self._channel[0] == address:
+                return self._channel[1]
+            # Calls to the previous leader continue; their channel closes with the last of them.
+            if self._credentials is None:
+                channel = api.insecure_channel(address, options=OPTIONS)
+            else:
+                channel = api.secure_channel(address, self._credentials, options=OPTIONS)
+            self._channel = address, channel
+            return channel
+
+
+class LeaderOnlyCalls(BaseLeaderOnlyCalls, grpc.ServerInterceptor):
+    """A gRPC server interceptor that forwards calls of chosen methods to the group's leader."""
 
     def intercept_service(
         self, continuation: Callable[[Any], Any], handler_call_details: grpc.HandlerCallDetails
@@ -131,20 +149,8 @@ class LeaderOnlyCalls(grpc.ServerInterceptor):
         target = self._routing_rule.target(tuple(handler_call_details.invocation_metadata or ()))
         if target is None:
             return HANDLERS[kind](self._refuse_stream if kind[1] else self._refuse)
-        call = getattr(self._get_leader_channel(target), CALLS[kind])(handler_call_details.method)
+        call = getattr(self._get_leader_channel(target, grpc), CALLS[kind])(handler_call_details.method)
         return HANDLERS[kind](_make_stream_forwarder(call) if kind[1] else _make_unary_forwarder(call))
-
-    def _get_leader_channel(self, address: str) -> grpc.Channel:
-        with self._lock:
-            if self._channel is not None and self._channel[0] == address:
-                return self._channel[1]
-            # Calls to the previous leader continue; their channel closes with the last of them.
-            if self._credentials is None:
-                channel = grpc.insecure_channel(address, options=OPTIONS)
-            else:
-                channel = grpc.secure_channel(address, self._credentials, options=OPTIONS)
-            self._channel = address, channel
-            return channel
 
     def _refuse(self, _request: Any, context: grpc.ServicerContext) -> Any:
         text, trailers = self._routing_rule.refusal()

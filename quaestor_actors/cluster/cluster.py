@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-import os
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
-from quaestor_actors.cluster.control_socket import find_peers_directory
 from quaestor_actors.cluster.events import EventIterator
-from quaestor_actors.cluster.join_request import Etcd, ServiceAddressArgument, build_join_request
 from quaestor_actors.cluster.log import get_logger
-from quaestor_actors.cluster.member import ANSWER_GRACE_PERIOD_S, ANSWER_TIMEOUT_S, BaseCluster
-from quaestor_actors.cluster.membership import GroupMembership
+from quaestor_actors.cluster.member import ANSWER_GRACE_PERIOD_S, ANSWER_TIMEOUT_S, LEAVE_TIMEOUT_S, ClusterWithHooks
 from quaestor_actors.cluster.peer import Event, LeaderChanged
 from quaestor_actors.cluster.term import Term, validate_value_key
 from quaestor_actors.cluster.terms import describe_work_failure
@@ -26,99 +22,29 @@ if TYPE_CHECKING:
 
 # Messages and states are imported where they are used, so that other members start sooner.
 
-JOIN_TIMEOUT_S = 30.0
-LEAVE_TIMEOUT_S = 30.0
 
-
-class Cluster(BaseCluster):
-    """This process as a member of a group.
+class Cluster(ClusterWithHooks):
+    """This process as a member of a group. The constructor returns when it has joined.
 
     The members may be on any machines that share an etcd. Without one, they are on one machine.
 
     Wrong arguments raise `TypeError` or `ValueError`. The other errors are subclasses of `ClusterError`.
     """
 
-    def __init__(  # noqa: PLR0913 - all but the first are optional
-        self,
-        group: str,
-        identifier: str | None = None,
-        *,
-        metadata: Mapping[str, Any] | None = None,
-        host: str | None = None,
-        port: int = 0,
-        standby: bool = False,
-        leader: bool = True,
-        serves: Mapping[str, ServiceAddressArgument] | None = None,
-        etcd: Etcd | str | Sequence[str] | None = None,
-        lease_s: float = 5.0,
-        on_start: Callable[[Cluster], object] | None = None,
-        on_leader_changed: Callable[[LeaderChanged], object] | None = None,
-        on_stop: Callable[[], object] | None = None,
-        on_message: MessageHandler | None = None,
-        hosts: Sequence[str] | None = None,
-        this_host: str | None = None,
-        cookie_file: str | None = None,
-        timeout_s: float = JOIN_TIMEOUT_S,
-    ) -> None:
-        """Join the group, and return when this process is a member.
-
-        Args:
-            group: its name.
-            identifier: the name of this member, which no other one may have. Default: that of the process in
-                `quaestor status`, or else host and pid.
-            metadata: any JSON object that other members should know.
-            host: the address at which others reach this member. Default: the one with which it reaches etcd.
-            port: the port there, for the group's own use.
-            standby: this member never leads.
-            leader: False for a group without a leader.
-            serves: services of this process for the balancer, each with its port or `host:port`, or with a mapping
-                such as `{"port": 5161, "tls": True}`.
-            etcd: its endpoints, such as `a1:2379,a2:2379`, or an `Etcd`. Default: the variable QUAESTOR_ETCD, or the
-                etcd of the cluster that keeps this process running, or one that is kept for this machine alone.
-            lease_s: after this time, a lost host or a silent process is replaced.
-            on_start: called after joining.
-            on_leader_changed: called after each change of leader, and at first with the current one.
-            on_stop: called after leaving, but not if the process is killed.
-            on_message: gets each message of another member, and its sender, and returns the answer.
-            hosts: the addresses of all hosts that have members. They keep an etcd together, so none is needed.
-            this_host: the one among them on which this process runs. Default: the one that is this machine.
-            cookie_file: a secret that all hosts share. With it, members on different hosts can send messages.
-            timeout_s: how long to wait for etcd.
-
-        Raises:
-            IdentifierTakenError: another member has the identifier.
-            JoinError: this process cannot join, or not in time.
-        """
-        join_request = build_join_request(
-            group,
-            identifier,
-            metadata=metadata,
-            host=host,
-            port=port,
-            standby=standby,
-            leader=leader,
-            serves=serves,
-            etcd=etcd,
-            hosts=hosts,
-            this_host=this_host,
-            cookie_file=cookie_file,
-            lease_s=lease_s,
-        )
-        super().__init__(group, GroupMembership(join_request, directory=find_peers_directory(os.environ)))
+    def _after_join_request(self) -> None:
         self._handler_pool: MessageHandlerPool | None = None
+        self._hook_thread: threading.Thread | None = None
         try:
-            self._membership.wait_until(lambda: self._membership.has_joined, timeout_s)
-            self._membership.raise_if_not_joined(timeout_s)
+            self._membership.wait_until(lambda: self._membership.has_joined, self._join_timeout_s)
+            self._membership.raise_if_not_joined(self._join_timeout_s)
         except BaseException:
             self._membership.start_leaving(0.0)
             raise
-        if on_message is not None:
-            self.on_message(on_message)
-        self._hook_thread: threading.Thread | None = None
-        if on_start or on_leader_changed or on_stop:
-            arguments = (self.events(), on_start, on_leader_changed, on_stop)
+        if self._first_message_handler is not None:
+            self.on_message(self._first_message_handler)
+        if any(self._user_hooks):
             self._hook_thread = threading.Thread(
-                target=self._run_user_callbacks, args=arguments, name=f"hooks of {group}", daemon=True
+                target=self._run_user_callbacks, args=(self.events(),), name=f"hooks of {self.group}", daemon=True
             )
             self._hook_thread.start()
 
@@ -260,14 +186,9 @@ class Cluster(BaseCluster):
     ) -> None:
         self.leave()
 
-    def _run_user_callbacks(
-        self,
-        events: Iterator[Event],
-        on_start: Callable[[Cluster], object] | None,
-        on_leader_changed: Callable[[LeaderChanged], object] | None,
-        on_stop: Callable[[], object] | None,
-    ) -> None:
+    def _run_user_callbacks(self, events: Iterator[Event]) -> None:
         """Call the user's start, leader-change and stop hooks. This runs on a thread of its own."""
+        on_start, on_leader_changed, on_stop = self._user_hooks
         if on_start is not None:
             _call_hook_safely(on_start, self)
         for event in events:

@@ -3,21 +3,26 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from abc import abstractmethod
+from collections.abc import Callable, Mapping, Sequence
 from itertools import count
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
+from quaestor_actors.cluster.control_socket import find_peers_directory
 from quaestor_actors.cluster.errors import MessageError
-from quaestor_actors.cluster.join_request import to_json_object
+from quaestor_actors.cluster.join_request import Etcd, ServiceAddressArgument, build_join_request, to_json_object
 from quaestor_actors.cluster.membership import GroupMembership
-from quaestor_actors.cluster.peer import Peer
+from quaestor_actors.cluster.peer import LeaderChanged, Peer
 from quaestor_actors.cluster.terms import read_boot_clock
 from quaestor_actors.cluster.view import with_leader_flag
 from quaestor_actors.util.tracing import build_trace_headers
 
 if TYPE_CHECKING:
+    from quaestor_actors.cluster.inbox import MessageHandler
     from quaestor_actors.cluster.protocol import AskMemberFields, MemberUpdateFields, OneWayMessageFields
 
+JOIN_TIMEOUT_S = 30.0
+LEAVE_TIMEOUT_S = 30.0
 ANSWER_TIMEOUT_S = 10.0
 ANSWER_GRACE_PERIOD_S = 1.0
 """The extra seconds that `ask` waits after its timeout, so that the daemon can report why it failed."""
@@ -138,6 +143,86 @@ class BaseCluster:
             leader_changes=self._membership.leader_change_count,
             is_etcd_lost=bool(self.trouble),
         )
+
+
+class ClusterWithHooks(BaseCluster):
+    """The constructor of the synchronous and the asyncio `Cluster`."""
+
+    def __init__(  # noqa: PLR0913 - all but the first are optional
+        self,
+        group: str,
+        identifier: str | None = None,
+        *,
+        metadata: Mapping[str, Any] | None = None,
+        host: str | None = None,
+        port: int = 0,
+        standby: bool = False,
+        leader: bool = True,
+        serves: Mapping[str, ServiceAddressArgument] | None = None,
+        etcd: Etcd | str | Sequence[str] | None = None,
+        lease_s: float = 5.0,
+        on_start: Callable[[Self], object] | None = None,
+        on_leader_changed: Callable[[LeaderChanged], object] | None = None,
+        on_stop: Callable[[], object] | None = None,
+        on_message: MessageHandler | None = None,
+        hosts: Sequence[str] | None = None,
+        this_host: str | None = None,
+        cookie_file: str | None = None,
+        timeout_s: float = JOIN_TIMEOUT_S,
+    ) -> None:
+        """Join the group.
+
+        Args:
+            group: its name.
+            identifier: the name of this member, which no other one may have. Default: that of the process in
+                `quaestor status`, or else host and pid.
+            metadata: any JSON object that other members should know.
+            host: the address at which others reach this member. Default: the one with which it reaches etcd.
+            port: the port there, for the group's own use.
+            standby: this member never leads.
+            leader: False for a group without a leader.
+            serves: services of this process for the balancer, each with its port or `host:port`, or with a mapping
+                such as `{"port": 5161, "tls": True}`.
+            etcd: its endpoints, such as `a1:2379,a2:2379`, or an `Etcd`. Default: the variable QUAESTOR_ETCD, or the
+                etcd of the cluster that keeps this process running, or one that is kept for this machine alone.
+            lease_s: after this time, a lost host or a silent process is replaced.
+            on_start: called after joining.
+            on_leader_changed: called after each change of leader, and at first with the current one.
+            on_stop: called after leaving, but not if the process is killed.
+            on_message: gets each message of another member, and its sender, and returns the answer.
+            hosts: the addresses of all hosts that have members. They keep an etcd together, so none is needed.
+            this_host: the one among them on which this process runs. Default: the one that is this machine.
+            cookie_file: a secret that all hosts share. With it, members on different hosts can send messages.
+            timeout_s: how long to wait for etcd.
+
+        Raises:
+            IdentifierTakenError: another member has the identifier.
+            JoinError: this process cannot join, or not in time.
+        """
+        join_request = build_join_request(
+            group,
+            identifier,
+            metadata=metadata,
+            host=host,
+            port=port,
+            standby=standby,
+            leader=leader,
+            serves=serves,
+            etcd=etcd,
+            hosts=hosts,
+            this_host=this_host,
+            cookie_file=cookie_file,
+            lease_s=lease_s,
+        )
+        super().__init__(group, GroupMembership(join_request, directory=find_peers_directory(os.environ)))
+        self._join_timeout_s = timeout_s
+        self._user_hooks = (on_start, on_leader_changed, on_stop)
+        self._first_message_handler = on_message
+        self._after_join_request()
+
+    @abstractmethod
+    def _after_join_request(self) -> None:
+        """Do the rest of the constructor."""
 
 
 def _build_tell_fields(to: str | None, message: object) -> OneWayMessageFields:

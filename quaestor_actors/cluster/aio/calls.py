@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any, TypeVar
 
 import grpc
 import grpc.aio
 
-from quaestor_actors.cluster.calls import HANDLERS, OPTIONS, Route, forwarded, time_left
-from quaestor_actors.cluster.member import BaseCluster
+from quaestor_actors.cluster.calls import HANDLERS, BaseLeaderOnlyCalls, forwarded, time_left
 
 T = TypeVar("T")
 
@@ -24,51 +23,25 @@ The wait is limited because that status may never arrive.
 """
 
 
-class LeaderOnlyCalls(grpc.aio.ServerInterceptor):
-    """A gRPC server interceptor that forwards calls of chosen methods to the group's leader.
-
-    The arguments are those of `quaestor_actors.cluster.calls.LeaderOnlyCalls`.
-    """
-
-    def __init__(
-        self,
-        cluster: BaseCluster,
-        methods: Sequence[str],
-        *,
-        address: str = "grpc",
-        forward: bool = True,
-        credentials: grpc.ChannelCredentials | None = None,
-    ) -> None:
-        """Create the interceptor, to be passed to a gRPC server."""
-        self._route = Route(cluster, methods, address, is_forwarding=forward)
-        self._credentials = credentials
-        self._channel: tuple[str, grpc.aio.Channel] | None = None
+class LeaderOnlyCalls(BaseLeaderOnlyCalls, grpc.aio.ServerInterceptor):
+    """A gRPC server interceptor that forwards calls of chosen methods to the group's leader."""
 
     async def intercept_service(
         self, continuation: Callable[[Any], Awaitable[Any]], handler_call_details: grpc.HandlerCallDetails
     ) -> Any:
         """Return the handler for a call, which serves it here, forwards it to the leader, or refuses it."""
         handler = await continuation(handler_call_details)
-        if handler is None or not self._route.is_for_leader(handler_call_details.method):
+        if handler is None or not self._routing_rule.is_for_leader(handler_call_details.method):
             return handler
         kind = (bool(handler.request_streaming), bool(handler.response_streaming))
-        target = self._route.target(tuple(handler_call_details.invocation_metadata or ()))
+        target = self._routing_rule.target(tuple(handler_call_details.invocation_metadata or ()))
         if target is None:
             return HANDLERS[kind](self._refuse_stream if kind[1] else self._refuse)
-        forwarder = _CallForwarder(self._get_leader_channel(target), handler_call_details.method)
+        forwarder = _CallForwarder(self._get_leader_channel(target, grpc.aio), handler_call_details.method)
         return HANDLERS[kind](forwarder.forward_stream if kind[1] else forwarder.forward_unary)
 
-    def _get_leader_channel(self, address: str) -> grpc.aio.Channel:
-        if self._channel is None or self._channel[0] != address:
-            if self._credentials is None:
-                channel = grpc.aio.insecure_channel(address, options=OPTIONS)
-            else:
-                channel = grpc.aio.secure_channel(address, self._credentials, options=OPTIONS)
-            self._channel = address, channel
-        return self._channel[1]
-
     async def _refuse(self, _request: Any, context: Any) -> Any:
-        text, trailers = self._route.refusal()
+        text, trailers = self._routing_rule.refusal()
         await context.abort(grpc.StatusCode.UNAVAILABLE, text, trailers)
 
     async def _refuse_stream(self, request: Any, context: Any) -> AsyncIterator[Any]:

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import os
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
@@ -15,13 +14,9 @@ from quaestor_actors.cluster.aio.events import EventIterator
 from quaestor_actors.cluster.aio.leading import CancelOnTermEnd
 from quaestor_actors.cluster.aio.term import Term
 from quaestor_actors.cluster.aio.waiting import ask_daemon, wait_until
-from quaestor_actors.cluster.cluster import JOIN_TIMEOUT_S, LEAVE_TIMEOUT_S
-from quaestor_actors.cluster.control_socket import find_peers_directory
 from quaestor_actors.cluster.errors import ClusterError
-from quaestor_actors.cluster.join_request import Etcd, ServiceAddressArgument, build_join_request
 from quaestor_actors.cluster.log import get_logger
-from quaestor_actors.cluster.member import ANSWER_GRACE_PERIOD_S, ANSWER_TIMEOUT_S, BaseCluster
-from quaestor_actors.cluster.membership import GroupMembership
+from quaestor_actors.cluster.member import ANSWER_GRACE_PERIOD_S, ANSWER_TIMEOUT_S, LEAVE_TIMEOUT_S, ClusterWithHooks
 from quaestor_actors.cluster.peer import Event, LeaderChanged
 from quaestor_actors.cluster.term import validate_value_key
 from quaestor_actors.cluster.terms import RunningLeaderFunction, TermState, describe_work_failure
@@ -33,58 +28,15 @@ if TYPE_CHECKING:
 # Messages and states are imported where they are used, so that other members start sooner.
 
 
-class Cluster(BaseCluster):
+class Cluster(ClusterWithHooks):
     """This process as a member of a group, used as `async with Cluster("shop") as cluster:`.
 
+    The constructor only starts to join, and `join` or `async with` waits for it. The hooks may be coroutine functions.
     A thread of its own keeps the membership alive, so a blocked event loop does not end it.
     """
 
-    def __init__(  # noqa: PLR0913 - all but the first are optional
-        self,
-        group: str,
-        identifier: str | None = None,
-        *,
-        metadata: Mapping[str, Any] | None = None,
-        host: str | None = None,
-        port: int = 0,
-        standby: bool = False,
-        leader: bool = True,
-        serves: Mapping[str, ServiceAddressArgument] | None = None,
-        etcd: Etcd | str | Sequence[str] | None = None,
-        lease_s: float = 5.0,
-        on_start: Callable[[Cluster], Awaitable[object] | object] | None = None,
-        on_leader_changed: Callable[[LeaderChanged], Awaitable[object] | object] | None = None,
-        on_stop: Callable[[], Awaitable[object] | object] | None = None,
-        on_message: AsyncMessageHandler | None = None,
-        hosts: Sequence[str] | None = None,
-        this_host: str | None = None,
-        cookie_file: str | None = None,
-        timeout_s: float = JOIN_TIMEOUT_S,
-    ) -> None:
-        """Start joining the group. Use `join` or `async with` to wait until this process is a member.
-
-        The arguments are those of `quaestor_actors.cluster.Cluster`. The hooks may be coroutine functions.
-        """
-        join_request = build_join_request(
-            group,
-            identifier,
-            metadata=metadata,
-            host=host,
-            port=port,
-            standby=standby,
-            leader=leader,
-            serves=serves,
-            etcd=etcd,
-            hosts=hosts,
-            this_host=this_host,
-            cookie_file=cookie_file,
-            lease_s=lease_s,
-        )
-        super().__init__(group, GroupMembership(join_request, directory=find_peers_directory(os.environ)))
-        self._timeout_s = timeout_s
-        self._hooks = (on_start, on_leader_changed, on_stop)
+    def _after_join_request(self) -> None:
         self._hooks_task: asyncio.Task[None] | None = None
-        self._on_message = on_message
         self._handler_tasks: MessageHandlerTasks | None = None
 
     async def join(self) -> Self:
@@ -96,14 +48,14 @@ class Cluster(BaseCluster):
         """
         membership = self._membership
         try:
-            await wait_until(membership, lambda: membership.has_joined, self._timeout_s)
-            membership.raise_if_not_joined(self._timeout_s)
+            await wait_until(membership, lambda: membership.has_joined, self._join_timeout_s)
+            membership.raise_if_not_joined(self._join_timeout_s)
         except BaseException:
             membership.start_leaving(0.0)
             raise
-        if self._on_message is not None:
-            self.on_message(self._on_message)
-        if any(self._hooks) and self._hooks_task is None:
+        if self._first_message_handler is not None:
+            self.on_message(self._first_message_handler)
+        if any(self._user_hooks) and self._hooks_task is None:
             self._hooks_task = asyncio.create_task(self._run_user_callbacks(self.events()))
         return self
 
@@ -290,7 +242,7 @@ class Cluster(BaseCluster):
         return None
 
     async def _run_user_callbacks(self, events: AsyncIterator[Event]) -> None:
-        on_start, on_leader_changed, on_stop = self._hooks
+        on_start, on_leader_changed, on_stop = self._user_hooks
         if on_start is not None:
             await _call_hook_safely(on_start, self)
         async for event in events:
