@@ -55,7 +55,7 @@ def fetch_status_listing(
 
     def build_status_document() -> StatusDocument:
         return {
-            **build_cluster_document(status),
+            **build_cluster_document(status, listing.rows),
             "canary": canary,
             "groups": groups,
             "without_cluster": without_cluster,

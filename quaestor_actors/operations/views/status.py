@@ -252,7 +252,7 @@ def build_status_listing(status: ClusterStatus) -> OutputListing[MemberRow]:
     return OutputListing(
         columns=_build_columns(status, rows),
         rows=rows,
-        document=partial(build_cluster_document, status),
+        document=partial(build_cluster_document, status, rows),
         header_lines=build_header_lines(status, rows),
     )
 
@@ -682,10 +682,11 @@ def _join_names(names: Sequence[str]) -> str:
 # Everything as plain data, for JSON and YAML.
 
 
-def build_cluster_document(status: ClusterStatus) -> TreeDocument:
+def build_cluster_document(status: ClusterStatus, rows: Sequence[MemberRow] = ()) -> TreeDocument:
     """Return the whole cluster status as JSON data.
 
-    With several hosts the shape is the same, and each part also names its host.
+    With several hosts the shape is the same, and each part also names its host. `rows` is the result of
+    `list_member_rows`, if the caller has it already.
     """
     tree, now = status.tree, status.now
     trees = {host.name: host.tree for host in status.all_hosts if host.tree is not None}
@@ -696,7 +697,7 @@ def build_cluster_document(status: ClusterStatus) -> TreeDocument:
         "launcher_pid": status.launcher_pid,
         "balancer_address": tree.balancer_address,
         "registry": build_optional_document(RegistryDocument, tree.registry, now),
-        "members": [_build_member_document(row, now) for row in list_member_rows(status)],
+        "members": [_build_member_document(row, now) for row in rows or list_member_rows(status)],
         "agents": [
             build_document(HostAgentDocument, agent, cluster_host=name)
             for name in trees

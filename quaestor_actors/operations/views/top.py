@@ -239,8 +239,7 @@ def _format_machine_load_line(machine: MachineLoadAndMemory, rows: list[TopRow])
 
 
 def _build_document(status: ClusterStatus, rows: list[TopRow], machine: MachineLoadAndMemory) -> TopDocument:
-    # The document of the status has the same members in the same order.
-    document = build_cluster_document(status)
+    document = build_cluster_document(status, rows)
     members: list[TopMemberDocument] = [
         {**member, **build_document(_UsageFields, row)} for member, row in zip(document["members"], rows, strict=True)
     ]
