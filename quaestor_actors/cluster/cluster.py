@@ -202,5 +202,5 @@ def _call_hook_safely(hook: Callable[..., object], *arguments: object) -> None:
     """Call a user's hook and log any exception, so that the other hooks are still called."""
     try:
         hook(*arguments)
-    except Exception:  # noqa: BLE001 - of the user's code, and it is logged
+    except BaseException:  # noqa: BLE001 - it is logged; `sys.exit` would silently end only this thread
         get_logger().exception("%r has failed", hook)

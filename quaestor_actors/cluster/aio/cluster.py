@@ -258,5 +258,8 @@ async def _call_hook_safely(hook: Callable[..., Awaitable[object] | object], *ar
         answer = hook(*arguments)
         if inspect.isawaitable(answer):
             await answer
-    except Exception:  # noqa: BLE001 - of the user's code, and it is logged
+    except (Exception, asyncio.CancelledError) as error:
+        # A hook that awaits a cancelled task gets this error, too.
+        if isinstance(error, asyncio.CancelledError) and (task := asyncio.current_task()) and task.cancelling():
+            raise
         get_logger().exception("%r has failed", hook)

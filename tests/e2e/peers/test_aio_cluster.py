@@ -164,6 +164,40 @@ def test__hooks_may_be_coroutines_and_leaving_waits_for_the_last() -> None:
     asyncio.run(main())
 
 
+def test__a_hook_that_awaits_a_cancelled_task__is_logged_and_the_next_one_runs(caplog):
+    stopped = threading.Event()
+
+    async def start(_cluster):
+        job = asyncio.create_task(asyncio.Event().wait())
+        job.cancel()
+        await job
+
+    async def main():
+        async with Cluster("cancelled job", on_start=start, on_stop=stopped.set):
+            pass
+
+    asyncio.run(main())
+    assert stopped.is_set()
+    assert "CancelledError" in caplog.text
+
+
+def test__cancelling_the_task_of_the_hooks__ends_it(caplog):
+    tasks = []
+
+    async def start(_cluster):
+        tasks.append(asyncio.current_task())
+        await asyncio.Event().wait()
+
+    async def main():
+        async with Cluster("cancelled hooks", on_start=start):
+            await until(lambda: tasks)
+            tasks[0].cancel()
+
+    asyncio.run(main())
+    assert tasks[0].cancelled()
+    assert "has failed" not in caplog.text
+
+
 def test__every_wait_can_be_cancelled() -> None:
     async def lead(cluster: Cluster) -> None:
         async with cluster.leading():

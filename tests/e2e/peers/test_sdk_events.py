@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import queue
+import sys
 import threading
 from collections.abc import Iterator
 
@@ -127,6 +128,13 @@ def test__hooks_are_called_at_the_start_at_each_change_of_leader_and_at_the_end(
         # `leave` waits for the last hook.
         assert calls.get_nowait() == "stop"
     assert "ValueError: of a hook" in caplog.text
+
+
+def test__a_hook_that_exits__is_logged_and_the_next_one_runs(caplog):
+    stopped = threading.Event()
+    Cluster("exiting", on_start=lambda _: sys.exit(3), on_stop=stopped.set).leave()
+    assert stopped.is_set()
+    assert "SystemExit: 3" in caplog.text
 
 
 def test__a_hook_may_call_everything() -> None:
