@@ -18,7 +18,7 @@ from quaestor_actors.config.checks.ports import (
 from quaestor_actors.config.context import LoadContext
 from quaestor_actors.config.digest import compute_config_digest
 from quaestor_actors.config.discovery import read_dns_section, read_xds_section
-from quaestor_actors.config.files import ArchivedConfigFiles, ConfigFiles
+from quaestor_actors.config.files import ConfigFiles, open_config_files
 from quaestor_actors.config.keys.agents import AgentSection, read_agents
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.original_project import translate_legacy_keys
@@ -323,9 +323,9 @@ def load_standalone_balancer(
     Raises:
         ConfigError: with all errors, in file order.
     """
-    files = ConfigFiles(directory) if previous is None else ArchivedConfigFiles(previous)
+    files = open_config_files(directory, previous)
     file = files.find_main_file(LOAD_BALANCER_FILE)
-    report = ConfigReport(file=str(file), is_tolerant=is_tolerant)
+    report = ConfigReport(file=str(file), is_tolerant=is_tolerant, assumed_links=files.assumed_links)
     files.warn_of_unread_files(file, LOAD_BALANCER_FILE, report)
     balancer = read_balancer_file(file, files, report=report, environ=environ)
     if report.errors or balancer is None:

@@ -55,7 +55,7 @@ from quaestor_actors.config.context import LoadContext
 from quaestor_actors.config.digest import compute_config_digest
 from quaestor_actors.config.env_files import EnvFileReader
 from quaestor_actors.config.etcd_data import EtcdDataLocator
-from quaestor_actors.config.files import ArchivedConfigFiles, ConfigFiles
+from quaestor_actors.config.files import ConfigFiles, open_config_files
 from quaestor_actors.config.hosts import ConfiguredHosts, is_ready_for_other_hosts, read_hosts
 from quaestor_actors.config.includes import IncludedFile, read_includes
 from quaestor_actors.config.keys.agents import AgentSection, check_unique_agent_types, read_agents
@@ -180,9 +180,9 @@ def load_cluster(
     Raises:
         ConfigError: with all errors of both files, in file order.
     """
-    files = ConfigFiles(directory) if previous is None else ArchivedConfigFiles(previous)
+    files = open_config_files(directory, previous)
     file, config_directory = files.find_main_file(CLUSTER_FILE), files.absolute_config_directory
-    report = ConfigReport(file=str(file), is_tolerant=is_tolerant)
+    report = ConfigReport(file=str(file), is_tolerant=is_tolerant, assumed_links=files.assumed_links)
     files.warn_of_unread_files(file, CLUSTER_FILE, report)
     warn_of_invalid_assume_healthy(environ, PlaceInFile(), report)
     root = files.load_expanded_document(file, report, environ=environ)
@@ -247,7 +247,7 @@ def load_cluster(
     )
     configuration = files.build_configuration(spec.digest)
     if errors := [error for each in reports for error in each.list_sorted_errors()]:
-        incomplete_spec = replace(spec, lacks=tuple(error.message for error in errors))
+        incomplete_spec = replace(spec, lacks=tuple(error.message for each in reports for error in each.sort_errors()))
         raise ConfigError(tuple(errors), incomplete_spec, configuration)
     return LoadedClusterConfig(
         spec=spec,
@@ -292,7 +292,7 @@ def _read_builtin_balancer(
     if agent is None:
         return None
     file = files.find_secondary_file(LOAD_BALANCER_FILE)
-    report = ConfigReport(file=str(file), is_tolerant=context.report.is_tolerant)
+    report = ConfigReport(file=str(file), is_tolerant=context.report.is_tolerant, assumed_links=files.assumed_links)
     files.warn_of_unread_files(file, LOAD_BALANCER_FILE, report)
     contents = _read_balancer_config(file, files, config, agents, context, report)
     _check_builtin_balancer(agent, contents, context.report)
@@ -486,7 +486,7 @@ def _iter_tls_of_remote_services(
     for agent in agents:
         keys = agent.parsed_section.keys
         if keys.use_tls and not agent.runs_on_this_host:
-            report = ConfigReport(file="")
+            report = ConfigReport(file="", assumed_links=context.report.assumed_links)
             tls = check_client_tls(agent, default_ca_file=context.ca_file, directory=context.directory, report=report)
             yield from ((name, tls) for name in keys.service_names if not report.list_sorted_errors())
 

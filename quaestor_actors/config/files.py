@@ -25,6 +25,7 @@ from quaestor_actors.util.bounded import NO_ANSWER_MESSAGE, UnresponsiveError
 from quaestor_actors.util.directory_names import (
     make_absolute_keeping_symlinks,
     read_symlinks,
+    replace_symlinks_with_targets,
     update_missing_symlink_targets,
 )
 from quaestor_actors.util.paths import build_timeout_label_for_glob, exists_or_is_unresponsive, make_absolute
@@ -49,16 +50,18 @@ class ConfigFiles:
     Its copy of a file is used if the file system does not respond.
     """
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, assumed_links: Mapping[str, str]) -> None:
         """Set up reading from a configuration directory; the files are read on demand.
 
         Args:
             directory: the directory as the user named it.
+            assumed_links: the targets that all links in its path are taken to have. If empty, the disk decides.
         """
+        self.assumed_links = assumed_links
         self.directory = directory
         self.absolute_config_directory = make_absolute_keeping_symlinks(directory)
         """The absolute configuration directory, against which relative paths are resolved."""
-        self.symlink_targets: Mapping[str, str] = read_symlinks(self.absolute_config_directory)
+        self.symlink_targets: Mapping[str, str] = assumed_links or read_symlinks(self.absolute_config_directory)
         """The target of each symbolic link in the path of the configuration directory."""
         self.archived_secret_values: Mapping[str, bytes] = {}
         """The `envFile` contents and variable values of a previous configuration, by path or name.
@@ -76,13 +79,16 @@ class ConfigFiles:
         self._secrets: dict[str, bytes] = {}
         self._watched_patterns: dict[str, None] = {}
 
+    def _follow_links(self, path: Path) -> Path:
+        return Path(replace_symlinks_with_targets(str(path), self.assumed_links))
+
     def find_main_file(self, file_name: str) -> Path:
         """Return the main configuration file, which need not exist.
 
         Raises:
             ConfigError: there are several.
         """
-        return select_main_config_file(self.directory, file_name)
+        return self.directory / select_main_config_file(self._follow_links(self.directory), file_name).name
 
     def find_secondary_file(self, file_name: str) -> Path:
         """Return the path of an additional configuration file, such as the balancer's. It need not exist.
@@ -90,11 +96,11 @@ class ConfigFiles:
         Raises:
             ConfigError: there are several.
         """
-        return select_config_file(self.directory, file_name)
+        return self.directory / select_config_file(self._follow_links(self.directory), file_name).name
 
     def has_file(self, file: Path) -> bool:
         """Return whether a file exists."""
-        return exists_or_is_unresponsive(file)
+        return exists_or_is_unresponsive(self._follow_links(file))
 
     def has_read(self, file: Path) -> bool:
         """Return whether the content of a file has been read."""
@@ -102,7 +108,7 @@ class ConfigFiles:
 
     def warn_of_unread_files(self, file: Path, file_name: str, report: ConfigReport) -> None:
         """Warn of files that are not read, but that a user may confuse with `file`."""
-        warn_of_unread_files(file, file_name, report)
+        warn_of_unread_files(self._follow_links(file), file_name, report)
 
     def list_matching_files(self, pattern: str) -> list[Path]:
         """Return the files that match an `include` pattern, sorted by name, and watch for new matches.
@@ -141,12 +147,18 @@ class ConfigFiles:
         return make_absolute(Path(glob.escape(str(self.absolute_config_directory)), pattern))
 
     def _expand_include_pattern(self, pattern: str) -> list[Path]:
-        found = bounded.read_with_timeout(
+        # An absolute pattern may lead through a link, and its matches are then named through it, too.
+        links = {link: target for link, target in self.assumed_links.items() if Path(pattern).is_relative_to(link)}
+        matches = bounded.read_with_timeout(
             build_timeout_label_for_glob(make_absolute(self.absolute_config_directory / pattern)),
             _list_glob_matches,
-            pattern,
-            self.absolute_config_directory,
+            replace_symlinks_with_targets(pattern, links),
+            self._follow_links(self.absolute_config_directory),
         )
+        if not matches and pattern.startswith("../"):
+            # To the kernel, `..` leads to the directory of a link's target. For all other keys it is that of the link.
+            return self._expand_include_pattern(self._to_absolute_pattern(pattern))
+        found = (replace_symlinks_with_targets(name, {links[link]: link for link in links}) for name in matches)
         return [
             self.directory / name
             for name in found
@@ -195,7 +207,7 @@ class ConfigFiles:
 
     def _read_content(self, file: Path, report: ConfigReport) -> bytes | None:
         try:
-            return read_config_bytes(file, report)
+            return read_config_bytes(self._follow_links(file), report)
         except UnresponsiveError as error:
             content = (
                 None
@@ -248,6 +260,13 @@ def report_cached_copy_used(error: UnresponsiveError, place: PlaceInFile, report
         report.add_error(place, message, is_missing_prerequisite=True)
 
 
+def open_config_files(directory: Path, previous: Configuration | None) -> ConfigFiles:
+    """Return the files of `previous`, or of a directory. A `previous` without files only says where the links lead."""
+    if previous is None:
+        return ConfigFiles(directory, {})
+    return ArchivedConfigFiles(previous) if previous.files else ConfigFiles(Path(previous.folder), previous.links)
+
+
 class ArchivedConfigFiles(ConfigFiles):
     """Provides the files of a previous configuration from the history, instead of from the disk."""
 
@@ -255,6 +274,7 @@ class ArchivedConfigFiles(ConfigFiles):
         """Use the file contents and secrets that a stored configuration holds."""
         self.directory = self.absolute_config_directory = Path(configuration.folder)
         self.symlink_targets = update_missing_symlink_targets(configuration.links)
+        self.assumed_links = {}
         self.archived_secret_values = configuration.secrets
         self._contents_by_file = {Path(name): content for name, content in configuration.files.items()}
         self.total_bytes = sum(map(len, self._contents_by_file.values()))

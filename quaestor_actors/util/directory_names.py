@@ -76,6 +76,22 @@ def _find_symlinks(directory: Path) -> dict[str, str]:
     return {str(each): os.path.realpath(each) for each in (directory, *directory.parents) if each.is_symlink()}
 
 
+def find_links_to_release(directory: Path, other: Path) -> dict[str, str]:
+    """Return what `read_symlinks(directory)` gives once a link is moved so that it leads to `other`.
+
+    The result is empty unless `other` is the same directory in the link's target, or in a sibling of that.
+    """
+    try:
+        links, real = read_symlinks(directory), Path(paths.resolve_symlinks(other))
+    except OSError:
+        return {}
+    for link, target in links.items():
+        for release in (real, *real.parents):
+            if release.parent == Path(target).parent and release / directory.relative_to(link) == real:
+                return links | {link: str(release)}
+    return {}
+
+
 def update_missing_symlink_targets(links: Mapping[str, str]) -> dict[str, str]:
     """Return the recorded symlink targets, replacing each one that is gone by the current target."""
     return {

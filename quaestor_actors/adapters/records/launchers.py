@@ -14,7 +14,7 @@ from pathlib import Path
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.data_classes import dataclass
-from quaestor_actors.util.directory_names import make_absolute_keeping_symlinks
+from quaestor_actors.util.directory_names import find_links_to_release, make_absolute_keeping_symlinks
 
 BALANCER_ONLY_CLUSTER_NAME_PATTERN = re.compile(r"loadbalancer-[0-9]+")
 """The pattern of the cluster name under which `quaestor load-balancer` runs a balancer on its own."""
@@ -46,7 +46,7 @@ def find_launched_cluster(environ: Mapping[str, str], file: Path, name: str | No
         environ: the environment, which says where this user's clusters are.
         file: the configuration. A cluster that was started from it is found even if its name has changed there since.
         name: the cluster's name in the configuration; None: the file cannot be read, so any cluster that was started
-            from its directory is found.
+            from its directory, or from another release of it, is found.
     """
     found: list[tuple[int, Path, Path]] = []
     for directory, known in _iter_running_clusters(environ):
@@ -54,8 +54,10 @@ def find_launched_cluster(environ: Mapping[str, str], file: Path, name: str | No
             found.append((0, directory, known.parent))
         elif known is not None and name is None and _is_same_file(known.parent, file.parent):
             found.append((1, directory, known.parent))
+        elif known is not None and name in {None, directory.name} and find_links_to_release(known.parent, file.parent):
+            found.append((2, directory, known.parent))
         elif directory.name == name:
-            found.append((2, directory, make_absolute_keeping_symlinks(file.parent)))
+            found.append((3, directory, make_absolute_keeping_symlinks(file.parent)))
     for _, directory, config_directory in sorted(found):
         if (launcher := runtime_directory.find_launcher_pid(directory)) is not None:
             return LaunchedCluster(launcher_pid=launcher, directory=config_directory)

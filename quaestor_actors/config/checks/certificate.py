@@ -62,8 +62,8 @@ def check_server_certificate(
         other = "privateKeyFile" if one == "certificate" else "certificate"
         report.add_error(section.locate_key(one), f"{other} is missing; TLS needs both")
         return None, None
-    certificate = _resolve_pem_path(directory, section.keys.certificate or "")
-    key = _resolve_pem_path(directory, section.keys.private_key_file or "")
+    certificate = _resolve_pem_path(directory, section.keys.certificate or "", report)
+    key = _resolve_pem_path(directory, section.keys.private_key_file or "", report)
     places = section.locate_key("certificate"), section.locate_key("privateKeyFile")
     _check_certificate_and_key(certificate, key, places=places, report=report)
     return certificate, key
@@ -92,8 +92,8 @@ def check_client_certificate(
         return None, None
     if _reject_windows_store_name(section, "clientCertificate", directory, report):
         return None, None
-    certificate = _resolve_pem_path(directory, certificate)
-    key = None if key is None else _resolve_pem_path(directory, key)
+    certificate = _resolve_pem_path(directory, certificate, report)
+    key = None if key is None else _resolve_pem_path(directory, key, report)
     place = section.locate_key("clientCertificate")
     places = place, place if key is None else section.locate_key("clientPrivateKeyFile")
     _check_certificate_and_key(certificate, key, places=places, report=report)
@@ -113,7 +113,7 @@ def check_ca_file(
     """
     if file is None:
         return None
-    path, place = _resolve_pem_path(directory, file), section.locate_key("caCertificateFile")
+    path, place = _resolve_pem_path(directory, file, report), section.locate_key("caCertificateFile")
     content = _read_pem_file(path, place=place, report=report)
     if content is None:
         return path
@@ -161,7 +161,7 @@ def check_client_tls(
 def _reject_windows_store_name(section: ConfigSection[Any], key: str, directory: Path, report: ConfigReport) -> bool:
     """Return whether a key names a certificate in the Windows certificate store, and report it if so."""
     name = section.entries[key].value_node.value if key in section.entries else ""
-    if not is_windows_certificate_name(name) or exists_or_is_unresponsive(directory / name):
+    if not is_windows_certificate_name(name) or exists_or_is_unresponsive(report.follow_links(str(directory / name))):
         return False
     report.add_error(
         section.locate_key(key), "names a certificate in the store of Windows; write the path of a PEM file"
@@ -169,10 +169,10 @@ def _reject_windows_store_name(section: ConfigSection[Any], key: str, directory:
     return True
 
 
-def _resolve_pem_path(directory: Path, name: str) -> str:
+def _resolve_pem_path(directory: Path, name: str, report: ConfigReport) -> str:
     """Return the absolute path of a certificate or key file, whose name may be a Windows path."""
     paths = [make_absolute(directory / path) for path in (name, to_linux_path(name))]
-    return next((path for path in paths if exists_or_is_unresponsive(path)), paths[0])
+    return next((path for path in paths if exists_or_is_unresponsive(report.follow_links(path))), paths[0])
 
 
 def _read_pem_file(file: str, *, place: PlaceInFile, report: ConfigReport, is_secret: bool = False) -> bytes | None:

@@ -43,9 +43,9 @@ def check_etcd_certificates(spec: AgentSpec, place: PlaceInFile, report: ConfigR
         report: collects the errors.
     """
     flags = read_etcd_flags(spec)
-    for flag, problem in _find_unusable_pem_files(
-        flags, directory=spec.working_directory or str(find_current_directory())
-    ):
+    directory = report.follow_links(spec.working_directory or str(find_current_directory()))
+    real = {flag: report.follow_links(value) for flag, value in flags.items()}
+    for flag, problem in _find_unusable_pem_files(real, directory=directory):
         report.add_missing_prerequisite(place, f"{flags[flag]} of --{flag} {problem}")
 
 

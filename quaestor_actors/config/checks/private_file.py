@@ -55,7 +55,7 @@ def read_private_file(
         max_bytes: the maximum number of bytes to read; -1: all.
     """
     try:
-        file = read_secret_file(path, rules, max_bytes=max_bytes)
+        file = read_secret_file(report.follow_links(path), rules, max_bytes=max_bytes)
     except OSError as error:
         is_missing = isinstance(error, FileNotFoundError | NotADirectoryError)
         is_refused = isinstance(error, RefusedFileError)

@@ -196,7 +196,7 @@ def warn_of_missing_interpreter(agent: AgentSection, spec: AgentSpec, context: L
     """Warn of a script that has no `#!` line, or whose line names a program that the members would not find."""
     if spec.executable is None or spec.places:
         return
-    if problem := _describe_script_problem(spec.executable, spec, _get_member_search_path(spec, context)):
+    if problem := _describe_script_problem(spec.executable, spec, context):
         context.report.warn(agent.parsed_section.locate_key("executablePath"), escape_unprintable(problem))
 
 
@@ -213,13 +213,13 @@ def warn_of_missing_probe_program(agent: AgentSection, spec: AgentSpec, context:
             return
         directory = Path(spec.working_directory or find_current_directory())
         places = [""] if os.sep in name else search_path.split(os.pathsep)
-        candidates = (make_absolute(directory / place / name) for place in places)
+        candidates = (context.report.follow_links(make_absolute(directory / place / name)) for place in places)
         found = next((path for path in candidates if bounded.read_with_timeout(path, _stat_executable, path)[1]), None)
         if found is None:
             missing = make_absolute(directory / name) if os.sep in name else f"{name} in PATH"
             problem = f"there is no executable file {missing}; install that program, or correct this"
         else:
-            problem = _describe_script_problem(found, spec, search_path)
+            problem = _describe_script_problem(found, spec, context)
         if problem:
             context.report.warn(agent.parsed_section.locate_key("probeCommand"), escape_unprintable(problem))
 
@@ -228,11 +228,13 @@ def _get_member_search_path(spec: AgentSpec, context: LoadContext) -> str:
     return {**dict(spec.secrets), **dict(spec.environment)}.get("PATH", context.search_path)
 
 
-def _describe_script_problem(path: str, spec: AgentSpec, search_path: str) -> str:
+def _describe_script_problem(path: str, spec: AgentSpec, context: LoadContext) -> str:
     """Return what is wrong with the first line of an agent's program, with the remedy, or "" if nothing is known."""
+    path, search_path = map(context.report.follow_links, (path, _get_member_search_path(spec, context)))
+    directory = spec.working_directory and context.report.follow_links(spec.working_directory)
     # The member's user may be able to read the script.
     with suppress(OSError):
-        if problem := describe_missing_interpreter(path, directory=spec.working_directory, search_path=search_path):
+        if problem := describe_missing_interpreter(path, directory=directory, search_path=search_path):
             return f"{problem}; {suggest_interpreter_remedy(problem)}"
         return describe_missing_shebang(path)
     return ""

@@ -9,8 +9,11 @@ from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.errors import ConfigError, ConfigFault, ConfigFaultKind
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.directory_names import replace_symlinks_with_targets
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     import yaml
 
 
@@ -79,6 +82,8 @@ class ConfigReport:
     file: str
     is_tolerant: bool = False
     """Whether a missing prerequisite is only a warning, so that the rest of the cluster may run."""
+    assumed_links: Mapping[str, str] = field(default_factory=dict)
+    """As in `ConfigFiles`."""
     may_lack_agents: bool = False
     """Whether a file or a pattern of `include` has yielded no content, as before its disk is mounted.
 
@@ -91,6 +96,10 @@ class ConfigReport:
 
     The misspelling is reported as an unknown key, so these keys are not reported as missing.
     """
+
+    def follow_links(self, text: str) -> str:
+        """Return a path or a message with the names that its files have until the assumed links are moved."""
+        return replace_symlinks_with_targets(text, self.assumed_links)
 
     def add_error(
         self,
@@ -152,13 +161,17 @@ class ConfigReport:
 
     def list_sorted_errors(self) -> tuple[ConfigFault, ...]:
         """Return the errors in file order, without duplicates."""
-        return tuple(sorted(set(self.errors), key=lambda error: (error.file != self.file, error)))
+        follow = self.follow_links
+        return tuple(replace(each, file=follow(each.file), message=follow(each.message)) for each in self.sort_errors())
+
+    def sort_errors(self) -> list[ConfigFault]:
+        """Return the same errors with their paths as the specification has them, which lead through the links."""
+        return sorted(set(self.errors), key=lambda error: (error.file != self.file, error))
 
     def warn(self, place: PlaceInFile, message: str) -> None:
         """Add a warning about something that is valid, but probably not intended."""
-        self.warnings.append(
-            (place.file or self.file, place.line, place.column, f"{self.format_place(place)}: {message}")
-        )
+        text = self.follow_links(f"{self.format_place(place)}: {message}")
+        self.warnings.append((place.file or self.file, place.line, place.column, text))
 
     def format_place(self, place: PlaceInFile) -> str:
         """Format a place as the prefix of a message: `file:line:column: path`."""

@@ -26,7 +26,12 @@ from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
 from quaestor_actors.util import bounded, running_code, system_calls
 from quaestor_actors.util.bounded import NO_ANSWER_MESSAGE, UnresponsiveError
 from quaestor_actors.util.data_classes import dataclass
-from quaestor_actors.util.directory_names import find_current_directory
+from quaestor_actors.util.directory_names import (
+    find_current_directory,
+    find_links_to_release,
+    read_symlinks,
+    replace_symlinks_with_targets,
+)
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.records.launchers import LaunchedCluster
@@ -215,7 +220,7 @@ def read_for_command(
 
 
 def read_with_launcher_environment(
-    read: Callable[[Path | None], ConfigurationReadResult],
+    read: Callable[..., ConfigurationReadResult],
     directory: Path | None,
     *,
     cluster: str | None = None,
@@ -229,7 +234,8 @@ def read_with_launcher_environment(
     These may differ between an operator's shell and the launcher, so this process takes on the launcher's.
 
     Args:
-        read: reads the configuration of a directory, or from the default locations if given None.
+        read: reads the configuration of a directory, or from the default locations if given None. For a release
+            to which the cluster's link does not lead yet, it also gets `previous`.
         directory: that directory. None means the current one if it has a configuration, else that of the running
             cluster.
         cluster: its name, needed if several run.
@@ -244,7 +250,7 @@ def read_with_launcher_environment(
     # A wrong path is an error here. Otherwise the files of a cluster that runs next to it would be read in its place.
     file = file or Path(*find_main_config_file(directory, cwd=find_current_directory()))
     # Usually a cluster was started from this very file, and one reading is enough. No cluster has an empty name.
-    if found := _read_as_launcher(read, find_launched_cluster(os.environ, file, "")):
+    if found := _read_as_launcher(read, find_launched_cluster(os.environ, file, ""), file):
         return found
     here: ConfigurationReadResult | ConfigError
     name: str | None
@@ -254,15 +260,28 @@ def read_with_launcher_environment(
     except ConfigError as error:
         here, file, name = error, Path(error.leading_file), None if error.spec is None else error.spec.name
     launched = find_launched_cluster(os.environ, file, name)
-    if found := _read_as_launcher(read, launched):
+    if found := _read_as_launcher(read, launched, file):
         return found
+    last = _find_config_in_force(name) if name and launched is None else None
+    if last and Path(last.folder) != file.parent.absolute() and find_links_to_release(Path(last.folder), file.parent):
+        here = _prepare_read(read, Path(last.folder), file)()
     if isinstance(here, ConfigError):
         raise here
     return _with_limit_warnings(_with_open_file_warnings(here), None if launched is None else launched.launcher_pid)
 
 
+def _prepare_read(
+    read: Callable[..., ConfigurationReadResult], directory: Path, file: Path
+) -> Callable[[], ConfigurationReadResult]:
+    """Return a function that reads a cluster's directory as if its link led to the release that has `file`."""
+    links = find_links_to_release(directory, file.parent)
+    if not links or file.parent == directory or links == read_symlinks(directory):
+        return partial(read, directory)
+    return partial(read, file.parent.absolute(), previous=Configuration(files={}, folder=str(directory), links=links))
+
+
 def _read_as_launcher(
-    read: Callable[[Path | None], ConfigurationReadResult], launched: LaunchedCluster | None
+    read: Callable[..., ConfigurationReadResult], launched: LaunchedCluster | None, file: Path
 ) -> ConfigurationReadResult | None:
     """Take on a launcher's environment, and read its configuration; return None if that is impossible."""
     from quaestor_actors.adapters.records.launchers import copy_env_and_cwd_from_process
@@ -270,8 +289,9 @@ def _read_as_launcher(
     if launched is not None:
         # The launcher may have ended meanwhile, or belong to another user.
         with contextlib.suppress(OSError):
+            read_files = _prepare_read(read, launched.directory, file)
             copy_env_and_cwd_from_process(launched.launcher_pid)
-            return _with_limit_warnings(_with_open_file_warnings(read(launched.directory)), launched.launcher_pid)
+            return _with_limit_warnings(_with_open_file_warnings(read_files()), launched.launcher_pid)
     return None
 
 
@@ -334,7 +354,8 @@ def read_cluster_config(
         host: the name of this machine among the cluster's hosts, or None for the host whose address this machine has.
         environ: the environment, or None for that of this process.
         is_tolerant: warn if this machine lacks something for a part of the cluster, and continue.
-        previous: read this configuration, whatever the files are now.
+        previous: read this configuration, whatever the files are now. If it has no files, read those on the disk as if
+            its links had these targets.
         find_running_host: as for `load_cluster`.
     """
     # Only the child process needs the memory for this.
@@ -359,10 +380,15 @@ def read_cluster_config(
     return ConfigurationReadResult(
         spec=loaded.spec,
         watched_files=list_files_to_watch(loaded.files, CLUSTER_FILE, LOAD_BALANCER_FILE),
-        loaded_file_paths=(*loaded.files, *loaded.included_files),
+        loaded_file_paths=_name_on_disk((*loaded.files, *loaded.included_files), previous),
         warnings=loaded.warnings,
         configuration=loaded.configuration,
     )
+
+
+def _name_on_disk(files: Sequence[Path], previous: Configuration | None) -> tuple[Path, ...]:
+    links = {} if previous is None or previous.files else previous.links
+    return tuple(Path(replace_symlinks_with_targets(str(file), links)) for file in files)
 
 
 def _find_config_in_force(cluster: str) -> Configuration | None:
@@ -390,7 +416,9 @@ def _find_config_directory(directory: Path | None, file_name: str, previous: Con
     )
 
 
-def read_cluster_or_balancer_config(directory: Path | None, *, host: str | None = None) -> ConfigurationReadResult:
+def read_cluster_or_balancer_config(
+    directory: Path | None, *, host: str | None = None, previous: Configuration | None = None
+) -> ConfigurationReadResult:
     """Read a cluster's configuration files, or else those of a standalone balancer.
 
     The arguments are those of `read_cluster_config`. If several hosts are this machine and none is named, the one that
@@ -401,9 +429,11 @@ def read_cluster_or_balancer_config(directory: Path | None, *, host: str | None 
 
     found_directory, leading = find_main_config_file(directory, cwd=find_current_directory())
     return (
-        read_cluster_config(found_directory, host=host, find_running_host=partial(find_running_host, os.environ))
+        read_cluster_config(
+            found_directory, host=host, previous=previous, find_running_host=partial(find_running_host, os.environ)
+        )
         if leading == CLUSTER_FILE
-        else read_load_balancer_config(found_directory)
+        else read_load_balancer_config(found_directory, previous=previous)
     )
 
 
@@ -422,7 +452,7 @@ def read_load_balancer_config(
     return ConfigurationReadResult(
         spec=loaded.spec,
         watched_files=files,
-        loaded_file_paths=loaded.files,
+        loaded_file_paths=_name_on_disk(loaded.files, previous),
         warnings=loaded.warnings,
         configuration=loaded.configuration,
     )

@@ -95,3 +95,22 @@ def test__release_that_fails__leaves_the_members_in_the_one_before(cluster: Clus
     assert f"to keep the rollback, point the link {current} at " in answer.stderr
     shutil.rmtree(gone := current.with_name("releases") / "2")
     assert f"its release {gone} is gone" in cluster.run("rollback", "2", "--yes").stderr
+
+
+def test__next_release__is_checked_and_planned_as_if_it_were_linked(cluster: Cluster, current: Path) -> None:
+    first, second, third = sorted(current.resolve().parent.iterdir())
+    current.with_name("shared").mkdir()
+    name = "quaestor.cluster.config.yml"
+    for release in first, second:
+        (release / name).write_text(f"{CONFIGURATION}    workingDirectory: ../shared\n")
+    # As `rsync --link-dest` leaves a file that has not changed.
+    (third / name).unlink()
+    (third / name).hardlink_to(first / name)
+    (third / "app.sh").unlink()
+    cluster.start_launcher("cluster", "-c", current)
+    cluster.wait_for_output("members serve")
+    assert cluster.run("check", "-c", str(second)).stdout == f"{second / name}: ok\n"
+    assert "App/1: release: " in cluster.run("plan", "-c", str(second)).stdout
+    assert f"looked for {third}/app.sh" in cluster.run("check", "-c", str(third)).stderr
+    assert cluster.stop() == 0
+    assert cluster.run("check", "-c", str(second)).stdout == f"{second / name}: ok\n"

@@ -11,9 +11,13 @@ from support.directories import point_at
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.changes.differences import diff_specs
+from quaestor_actors.core.configuration import LOAD_BALANCER_FILE, Configuration
 from quaestor_actors.core.spec import AgentSpec
+from quaestor_actors.errors import ConfigError
+from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.directory_names import (
     find_current_directory,
+    find_links_to_release,
     find_replaced_cwd,
     make_absolute_keeping_symlinks,
     save_current_directory_identity,
@@ -155,3 +159,62 @@ def test__current_folder__behind_a_changed_link__has_a_successor(
     assert find_replaced_cwd() == str(releases / "current")
     (releases / "current").unlink()
     assert find_replaced_cwd() is None
+
+
+def assume_second_release(top: Path) -> Configuration:
+    return Configuration(files={}, folder=f"{top}/current", links={f"{top}/current": f"{top}/releases/2"})
+
+
+def test__assumed_link__gives_what_the_moved_link_gives(releases: Path) -> None:
+    current, second = releases / "current", releases / "releases" / "2"
+    (releases / "shared").mkdir()
+    (second / CLUSTER_FILE).unlink()
+    files = {
+        second / "quaestor.cluster.config.yaml": f"""
+clusterConfig: {{name: c, cookieFile: cookie, hosts: {{a: {{address: 127.0.0.1}}, b: {{address: 127.0.0.2}}}}}}
+include: [a*.yml, {current}/b*.yml, ../c.yml, ../d.yml]
+agents:
+  LoadBalancer: {{}}
+  New: {{executablePath: new.py, workingDirectory: ../shared, envFile: [own.env, ../all.env],
+        probe: exec, probeCommand: {current}/new.py}}
+""",
+        second / LOAD_BALANCER_FILE: "loadBalancerConfig: {port: 22001}",
+        second / "new.py": "#!/bin/sh\n",
+        second / "cookie": "c" * 32,
+        second / "own.env": "A=1",
+        releases / "all.env": "B=2",
+    }
+    for name, folder in zip("abcd", (second, second, releases, second.parent), strict=True):
+        files[folder / f"{name}.yml"] = f"agents: {{{name}: {{executablePath: run.py}}}}"
+    for file, text in files.items():
+        write_atomically(file, text, mode=0o700 if file.suffix == ".py" else 0o600)
+    assumed = load_cluster(current, environ={}, host="a", previous=assume_second_release(releases))
+    point_at(current, "releases/2")
+    assert assumed == load_cluster(current, environ={}, host="a")
+    assert len(assumed.configuration.files) == 6
+
+
+def test__assumed_link__names_the_real_files_in_errors__but_not_in_the_spec(releases: Path) -> None:
+    current, second = releases / "current", releases / "releases" / "2"
+    (second / "run.py").unlink()
+    with pytest.raises(ConfigError, match=f"{second}/{CLUSTER_FILE}:4:.* {second}/run.py") as assumed:
+        load_cluster(current, environ={}, previous=assume_second_release(releases))
+    point_at(current, "releases/2")
+    with pytest.raises(ConfigError) as moved:
+        load_cluster(current, environ={})
+    assert repr(assumed.value.spec) == repr(moved.value.spec)
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "is_release"),
+    [
+        ("current", "releases/2", True),
+        ("current/conf", "releases/2/conf", True),
+        ("current/conf", "releases/2", False),
+        ("current", "shared", False),
+        ("releases/1", "releases/2", False),
+    ],
+)
+def test__release__is_a_sibling_of_the_target(releases: Path, own: str, other: str, *, is_release: bool) -> None:
+    expected = assume_second_release(releases).links if is_release else {}
+    assert find_links_to_release(releases / own, releases / other) == expected
