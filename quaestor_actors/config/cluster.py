@@ -574,11 +574,12 @@ def _add_multi_host_settings(
     hosts = context.hosts
     if not hosts.has_hosts_key:
         return spec
-    cookie_file = check_cookie_file(section, context, is_needed=len(hosts.valid_host_specs) > 1)
+    host = "" if hosts.own_host is None else hosts.own_host.name
+    cookie_file = check_cookie_file(section, context, host=host, is_needed=len(hosts.valid_host_specs) > 1)
     return replace(
         spec,
         hosts=hosts.valid_host_specs,
-        host="" if hosts.own_host is None else hosts.own_host.name,
+        host=host,
         allowed_networks=tuple(dict.fromkeys(section.keys.allowed_networks)),
         cookie_file=cookie_file,
         expects_other_hosts=is_ready_for_other_hosts(section),

@@ -51,6 +51,8 @@ class JoinAnswerJson(TypedDict, total=False):
     """The included files that are not in that directory, and are not sent."""
     digest: str
     cookie: str
+    retired: list[str]
+    """The digests of earlier cookies, which a release may still have. Version 0.3.0 leaves this out."""
     port_errors: list[tuple[int, str]]
     """Each port of the new host that was tried, with its error or an empty string."""
 

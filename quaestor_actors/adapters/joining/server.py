@@ -17,12 +17,13 @@ from quaestor_actors.adapters.joining.channel import (
     JoinRequestJson,
     receive_exactly,
 )
+from quaestor_actors.core.access.keyring import Keyring
 from quaestor_actors.core.hosts.admission import TOKEN_ID_BYTES, Admission, derive_token_id
 from quaestor_actors.core.spec import ClusterSpec
 
 
 def answer_new_host(
-    connection: socket.socket, store: AdmissionStore, spec: ClusterSpec, cookie: bytes, *, obstacle: str
+    connection: socket.socket, store: AdmissionStore, spec: ClusterSpec, keyring: Keyring, *, obstacle: str
 ) -> str:
     """Answer the request on a blocking connection, and return what has happened, for the log.
 
@@ -30,20 +31,20 @@ def answer_new_host(
         connection: from the new host.
         store: the records of this host's tokens.
         spec: the configuration in force.
-        cookie: the cluster's cookie.
+        keyring: this host's keyring.
         obstacle: why no host can join at the moment, or empty.
 
     Raises:
         OSError: the connection has failed, or the other side does not have the token.
     """
     source, listed = connection.getpeername()[0], {(host.name, host.address) for host in spec.hosts}
-    known = {derive_token_id(each.derive_secret(cookie)): each for each in store.read()}
+    known = {derive_token_id(each.derive_secret(keyring.cookies[0])): each for each in store.read()}
     admission = known.get(receive_exactly(connection, TOKEN_ID_BYTES))
     if admission is None or (admission.host, admission.address) not in listed:
         connection.sendall(UNKNOWN_TOKEN)
         return "refused: the token is unknown"
     connection.sendall(KNOWN_TOKEN)
-    channel = JoinChannel(connection, admission.derive_secret(cookie), is_new_host=False)
+    channel = JoinChannel(connection, admission.derive_secret(keyring.cookies[0]), is_new_host=False)
     request: JoinRequestJson = channel.receive()
     is_allowed = any(ip_address(source) in ip_network(each) for each in spec.allowed_networks)
     refusal = admission.explain_refusal(source, is_allowed_network=is_allowed, now=time.time())
@@ -53,12 +54,14 @@ def answer_new_host(
         remedy = f"`quaestor hosts admit {admission.host} {admission.address}` on {spec.host} prints a new one"
         channel.send({"refusal": f"{refusal}; {remedy}" if refusal else obstacle})
         return f"refused: {refusal or obstacle}"
-    channel.send(_build_answer(admission, request, spec, cookie))
+    channel.send(_build_answer(admission, request, spec, keyring))
     more = ", and its ports were tried" if request["tries_ports"] else ""
     return f"{admission.host} has fetched the configuration and the cookie{more}"
 
 
-def _build_answer(admission: Admission, request: JoinRequestJson, spec: ClusterSpec, cookie: bytes) -> JoinAnswerJson:
+def _build_answer(
+    admission: Admission, request: JoinRequestJson, spec: ClusterSpec, keyring: Keyring
+) -> JoinAnswerJson:
     assert spec.origin is not None  # noqa: S101 - only a cluster with files admits hosts
     paths = spec.origin.paths_by_name
     port_errors = []
@@ -72,6 +75,7 @@ def _build_answer(admission: Admission, request: JoinRequestJson, spec: ClusterS
         "files": {name: spec.origin.files[path].hex() for name, path in paths.items() if name != path},
         "external_files": [path for name, path in paths.items() if name == path],
         "digest": spec.digest,
-        "cookie": cookie.hex(),
+        "cookie": keyring.cookies[0].hex(),
+        "retired": list(keyring.retired),
         "port_errors": port_errors,
     }

@@ -31,7 +31,7 @@ from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.transport.cookie import COOKIE_BYTES
 from quaestor_actors.transport.host_endpoint import build_host_endpoint
-from quaestor_actors.util import ports
+from quaestor_actors.util import paths, ports
 from quaestor_actors.util.certificate_times import read_validity_period
 from quaestor_actors.util.secret_file import (
     ENV_FILE_RULES,
@@ -178,6 +178,8 @@ def _check_cookie(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
     The cookie's file needs no further check here: it was checked when the configuration was read.
     """
     endpoint = build_host_endpoint(spec)
+    if endpoint.cookie_file and not paths.exists_or_is_unresponsive(endpoint.cookie_file):
+        return
     # Reading the cookie removes it from the environment; --watch reads it again.
     digits = os.environ.get(COOKIE_VARIABLE)
     try:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import shlex
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.private_file import SecretFileRequirement, read_private_file
 from quaestor_actors.config.context import LoadContext
 from quaestor_actors.core.environment import COOKIE_VARIABLE
-from quaestor_actors.util.paths import make_absolute
+from quaestor_actors.util.keyring_paths import find_keyring
+from quaestor_actors.util.paths import exists_or_is_unresponsive, make_absolute
 from quaestor_actors.util.secret_file import PRIVATE_FILE_RULES
 
 if TYPE_CHECKING:
@@ -20,7 +22,9 @@ COOKIE_BYTES: Final = 32
 """The length of a cookie in bytes, which equals that of the key derived from it."""
 
 
-def check_cookie_file(section: ConfigSection[ClusterKeys], context: LoadContext, *, is_needed: bool) -> str | None:
+def check_cookie_file(
+    section: ConfigSection[ClusterKeys], context: LoadContext, *, host: str, is_needed: bool
+) -> str | None:
     """Validate the cookie file and return its absolute path, or None if none is configured.
 
     An unusable file is reported.
@@ -28,6 +32,7 @@ def check_cookie_file(section: ConfigSection[ClusterKeys], context: LoadContext,
     Args:
         section: the keys of `clusterConfig`.
         context: with a cookie in its environment, the file is not checked.
+        host: the name of this host. If its keyring has the cookie, a release needs no file.
         is_needed: whether there are other hosts, which need the same cookie.
     """
     is_checked = COOKIE_VARIABLE not in context.environ and "cookieFile" not in section.invalid_keys
@@ -41,7 +46,9 @@ def check_cookie_file(section: ConfigSection[ClusterKeys], context: LoadContext,
             context.report.add_error(section.locate_key("hosts"), message)
         return None
     path = make_absolute(context.directory / section.keys.cookie_file)
-    if is_checked:
+    keyring, link = find_keyring(Path(path), context.links, cluster=section.keys.name or "", host=host)
+    is_kept = link is not None and exists_or_is_unresponsive(keyring)
+    if is_checked and (not is_kept or exists_or_is_unresponsive(context.report.follow_links(path))):
         _check_cookie_size_and_access(path, place=section.locate_key("cookieFile"), report=context.report)
     return path
 

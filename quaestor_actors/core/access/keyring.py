@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import field, replace
 from enum import IntEnum
 from hashlib import sha256
@@ -41,6 +42,19 @@ class Keyring:
 def hash_secret(secret: bytes) -> str:
     """Return a digest that identifies a random secret, and does not reveal it."""
     return sha256(b"quaestor cookie digest" + secret).hexdigest()[:16]
+
+
+def adopt_cookie(keyring: Keyring, cookie: bytes) -> Keyring:
+    """Return the keyring for a start from a release with this cookie. It counts only if the host has never known it."""
+    known = (*keyring.retired, *map(hash_secret, keyring.cookies))
+    return keyring if hash_secret(cookie) in known else Keyring(cookies=(cookie,), retired=known)
+
+
+def choose_keyring(keyrings: Sequence[Keyring]) -> Keyring | None:
+    """Return the first of several releases' keyrings without a cookie that any of them has retired."""
+    retired = tuple(dict.fromkeys(digest for each in keyrings for digest in each.retired))
+    usable = (each for each in keyrings if set(retired).isdisjoint(map(hash_secret, each.cookies)))
+    return next((replace(each, retired=retired) for each in usable), None)
 
 
 def accept_cookie(keyring: Keyring, cookie: bytes) -> Keyring:

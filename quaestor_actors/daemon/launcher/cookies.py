@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 
 from quaestor_actors.adapters.records.cookie_file import ACCEPTED_COOKIES_FILE_NAME, is_cookie_incomplete
@@ -44,8 +46,10 @@ class LauncherCookies:
         """Whether a change of the cookie is unfinished on this host."""
         return self.keyring.phase is not CookiePhase.FINISHED
 
-    def load(self, endpoint: HostEndpoint) -> None:
+    def load(self, endpoint: HostEndpoint, links: Mapping[str, str], warn: Callable[[str], None]) -> None:
         """Load or create the cookies for an endpoint, and write them into the runtime directory.
+
+        `links` are those in the path of the configuration.
 
         Raises:
             OperationError: the cookie cannot be used.
@@ -55,8 +59,10 @@ class LauncherCookies:
             self.keyring = Keyring(cookies=(endpoint.obtain_cookie(self._directory),))
         elif self.file is not None or not self.accepted:
             path = Path(endpoint.cookie_file or self._directory / COOKIE_FILE_NAME)
-            file = KeyringFile(path, cluster=self._directory.name, host=endpoint.name)
-            self.keyring, self.file = file.load(endpoint.obtain_cookie(self._directory)), file
+            file = KeyringFile(
+                path, links if endpoint.cookie_file else (), cluster=self._directory.name, host=endpoint.name
+            )
+            self.keyring, self.file = file.load(partial(endpoint.obtain_cookie, self._directory), warn), file
         self._endpoint = endpoint
         self._publish()
 

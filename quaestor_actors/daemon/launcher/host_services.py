@@ -23,7 +23,7 @@ def create_host_services(
     logs, editor = host.directories.logs, HostListEditor(deploys, print_line)
     return [
         CookieChanger(host, print_line),
-        JoinService(logs, lambda: deploys.spec, print_line),
+        JoinService(logs, host.cookies, lambda: deploys.spec, print_line),
         LeaveHandler(lambda: deploys.running_spec, send_to_root, print_line),
         PortProbeServer(lambda: deploys.running_spec),
         HistoryServer(deploys.changes.store.read),

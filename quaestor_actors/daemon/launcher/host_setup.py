@@ -66,6 +66,7 @@ class HostSetup:
         self._stop_file_serializer = stop_file.StopFileSerializer()
         self._cgroup_setup = LauncherCgroupPreparer(directories.agents, print_line)
         self._print_line = print_line
+        self._links = spec.origin.links if spec.origin else {}
 
     def remove_systemd_notify_variables(self) -> None:
         """Remove systemd's notification variables, so that members and actors cannot notify systemd."""
@@ -105,7 +106,7 @@ class HostSetup:
         self.record_config_refusal(deploys.source.refusal)
 
     def _configure_transport(self, spec: ClusterSpec) -> None:
-        self.cookies.load(self.actor_system_endpoint)
+        self.cookies.load(self.actor_system_endpoint, self._links, self._print_line)
         self.member_environ.pop(COOKIE_VARIABLE, None)
         settings.configure_transport(
             cookie=self.cookies.current,

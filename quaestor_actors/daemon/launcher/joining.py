@@ -16,6 +16,7 @@ from quaestor_actors.adapters.joining.admissions import AdmissionStore
 from quaestor_actors.adapters.machine.parent_process import die_with_parent_pid
 from quaestor_actors.core.hosts.admission import JOIN_LISTENER_NAME, Admission, JoinToken
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.daemon.launcher.cookies import LauncherCookies
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.transport.routing import RoutedListener
 from quaestor_actors.transport.settings import get_access
@@ -29,9 +30,16 @@ CONNECTION_TIMEOUT_S: Final = 40
 class JoinService(EventSource):
     """Lets admitted hosts fetch the configuration and the cookie. The launcher itself reads nothing from them."""
 
-    def __init__(self, logs: Path, get_spec: Callable[[], ClusterSpec], print_line: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        logs: Path,
+        cookies: LauncherCookies,
+        get_spec: Callable[[], ClusterSpec],
+        print_line: Callable[[str], None],
+    ) -> None:
         """Store the log directory, and the function that returns the configuration in force."""
         self._store, self._get_spec, self._print_line = AdmissionStore(logs), get_spec, print_line
+        self._cookies = cookies
         self._listener: RoutedListener | None = None
         self._admin: tuple[str, int] | None = None
         self._listen_error = ""
@@ -88,7 +96,7 @@ class JoinService(EventSource):
             host=host.name, address=host.address, nonce=os.urandom(16).hex(), expires_at=time.time() + request.valid_s
         )
         bounded.write_with_timeout(self._store.directory, self._store.add, admission)
-        secret = admission.derive_secret(get_access().cookies[0])
+        secret = admission.derive_secret(self._cookies.current)
         token = JoinToken(admitting_host=self._admin, address=host.address, secret=secret)
         return JoinTokenReply(request_id=request.request_id, token=token.format())
 
@@ -109,16 +117,16 @@ class JoinService(EventSource):
                 self._print_line(f"a connection of a new host is lost: {error}")
 
     def _start_child(self, connection: socket.socket, source: str) -> None:
-        cookie, obstacle = get_access().cookies[0], _explain_obstacle()
+        obstacle = _explain_obstacle()
         pipe, child_end = os.pipe()
         self._sources_by_pipe[pipe] = source
         try:
             if not os.fork():
-                self._answer_and_exit(connection, child_end, cookie, obstacle)
+                self._answer_and_exit(connection, child_end, obstacle)
         finally:
             os.close(child_end)
 
-    def _answer_and_exit(self, connection: socket.socket, pipe: int, cookie: bytes, obstacle: str) -> NoReturn:
+    def _answer_and_exit(self, connection: socket.socket, pipe: int, obstacle: str) -> NoReturn:
         try:
             die_with_parent_pid(self._launcher_pid)
             signal.set_wakeup_fd(-1)
@@ -127,7 +135,9 @@ class JoinService(EventSource):
             connection.settimeout(None)
             from quaestor_actors.adapters.joining.server import answer_new_host  # noqa: PLC0415 - seldom needed
 
-            result = answer_new_host(connection, self._store, self._get_spec(), cookie, obstacle=obstacle)
+            result = answer_new_host(
+                connection, self._store, self._get_spec(), self._cookies.keyring, obstacle=obstacle
+            )
             os.write(pipe, result.encode())
         except Exception as error:  # noqa: BLE001 - the launcher logs it
             os.write(pipe, f"failed: {error}".encode(errors="replace"))

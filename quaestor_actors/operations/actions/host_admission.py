@@ -31,6 +31,7 @@ from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.transport.running_clusters import load_cluster_cookie
 from quaestor_actors.util.atomic_file import sync_directory, write_atomically
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.paths import make_absolute
 
 _COOKIE_FILE: Final = "cookie"
 
@@ -144,7 +145,8 @@ def _describe_this_machine(new: ListedHost, options: AdmissionOptions) -> Listed
 def _create_cookie_file(main: Path, cookie: bytes) -> Path | None:
     """Write the cookie where the configuration will name it, and return that file; None: it exists already."""
     try:
-        file = main.parent / (read_cluster_setting(main, main.read_bytes(), "cookieFile", os.environ) or _COOKIE_FILE)
+        name = read_cluster_setting(main, main.read_bytes(), "cookieFile", os.environ) or _COOKIE_FILE
+        file = Path(make_absolute(main.parent / name))
         if os.path.lexists(file):
             return None
         write_atomically(file, cookie, is_synced=True)

@@ -22,6 +22,7 @@ from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME
 from quaestor_actors.adapters.records.host_versions_file import HOST_VERSIONS_FILE_NAME
 from quaestor_actors.adapters.records.keyring_file import KeyringFile
 from quaestor_actors.config import load_cluster
+from quaestor_actors.core.access.keyring import Keyring
 from quaestor_actors.core.diagnosis.blocked_ports import ACTORS, ETCD_CLIENTS, ETCD_MEMBERS, REFUSED, list_port_probes
 from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME, find_etcd_agent, manages_etcd
 from quaestor_actors.core.hosts.admission import JOIN_LISTENER_NAME, JoinToken, derive_token_id
@@ -43,6 +44,7 @@ from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.transport.routing import open_routed_connection
 from quaestor_actors.transport.running_clusters import find_live_cluster
 from quaestor_actors.util import ports, running_code
+from quaestor_actors.util.directory_names import read_symlinks
 
 CONNECT_TIMEOUT_S: Final = 10.0
 ANSWER_TIMEOUT_S: Final = 45.0
@@ -107,7 +109,7 @@ def _prepare_machine(token: JoinToken, directory: Path, record: JoinRecord, run:
     if not record.checked_cluster:
         _check_ports(token, record, spec, run)
         asyncio.run(_require_shared_etcd(spec))
-        _forget_previous_membership(spec, run)
+        _forget_previous_membership(spec, directory, answer, run)
         replace(record, checked_cluster=spec.name).save(directory)
     return spec
 
@@ -129,7 +131,7 @@ async def _require_shared_etcd(spec: ClusterSpec) -> None:
         raise OperationError(f"this machine cannot use the cluster's etcd ({error}); {remedy}") from error
 
 
-def _forget_previous_membership(spec: ClusterSpec, run: CommandRun) -> None:
+def _forget_previous_membership(spec: ClusterSpec, directory: Path, answer: JoinAnswerJson, run: CommandRun) -> None:
     """Clear the records of a machine that was removed from the cluster. etcd moves its own old data aside."""
     logs = runtime_directory.find_default_log_directory(os.environ, spec.name)
     if logs.exists():
@@ -137,7 +139,8 @@ def _forget_previous_membership(spec: ClusterSpec, run: CommandRun) -> None:
     set_removal_flag(spec, is_removed=False)
     if spec.cookie_file is not None:
         # It may have left in the middle of a change of the cookie, and would accept the retired one.
-        KeyringFile(Path(spec.cookie_file), cluster=spec.name, host=spec.host).remove()
+        keyring = Keyring(cookies=(bytes.fromhex(answer["cookie"]),), retired=tuple(answer.get("retired", ())))
+        KeyringFile(Path(spec.cookie_file), read_symlinks(directory), cluster=spec.name, host=spec.host).reset(keyring)
     (logs / HOST_VERSIONS_FILE_NAME).unlink(missing_ok=True)
     # The launcher might start with a configuration of the history, or roll back to one.
     if (history := logs / HISTORY_DIRECTORY_NAME).exists():

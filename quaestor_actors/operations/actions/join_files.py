@@ -26,6 +26,7 @@ from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.errors import ConfigError, ConflictError, OperationError
 from quaestor_actors.util.atomic_file import sync_directory, write_atomically
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.paths import make_absolute
 
 _RECORD_FILE_NAME: Final = ".quaestor-join"
 
@@ -83,7 +84,7 @@ def write_fetched_files(
     if environ.get(COOKIE_VARIABLE, answer["cookie"]).strip().lower() != answer["cookie"]:
         raise ConflictError(f"{COOKIE_VARIABLE} is not the cookie of {answer['cluster']}; unset it")
     if name := read_cluster_setting(main, content, "cookieFile", environ):
-        files[file := directory / name] = bytes.fromhex(answer["cookie"])
+        files[file := Path(make_absolute(directory / name))] = bytes.fromhex(answer["cookie"])
         if is_same_cluster and file.is_file() and file.stat().st_size == COOKIE_BYTES:
             replaceable.add(file)
     files = {file: new for file, new in files.items() if not file.is_file() or file.read_bytes() != new}

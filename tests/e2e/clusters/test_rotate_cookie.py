@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import queue
+import shutil
 import socket
 import ssl
 import subprocess
@@ -18,9 +19,10 @@ from typing import Any
 import grpc
 import psutil
 import pytest
+from support.directories import point_at
 from testbed.cluster import Cluster, make_cluster
 from testbed.groups import Groups, run_groups
-from testbed.host_cluster import make_hosts, see, start_hosts
+from testbed.host_cluster import all_joined, make_hosts, see, start_hosts
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
@@ -229,3 +231,34 @@ def test__a_single_machine__keeps_a_program_connected_and_ends_the_old_token(tmp
     assert follow_events(cluster.run("api", "--token").stdout.strip()).status == 200
     assert cluster.run("stop", "Idle").returncode == 0
     assert b"stopp" not in stream.read()
+
+
+def test__cookie_inside_a_release__outlives_it(tmp_path: Path, stack: ExitStack) -> None:
+    first, second = hosts = make_hosts(
+        tmp_path, addresses=("127.0.0.1", "127.0.0.2"), cluster_extra="applyChanges: manual"
+    )
+    for host in hosts:
+        stack.callback(host.clean_up)
+        file = host.directory / "quaestor.cluster.config.yml"
+        for number in "12":
+            (release := host.directory / "releases" / number).mkdir(parents=True)
+            (release / file.name).write_text(file.read_text().replace(f"{tmp_path}/cookie", "cookie"))
+        file.unlink()
+        point_at(current := host.directory / "current", "releases/1")
+        shutil.copy(tmp_path / "cookie", current)
+        host.start_launcher("cluster", "-c", current, "--host", host.host)
+    wait_until(lambda: all_joined(hosts), TIMEOUT_S, "both hosts")
+    interrupt_after(first, ".keyring", NEW)
+    for host in hosts:
+        point_at(host.directory / "current", "releases/2")
+    rotate(first)
+    applied = first.run("apply", "--yes")
+    assert applied.returncode == 0, applied.stderr
+    assert "cluster's cookie" not in first.run("doctor", "-c", str(first.directory / "current")).stdout
+    for release in "releases/2", "releases/1":
+        second.cut_power()
+        shutil.rmtree(runtime(second))
+        point_at(second.directory / "current", release)
+        second.start_launcher("cluster", "-c", second.directory / "current", "--host", second.host)
+        wait_until(lambda: all_joined(hosts), TIMEOUT_S, f"a2 in {release}")
+    rotate(first)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import socket
 import threading
 import time
@@ -17,7 +18,9 @@ from testbed.ports import free_port
 from quaestor_actors.adapters.joining.admissions import AdmissionStore
 from quaestor_actors.adapters.joining.channel import KNOWN_TOKEN, JoinChannel, receive_exactly
 from quaestor_actors.adapters.joining.server import answer_new_host
+from quaestor_actors.adapters.records.keyring_file import KeyringFile
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
+from quaestor_actors.core.access.keyring import Keyring, hash_secret
 from quaestor_actors.core.etcd.voters import EtcdVoter
 from quaestor_actors.core.hosts.admission import TOKEN_ID_BYTES, Admission, JoinToken, derive_token_id
 from quaestor_actors.core.hosts.removal import explain_refused_removal
@@ -25,6 +28,8 @@ from quaestor_actors.errors import ConfigError, ConflictError, OperationError
 from quaestor_actors.operations.actions.host_join import join_cluster
 from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.transport.routing import ROUTED, format_request, open_routed_connection
+
+RETIRED = b"r" * 32
 
 
 class RecordingSocket(socket.socket):
@@ -53,9 +58,9 @@ class AdmittingHost:
         self.admit()
         self.listener = socket.create_server(("127.0.0.1", self.port))
 
-    def configure(self, more: str = "") -> None:
+    def configure(self, more: str = "", cookie: str = "cookie") -> None:
         hosts = "".join(f"    a{n}: {{address: 127.0.0.{n}, adminPort: {self.port}}}\n" for n in (1, 2))
-        text = f"include: conf.d/*.yml\nclusterConfig:\n  name: shop\n  cookieFile: cookie\n  hosts:\n{hosts}{more}"
+        text = f"include: conf.d/*.yml\nclusterConfig:\n  name: shop\n  cookieFile: {cookie}\n  hosts:\n{hosts}{more}"
         (self.directory / CLUSTER_FILE).write_text(text)
         loaded = load_cluster(self.directory, environ=os.environ, host="a1")
         self.spec = replace(loaded.spec, origin=loaded.configuration)
@@ -78,7 +83,8 @@ class AdmittingHost:
                     self.answer(connection)
 
     def answer(self, connection: socket.socket) -> None:
-        answer_new_host(connection, self.store, self.spec, self.cookie, obstacle=self.obstacle)
+        keyring = Keyring(cookies=(self.cookie,), retired=(hash_secret(RETIRED),))
+        answer_new_host(connection, self.store, self.spec, keyring, obstacle=self.obstacle)
 
     def join(self, token: JoinToken | None = None) -> list[str]:
         lines: list[str] = []
@@ -108,6 +114,27 @@ def test__join__writes_the_files_and_the_cookie_is_not_on_the_wire(host: Admitti
     sent = b"".join(each.sent for each in host.connections)
     assert len(sent) > 500
     assert not any(each in sent for each in (host.cookie, host.cookie.hex().encode(), b"shop"))
+
+
+def link_copy_of_release(host: AdmittingHost) -> None:
+    shutil.copytree(host.directory, host.target / "releases" / "1", ignore=shutil.ignore_patterns("cookie"))
+    host.target /= "current"
+    host.target.symlink_to("releases/1")
+
+
+def test__join_through_a_link__keeps_the_cookie_for_a_release_with_a_retired_one(host: AdmittingHost) -> None:
+    link_copy_of_release(host)
+    assert f"cluster -c {host.target} " in host.join()[-1]
+    file = KeyringFile(host.target / "cookie", [str(host.target)], cluster="shop", host="a2")
+    assert file.load(lambda: RETIRED, print).cookies == (host.cookie,)
+
+
+def test__join_through_a_link__writes_a_cookie_above_the_release_beside_the_link(host: AdmittingHost) -> None:
+    shutil.move(host.directory / "cookie", host.directory.parent)
+    host.configure(cookie="../cookie")
+    link_copy_of_release(host)
+    host.join()
+    assert host.target.with_name("cookie").read_bytes() == host.cookie
 
 
 def test__token__continues_a_failed_join_and_works_for_no_other(host: AdmittingHost) -> None:

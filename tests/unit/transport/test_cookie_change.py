@@ -67,17 +67,17 @@ def test__a_start__keeps_the_phase_unless_the_user_has_replaced_the_cookie(file:
     accepting = Keyring(cookies=(OLD, NEW), phase=CookiePhase.ACCEPTING)
     file.save(accepting)
     # Another host may have written the new cookie into a shared file.
-    assert file.load(OLD) == file.load(NEW) == accepting
-    assert file.load(COOKIE) == Keyring(cookies=(COOKIE,))
+    assert file.load(lambda: OLD, pytest.fail) == file.load(lambda: NEW, pytest.fail) == accepting
+    assert file.load(lambda: COOKIE, pytest.fail) == Keyring(cookies=(COOKIE,))
 
 
 def test__a_start_with_a_retired_cookie_or_a_damaged_keyring__is_refused(file: KeyringFile, tmp_path: Path) -> None:
     file.save(Keyring(cookies=(NEW,), retired=(hash_secret(OLD),)))
     with pytest.raises(OperationError, match="has retired"):
-        file.load(OLD)
+        file.load(lambda: OLD, pytest.fail)
     (tmp_path / "cookie.shop.a1.keyring").write_text("[]")
     with pytest.raises(OperationError, match="is damaged"):
-        file.load(NEW)
+        file.load(lambda: NEW, pytest.fail)
 
 
 def test__a_cookie_file_that_is_unknown_or_cannot_be_replaced__is_refused(file: KeyringFile, tmp_path: Path) -> None:
