@@ -12,11 +12,12 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.etcd.members import EtcdAdminClient
-from quaestor_actors.adapters.keeper.admission import EtcdMemberAdmitter, explain_refused_admission
+from quaestor_actors.adapters.keeper.admission import admit_host, build_new_membership, explain_refused_admission
 from quaestor_actors.adapters.keeper.maintenance import defragment
 from quaestor_actors.adapters.keeper.member_repair import MembershipMaintainer
+from quaestor_actors.adapters.keeper.peer_port import list_known_members
 from quaestor_actors.core.etcd.founding import EtcdHostReport, EtcdMemberHost, has_etcd_data
-from quaestor_actors.core.etcd.membership import CannotJoinError, find_better_etcd_leader
+from quaestor_actors.core.etcd.membership import CannotJoinError, find_better_etcd_leader, is_awaited_as_second_voter
 from quaestor_actors.core.location import join_address, split_address
 from quaestor_actors.core.peers.hosts import build_etcd_host, derive_etcd_port, describe_unreachable_etcds
 from quaestor_actors.core.peers.join_request import Address, EtcdHostAddresses
@@ -115,10 +116,8 @@ class MultiHostEtcd:
         The message includes the remedy.
         """
         self.hosts = hosts.address_strings
-        kept, others = (
-            build_local_etcd(self._name, self._this_host.address, self.hosts),
-            LinkedEtcdHosts(link, self._this_host),
-        )
+        kept = build_local_etcd(self._name, self._this_host.address, self.hosts)
+        others = LinkedEtcdHosts(link, kept)
         if (members := self.managed_etcd.maintainer.membership_maintainer) is None:
             self.managed_etcd.maintainer.membership_maintainer = MembershipMaintainer(
                 kept,
@@ -144,13 +143,12 @@ class MultiHostEtcd:
             members = frozenset(each.member_id for each in await self._etcd_client.list_members())
         except StoreError:
             members = None
-        invited = frozenset(self._etcd_files.tickets_of_admitted_hosts.values())
         report: Mapping[str, object] = records.encode(
             EtcdHostReport(
                 disk=self._etcd_files.read_disk_state(),
                 hosts=self.hosts,
                 members=members,
-                bootstrap_ids_of_admitted_hosts=invited,
+                bootstrap_ids_of_admitted_hosts=self._etcd_files.tickets_of_admitted_hosts,
             )
         )
         return report
@@ -159,15 +157,18 @@ class MultiHostEtcd:
         """Admit a host that has no data as a member of etcd."""
         if (members := self.managed_etcd.maintainer.membership_maintainer) is None:
             return {"reason": f"{self._this_host.address} has not started its etcd yet"}
-        admitter = EtcdMemberAdmitter(self._this_host, self._etcd_client, members.local_etcd, members.other_hosts)
-        urls = [each.url for each in members.local_etcd.hosts]
+        newcomer, kept = EtcdMemberHost(question["name"], question["url"]), members.local_etcd
+        urls = [each.url for each in kept.hosts]
         async with self._admission_lock:
+            known = await list_known_members(self._this_host.url, kept.tls)
             try:
-                found = await admitter.admit(
-                    EtcdMemberHost(question["name"], question["url"]), question["ticket"], urls
-                )
+                if is_awaited_as_second_voter(known, newcomer.url):
+                    found = build_new_membership(known, newcomer)
+                else:
+                    found = await admit_host(newcomer, urls, self._etcd_client, kept, members.other_hosts)
             except (CannotJoinError, StoreError) as error:
                 return {"reason": explain_refused_admission(self._this_host, error)}
+        members.check_members_soon()
         return {"cluster": found.initial_cluster, "member": found.member_id}
 
     async def handle_defragment(self, question: DefragmentRequest) -> DefragmentResponse:

@@ -82,7 +82,7 @@ async def _prepare_start_via_other_daemons(
     link.set_client_identity(identity)
     try:
         return await prepare_etcd_start(
-            local_etcd, LinkedEtcdHosts(link, local_etcd.this_host), check_version=partial(_choose_program, local_etcd)
+            local_etcd, LinkedEtcdHosts(link, local_etcd), check_version=partial(_choose_program, local_etcd)
         )
     finally:
         await link.close()

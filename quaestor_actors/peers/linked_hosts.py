@@ -53,9 +53,9 @@ class LinkedEtcdHosts:
     It implements `OtherHostsClient`.
     """
 
-    def __init__(self, link: PeersDaemonLink, this: EtcdMemberHost) -> None:
-        """Store the link to the other hosts' peers daemons, and this host's own address and etcd URL."""
-        self._link, self._this_host = link, this
+    def __init__(self, link: PeersDaemonLink, local_etcd: LocalEtcd) -> None:
+        """Store the link to the other hosts' peers daemons, and this host's member."""
+        self._link, self._this_host, self._files = link, local_etcd.this_host, local_etcd.files
 
     async def fetch_report(self, host: EtcdMemberHost) -> EtcdHostReport | MissingReportReason:
         """Return the state of a host's etcd, or the reason why the host does not answer."""
@@ -68,12 +68,13 @@ class LinkedEtcdHosts:
         except HostUnreachableError:
             return MissingReportReason.LOST
 
-    async def admit(self, host: EtcdMemberHost, ticket: str) -> EtcdJoinParameters | None:
+    async def admit(self, host: EtcdMemberHost) -> EtcdJoinParameters | None:
         """Ask another host to add this host to the etcd cluster. Return None if it does not answer.
 
         Raises:
             CannotJoinError: it refuses.
         """
+        ticket = self._files.read_disk_state().random_bootstrap_id  # A daemon of 0.3.0 needs it.
         question: EtcdAdmissionRequest = {"url": self._this_host.url, "name": self._this_host.address, "ticket": ticket}
         try:
             answer = await self._link.ask(host.address, "Admit", question, timeout_s=ADD_ETCD_MEMBER_TIMEOUT_S)
@@ -82,6 +83,9 @@ class LinkedEtcdHosts:
         if "cluster" not in answer:
             raise CannotJoinError(answer["reason"])
         return EtcdJoinParameters(answer["cluster"], answer["member"])
+
+    async def ask_for_vote(self, member_id: str, members: Sequence[ListedEtcdMember]) -> None:
+        """Do nothing, because the daemon that has added the learner watches it."""
 
     async def defragment(self, host: EtcdMemberHost, *, is_quiet: bool) -> bool | None:
         """Ask a host to defragment its etcd if needed, and return whether it then has free space.

@@ -100,6 +100,7 @@ class EtcdConnection:
         self.lease = etcdrpc.LeaseStub(channel)
         self.watch = etcdrpc.WatchStub(channel)
         self.cluster = etcdrpc.ClusterStub(channel)
+        self.promote_member: Any = channel.unary_unary("/etcdserverpb.Cluster/MemberPromote")
         self.maintenance = etcdrpc.MaintenanceStub(channel)
         self.version: str | None = None
         """The etcd server's version, empty if it does not report one, or None if it was not asked yet."""

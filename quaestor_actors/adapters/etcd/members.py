@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import grpc
 
-from quaestor_actors.adapters.etcd.status import parse_status
+from quaestor_actors.adapters.etcd.status import is_learner, parse_status
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.stubs import etcdrpc
 from quaestor_actors.core.etcd.membership import ListedEtcdMember
@@ -53,10 +53,18 @@ class EtcdAdminClient(EtcdStore):
         request = etcdrpc.MemberRemoveRequest(ID=int(member_id, 16))
         await self._call(lambda each: each.cluster.MemberRemove, request, ADMIN_CHANGE_TIMEOUT_S)
 
-    async def add_member(self, url: str) -> None:
-        """Add a member that is about to start to the etcd cluster."""
+    async def add_learner(self, url: str) -> tuple[ListedEtcdMember, ...]:
+        """Add a member without a vote, and return all members."""
         request = etcdrpc.MemberAddRequest(peerURLs=[url])
-        await self._call(lambda each: each.cluster.MemberAdd, request, ADMIN_CHANGE_TIMEOUT_S)
+        request.MergeFromString(b"\x10\x01")  # Sets the field 2, `isLearner`, which the stubs lack.
+        found = await self._call(lambda each: each.cluster.MemberAdd, request, ADMIN_CHANGE_TIMEOUT_S)
+        return tuple(map(_to_listed_member, found.members))
+
+    async def promote_learner(self, member_id: str) -> None:
+        """Give a learner its vote. etcd refuses if the learner is far behind, but not if it has ended."""
+        # The stubs lack this request. It has the same field as that of a removal.
+        request = etcdrpc.MemberRemoveRequest(ID=int(member_id, 16)).SerializeToString()
+        await self._call(lambda each: each.promote_member, request, ADMIN_CHANGE_TIMEOUT_S)
 
     async def update_peer_url(self, member_id: str, url: str) -> None:
         """Change the URL at which the other members reach an etcd member."""
@@ -146,4 +154,5 @@ def _to_listed_member(member: Any) -> ListedEtcdMember:
         name=member.name,
         peer_urls=tuple(member.peerURLs),
         client_urls=tuple(member.clientURLs),
+        is_learner=is_learner(member),
     )

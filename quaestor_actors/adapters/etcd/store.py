@@ -32,6 +32,7 @@ from quaestor_actors.adapters.etcd.connection import (
     should_fail_over,
     to_store_error,
 )
+from quaestor_actors.adapters.etcd.status import is_learner
 from quaestor_actors.adapters.etcd.stubs import etcdrpc, kv_pb2
 from quaestor_actors.core.diagnosis.versions import check_etcd_version, describe_etcd_data_loss_risk
 from quaestor_actors.core.etcd import known_bugs
@@ -397,7 +398,7 @@ class EtcdStore:
                 raise
 
     async def _read_raft_term_if_single_server(self) -> int | None:
-        """Return etcd's Raft term if this server is the only one in its etcd cluster, else None.
+        """Return etcd's Raft term if this server is the only voter in its etcd cluster, else None.
 
         The result is also None if the server does not list its members. A single server cannot lose the leadership,
         so its own answer is reliable. That spares the caller a confirming read, which could hang on a slow disk.
@@ -415,8 +416,9 @@ class EtcdStore:
                     "%s does not tell its members: %s", connection.address, to_printable_line(error.details())
                 )
                 return None
+        voters = [each.ID for each in found.members if not is_learner(each)]
         # A proxy lists itself, without a member's number.
-        self._has_other_members = [each.ID for each in found.members] != [found.header.member_id or None]
+        self._has_other_members = voters != [found.header.member_id or None]
         return None if self._has_other_members else int(found.header.raft_term)
 
     async def _call(self, rpc: Callable[[EtcdConnection], Any], request: Any, timeout_s: float | None = None) -> Any:

@@ -10,16 +10,12 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from math import inf
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.adapters.keeper.admission import (
-    EtcdMemberAdmitter,
-    build_admission_key,
-    build_new_membership,
-    explain_refused_admission,
-)
+from quaestor_actors.adapters.keeper.admission import admit_host, build_new_membership, explain_refused_admission
 from quaestor_actors.adapters.keeper.hosts import EtcdJoinParameters, LocalEtcd
 from quaestor_actors.adapters.keeper.peer_port import EtcdClusterView, fetch_members
 from quaestor_actors.core.etcd.exposure import parse_url
@@ -32,10 +28,10 @@ from quaestor_actors.core.etcd.founding import (
     build_initial_cluster_token,
     compute_member_id,
 )
-from quaestor_actors.core.etcd.membership import CannotJoinError, ListedEtcdMember
+from quaestor_actors.core.etcd.membership import CannotJoinError, ListedEtcdMember, is_awaited_as_second_voter
 from quaestor_actors.core.etcd.upkeep import EtcdMaintenanceSettings
 from quaestor_actors.core.spec import StoreSpec
-from quaestor_actors.core.store import Delete, KeyValue, Put, StoreDeniedError, StoreError
+from quaestor_actors.core.store import Delete, KeyValue, Put, StoreDeniedError, StoreError, StoreUnavailableError
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.etcd.members import EtcdAdminClient
@@ -46,7 +42,6 @@ HOSTS_KEY_PREFIX: Final = "quaestor/etcd/hosts/"
 The member id follows the prefix.
 """
 ETCD_RESPONSE_TIMEOUT_S: Final = 1.0
-_TWO_MEMBER_CLUSTER_SIZE: Final = 2
 
 
 class ClusterEtcdHostsClient:
@@ -73,13 +68,11 @@ class ClusterEtcdHostsClient:
             environ: may have the user and the password.
             has_cookie: whether the certificates come from the cookie.
         """
-        self._local_etcd, self._etcd_connection_spec, self._upkeep_rules, self._environ, self._has_cookie = (
-            local_etcd,
-            spec,
-            rules,
-            environ,
-            has_cookie,
-        )
+        self._local_etcd = local_etcd
+        self._etcd_connection_spec = spec
+        self._upkeep_rules = rules
+        self._environ = environ
+        self._has_cookie = has_cookie
         self._clients_by_endpoint: dict[tuple[str, int], EtcdAdminClient] = {}
 
     async def fetch_report(self, host: EtcdMemberHost) -> EtcdHostReport | MissingReportReason:
@@ -88,17 +81,18 @@ class ClusterEtcdHostsClient:
         if not isinstance(known, EtcdClusterView):
             return MissingReportReason.LOST if known is MissingReportReason.FOREIGN and not self._has_cookie else known
         own, files = self._local_etcd.files.read_disk_state(), self._local_etcd.files
-        if own.random_bootstrap_id:
-            self._record_if_listed_as_member(known, host, own.random_bootstrap_id)
+        url = self._local_etcd.this_host.url
+        if own.random_bootstrap_id and (listed := known.find_member(url)) and (listed.name or not listed.is_learner):
+            # An operator may have added this host with etcdctl. It may then join although the others do not name it.
+            # Its own failed join gives it no such right.
+            files.record_host_in_member_list()
         certain, named = await self._fetch_members_and_hosts(known, host)
 
         def was_local_data_copied_from(member: ListedEtcdMember) -> bool:
             return member.member_id == own.member_id and self._local_etcd.is_member_on_other_host(member)
 
         has_served = any(each.client_urls for each in known.members)
-        founder = compute_member_id(
-            self._local_etcd.this_host.url, build_initial_cluster_token(own.bootstrap_id_by_founding_host)
-        )
+        founder = compute_member_id(url, build_initial_cluster_token(own.bootstrap_id_by_founding_host))
         return EtcdHostReport(
             disk=EtcdDiskState(
                 status=EtcdDataStatus.MEMBER if has_served else EtcdDataStatus.FOUNDING,
@@ -112,23 +106,10 @@ class ClusterEtcdHostsClient:
             if certain is None
             else frozenset(m.member_id for m in certain if not was_local_data_copied_from(m)),
             bootstrap_ids_of_admitted_hosts=frozenset(
-                filter(None, [files.tickets_of_admitted_hosts.get(self._build_own_admission_key(host))])
+                [own.random_bootstrap_id] if is_awaited_as_second_voter(known.members, url) else []
             ),
             is_requesting_host_an_etcd_member=files.was_host_in_member_list,
         )
-
-    def _record_if_listed_as_member(self, known: EtcdClusterView, host: EtcdMemberHost, ticket: str) -> None:
-        """Record on disk that another host's etcd lists this host as a member, if it does.
-
-        An operator may have added this host with etcdctl. It then counts as a member even if the other hosts'
-        configurations do not name it.
-        """
-        if (own := known.find_member(self._local_etcd.this_host.url)) is None:
-            return
-        self._local_etcd.files.record_host_in_member_list()
-        # Two members have no majority without this one. The other one has every write, so the place is safe to take.
-        if len(known.members) == _TWO_MEMBER_CLUSTER_SIZE and not own.name:
-            self._local_etcd.files.record_admitted_ticket(self._build_own_admission_key(host), ticket)
 
     async def _fetch_members_and_hosts(
         self, known: EtcdClusterView, host: EtcdMemberHost
@@ -152,7 +133,7 @@ class ClusterEtcdHostsClient:
         except StoreError:
             return None, named
 
-    async def admit(self, host: EtcdMemberHost, ticket: str) -> EtcdJoinParameters | None:
+    async def admit(self, host: EtcdMemberHost) -> EtcdJoinParameters | None:
         """Add this host as a member through another host's etcd, or return None if it does not answer.
 
         Raises:
@@ -162,11 +143,13 @@ class ClusterEtcdHostsClient:
         server = known.find_member(host.url) if isinstance(known, EtcdClusterView) else None
         if not isinstance(known, EtcdClusterView) or server is None or (store := self._get_client(server)) is None:
             return None
+        if is_awaited_as_second_voter(known.members, this.url):
+            return build_new_membership(known.members, this)
         urls = list((await self._fetch_members_and_hosts(known, host))[1].values())
         if this.url not in urls and self._local_etcd.files.was_host_in_member_list:
             urls = [this.url, *(each.host.url for each in known.members)]
         try:
-            return await EtcdMemberAdmitter(host, store, self._local_etcd, self).admit(this, ticket, urls)
+            return await admit_host(this, urls, store, self._local_etcd, self)
         except StoreDeniedError as error:
             own = known.find_member(this.url)
             if own is not None and not own.name:
@@ -176,6 +159,13 @@ class ClusterEtcdHostsClient:
             raise CannotJoinError(f"{explain_refused_admission(host, error)}; {remedy}") from error
         except (StoreError, CannotJoinError) as error:
             raise CannotJoinError(explain_refused_admission(host, error)) from error
+
+    async def ask_for_vote(self, member_id: str, members: Sequence[ListedEtcdMember]) -> None:
+        """Have etcd's leader promote this host's learner. Another server would forward that without the user."""
+        for store in filter(None, map(self._get_client, members)):
+            with suppress(StoreUnavailableError):
+                if (await store.read_status()).is_leader:
+                    await store.promote_learner(member_id)
 
     async def defragment(self, host: EtcdMemberHost, *, is_quiet: bool) -> bool | None:
         """Defragment a host's etcd database if needed, and return whether it then has free space.
@@ -217,9 +207,6 @@ class ClusterEtcdHostsClient:
         """Close all connections."""
         for store in self._clients_by_endpoint.values():
             await store.close()
-
-    def _build_own_admission_key(self, server: EtcdMemberHost) -> str:
-        return build_admission_key(self._local_etcd.this_host, server, self._local_etcd.this_host)
 
     def _get_client(self, member: ListedEtcdMember) -> EtcdAdminClient | None:
         """Return a cached or new client for an etcd member, or None if the member has never served."""

@@ -107,16 +107,9 @@ class EtcdFiles:
         self._write_or_remove_file(self._founding_hosts_file, json.dumps(dict(founders), sort_keys=True))
 
     @property
-    def tickets_of_admitted_hosts(self) -> dict[str, str]:
-        """The join tickets of the hosts that this host has added to etcd, each under a key for the host."""
-        found: dict[str, str] = json.loads(self._read_file(self._admitted_tickets_file) or "{}")
-        return found
-
-    def record_admitted_ticket(self, key: str, ticket: str) -> None:
-        """Record the join ticket of a host that is about to be added to etcd."""
-        self._write_or_remove_file(
-            self._admitted_tickets_file, json.dumps(self.tickets_of_admitted_hosts | {key: ticket})
-        )
+    def tickets_of_admitted_hosts(self) -> frozenset[str]:
+        """The tickets of the hosts that 0.3.0 has added as voters here, which may still have to start."""
+        return frozenset(json.loads(self._read_file(self._admitted_tickets_file) or "{}").values())
 
     @property
     def was_host_in_member_list(self) -> bool:

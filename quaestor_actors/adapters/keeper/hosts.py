@@ -67,12 +67,15 @@ class OtherHostsClient(Protocol):
     async def fetch_report(self, host: EtcdMemberHost) -> EtcdHostReport | MissingReportReason:
         """Return the state of a host's etcd, or the reason why the host does not answer."""
 
-    async def admit(self, host: EtcdMemberHost, ticket: str) -> EtcdJoinParameters | None:
+    async def admit(self, host: EtcdMemberHost) -> EtcdJoinParameters | None:
         """Ask another host to add this host to etcd, and return None if it does not answer.
 
         Raises:
             CannotJoinError: it refuses.
         """
+
+    async def ask_for_vote(self, member_id: str, members: Sequence[ListedEtcdMember]) -> None:
+        """Try to have this host's learner promoted."""
 
     async def defragment(self, host: EtcdMemberHost, *, is_quiet: bool) -> bool | None:
         """Have a host defragment its etcd if needed, and return whether it then has free space.

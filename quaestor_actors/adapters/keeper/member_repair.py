@@ -13,7 +13,7 @@ from math import inf
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd, OtherHostsClient, fetch_host_reports, is_host_serving
-from quaestor_actors.adapters.keeper.peer_port import EtcdClusterView, fetch_data_digest, fetch_members
+from quaestor_actors.adapters.keeper.peer_port import fetch_data_digest, list_known_members
 from quaestor_actors.core.etcd.damage import DataComparisonVerdict, check_data_consistency
 from quaestor_actors.core.etcd.founding import (
     EtcdDataStatus,
@@ -28,6 +28,8 @@ from quaestor_actors.core.etcd.membership import (
     ListedEtcdMember,
     find_member_of_unconfigured_host,
     is_next_to_enable_peer_tls,
+    is_ready_to_vote,
+    may_advise_alone,
     should_keep_peer_port_without_tls,
     should_remove_member,
 )
@@ -48,7 +50,7 @@ ETCD_RESTART_RETRY_DELAY_S: Final = 60.0
 
 
 class MembershipMaintainer:
-    """Repairs this host's etcd member, and removes the members of hosts that have left.
+    """Repairs this host's etcd member, promotes learners, and removes the members of hosts that have left.
 
     Its methods raise `StoreError` and `OSError`.
     """
@@ -92,8 +94,12 @@ class MembershipMaintainer:
     def update_hosts(self, local_etcd: LocalEtcd, other_hosts: OtherHostsClient) -> None:
         """Replace the list of etcd's hosts and the client for the other hosts."""
         if local_etcd.hosts != self.local_etcd.hosts:
-            self._next_member_check_at = -inf
+            self.check_members_soon()
         self.local_etcd, self.other_hosts = local_etcd, other_hosts
+
+    def check_members_soon(self) -> None:
+        """Check the members with etcd's next status."""
+        self._next_member_check_at = -inf
 
     def is_status_from_local_etcd(self, status: EtcdStatus) -> bool:
         """Return whether a status comes from this host's own etcd, and not from another etcd at its port.
@@ -106,7 +112,7 @@ class MembershipMaintainer:
 
     async def is_etcd_running_on_host(self, host: EtcdMemberHost) -> bool:
         """Return whether another host's etcd runs. An etcd lists its members even while it defragments."""
-        return isinstance(await fetch_members(host.url, self.local_etcd.tls), EtcdClusterView)
+        return bool(await list_known_members(host.url, self.local_etcd.tls))
 
     async def check_membership_and_data(self, status: EtcdStatus | None) -> None:
         """Run the checks of etcd's membership and data that are due.
@@ -114,25 +120,21 @@ class MembershipMaintainer:
         `status` is that of this host's etcd, or None if it does not answer.
         """
         if (start := self.local_etcd.files.last_etcd_start_id) != self._etcd_start_id:
-            (
-                self._etcd_start_id,
-                self._has_compared_data_with_other_hosts,
-                self._next_member_check_at,
-                self._next_restart_at,
-            ) = (
-                start,
-                False,
-                -inf,
-                -inf,
-            )
-        if status is None or not status.has_leader:
+            self._etcd_start_id, self._has_compared_data_with_other_hosts = start, False
+            self._next_member_check_at = self._next_restart_at = -inf
+        if status is None or not status.has_leader or status.is_learner:
             await self._diagnose_etcd_outage()
             return
         self._update_outage_reason("", {})
         if time.monotonic() >= self._next_member_check_at:
             self.local_etcd.files.record_etcd_is_serving()
-            if await self._reconcile_members(status):
-                self._next_member_check_at = time.monotonic() + MEMBER_CHECK_INTERVAL_S
+            # The time is set first, so that a call of `check_members_soon` during the check counts.
+            self._next_member_check_at, is_settled = time.monotonic() + MEMBER_CHECK_INTERVAL_S, False
+            try:
+                is_settled = await self._reconcile_members(status)
+            finally:
+                if not is_settled:
+                    self.check_members_soon()
         if status.is_damaged or not self._has_compared_data_with_other_hosts:
             await self._compare_data_with_other_hosts(status)
 
@@ -154,13 +156,17 @@ class MembershipMaintainer:
         if (waits := local_etcd.files.start_delay_reason) or own.status is EtcdDataStatus.EMPTY:
             self._update_outage_reason(waits, {})
             return
-        known = await fetch_members(local_etcd.this_host.url, local_etcd.tls)
-        members = known.members if isinstance(known, EtcdClusterView) else ()
+        members = await list_known_members(local_etcd.this_host.url, local_etcd.tls)
+        if is_ready_to_vote(members, own.member_id):
+            await self.other_hosts.ask_for_vote(own.member_id, members)
         # etcd counts its majority by its own members, which may still include those of removed hosts.
-        voters = [local_etcd.find_host(each) for each in members if each.member_id != own.member_id]
+        voters = [
+            local_etcd.find_host(each) for each in members if each.member_id != own.member_id and not each.is_learner
+        ]
         reports = await fetch_host_reports(self.other_hosts, (*local_etcd.other_hosts, *voters))
         of_voters = {each.address: reports[each.address] for each in (voters if members else local_etcd.other_hosts)}
-        alone_file = str(local_etcd.files.other_hosts_lost_flag_file.absolute())
+        may_advise = may_advise_alone(members, own.member_id, local_etcd.hosts)
+        alone_file = str(local_etcd.files.other_hosts_lost_flag_file.absolute()) if may_advise else ""
         step = decide_startup(local_etcd.this_host.address, own, local_etcd.addresses, reports).action
         if step is StartupAction.MOVE_ASIDE:
             self._request_restart("its data belongs to no member of the others")
@@ -170,14 +176,9 @@ class MembershipMaintainer:
         elif not self._switch_to_plaintext_if_needed(
             next((each for each in members if each.has_peer_url(local_etcd.this_host.url)), None), members
         ):
+            problem = explain_no_majority(of_voters, configured_hosts=local_etcd.addresses, alone_file=alone_file)
             # Hosts that are not secured yet do not answer by TLS.
-            is_known = not local_etcd.files.has_plaintext_peer_port
-            problem = (
-                explain_no_majority(of_voters, configured_hosts=local_etcd.addresses, alone_file=alone_file)
-                if is_known
-                else ""
-            )
-            self._update_outage_reason(problem, reports)
+            self._update_outage_reason("" if local_etcd.files.has_plaintext_peer_port else problem, reports)
 
     def _switch_to_plaintext_if_needed(self, own: ListedEtcdMember | None, members: Sequence[ListedEtcdMember]) -> bool:
         """Restart etcd without peer TLS if the other hosts list it without TLS.
@@ -213,6 +214,8 @@ class MembershipMaintainer:
         if local_etcd.this_host.url not in own.peer_urls:
             await self._etcd_client.update_peer_url(own.member_id, local_etcd.this_host.url)
             self._log.info("the others now reach this host's etcd at %s", local_etcd.this_host.url)
+        urls = [host.url for host in local_etcd.hosts]
+        learners = [each for each in members if each.is_learner and each.has_peer_url(*urls)]
         now = time.monotonic()
         self._unstarted_member_first_seen_at = {
             each.member_id: self._unstarted_member_first_seen_at.get(each.member_id, now)
@@ -226,10 +229,12 @@ class MembershipMaintainer:
         )
         # The list of such a member may be newer than that of this host.
         stay = {own.member_id, *recent, *await self.other_hosts.publish_host_list(own, members)}
-        unnamed = find_member_of_unconfigured_host(members, [host.url for host in local_etcd.hosts], stay)
-        if unnamed is not None:
+        for each in learners:
+            if is_ready_to_vote(await list_known_members(each.host.url, local_etcd.tls), each.member_id):
+                await self._etcd_client.promote_learner(each.member_id)
+        if unnamed := find_member_of_unconfigured_host(members, urls, stay):
             await self._remove_member_if_unneeded(unnamed)
-        return unnamed is None
+        return unnamed is None and not learners
 
     async def _switch_to_tls(self, own: ListedEtcdMember, members: Sequence[ListedEtcdMember]) -> None:
         local_etcd = self.local_etcd
@@ -260,7 +265,7 @@ class MembershipMaintainer:
 
         This runs after each start, and when etcd has found that the data differ.
         """
-        members = await self._etcd_client.list_members(is_linearizable=False)
+        members = [each for each in await self._etcd_client.list_members(is_linearizable=False) if not each.is_learner]
         if len(members) == 1 and not status.is_damaged:
             self._has_compared_data_with_other_hosts = True
             return

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
         name: NotRequired[str]
         peerURLs: list[str]
         clientURLs: NotRequired[list[str]]
+        isLearner: NotRequired[bool]
 
 
 PEER_PORT_TIMEOUT_S: Final = 2.0
@@ -104,6 +105,12 @@ async def fetch_members(url: str, tls: EtcdPeerTlsFiles) -> EtcdClusterView | Et
         return MissingReportReason.LOST
 
 
+async def list_known_members(url: str, tls: EtcdPeerTlsFiles) -> tuple[ListedEtcdMember, ...]:
+    """Return the members that an etcd server knows, or none if it does not run."""
+    known = await fetch_members(url, tls)
+    return known.members if isinstance(known, EtcdClusterView) else ()
+
+
 async def fetch_cluster_version(url: str, tls: EtcdPeerTlsFiles) -> Version:
     """Fetch the version of an etcd server's cluster, or an empty tuple if it is unknown.
 
@@ -155,4 +162,5 @@ def _parse_member(member: _EtcdMemberJson) -> ListedEtcdMember:
         name=member.get("name", ""),
         peer_urls=tuple(member["peerURLs"]),
         client_urls=tuple(member.get("clientURLs", ())),
+        is_learner=member.get("isLearner", False),
     )

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from quaestor_actors.adapters.etcd.first_start import LOST_LOG_REASON
 from quaestor_actors.adapters.joining.etcd_flag import REMOVAL_FLAG_FILE_NAME
-from quaestor_actors.adapters.keeper.hosts import EtcdJoinParameters, LocalEtcd, OtherHostsClient, fetch_host_reports
+from quaestor_actors.adapters.keeper.hosts import LocalEtcd, OtherHostsClient, fetch_host_reports
 from quaestor_actors.adapters.keeper.peer_port import fetch_cluster_version
 from quaestor_actors.core.etcd.choice import NoSuitableEtcdError
 from quaestor_actors.core.etcd.founding import (
@@ -62,7 +62,7 @@ async def prepare_etcd_start(
     Args:
         local_etcd: this host's member.
         others: the client for the other hosts.
-        check_version: is called before this host becomes a member: one that cannot start may cost the majority.
+        check_version: is called before this host becomes a member.
 
     Raises:
         OperationError: the data cannot be used, and no other host has it.
@@ -130,19 +130,13 @@ async def _create_or_join_cluster(
                 await _log_wait_reason_and_sleep(local_etcd, next_.wait_reason)
             case StartupAction.ASK_TO_JOIN:
                 try:
-                    return await _join_cluster(
-                        local_etcd, others, next_.hosts_to_ask, own.random_bootstrap_id, check_version
-                    )
+                    return await _join_cluster(local_etcd, others, next_.hosts_to_ask, check_version)
                 except (CannotJoinError, NoSuitableEtcdError) as error:
                     await _log_wait_reason_and_sleep(local_etcd, str(error))
 
 
 async def _join_cluster(
-    local_etcd: LocalEtcd,
-    others: OtherHostsClient,
-    addresses_to_ask: Iterable[str],
-    ticket: str,
-    check_version: EtcdVersionCheck,
+    local_etcd: LocalEtcd, others: OtherHostsClient, addresses_to_ask: Iterable[str], check_version: EtcdVersionCheck
 ) -> EtcdStartPlan:
     """Ask one of the other hosts to admit this host as a member.
 
@@ -155,8 +149,8 @@ async def _join_cluster(
     for host in (each for each in local_etcd.other_hosts if each.address in addresses_to_ask):
         if version := await fetch_cluster_version(host.url, local_etcd.tls):
             check_version(version)
-        if (admitted := await others.admit(host, ticket)) is not None:
-            await _require_member_known_to_all_hosts(local_etcd, others, admitted)
+        if (admitted := await others.admit(host)) is not None:
+            await _require_member_known_to_all_hosts(local_etcd, others, admitted.member_id)
             local_etcd.files.record_founding_hosts({})
             arguments = f"--initial-cluster={admitted.initial_cluster}", "--initial-cluster-state=existing"
             return EtcdStartPlan(
@@ -165,19 +159,13 @@ async def _join_cluster(
     raise CannotJoinError("no host answers")
 
 
-async def _require_member_known_to_all_hosts(
-    local_etcd: LocalEtcd, others: OtherHostsClient, admitted: EtcdJoinParameters
-) -> None:
+async def _require_member_known_to_all_hosts(local_etcd: LocalEtcd, others: OtherHostsClient, member_id: str) -> None:
     """Raise `CannotJoinError` unless all serving hosts already list the newly added etcd member.
 
     Otherwise the starting etcd could ask a host with an outdated list, and get the id of the member that it replaces.
     """
     for report in (await fetch_host_reports(others, local_etcd.other_hosts)).values():
-        if (
-            isinstance(report, EtcdHostReport)
-            and report.members is not None
-            and admitted.member_id not in report.members
-        ):
+        if isinstance(report, EtcdHostReport) and report.members is not None and member_id not in report.members:
             raise CannotJoinError("not all hosts know this one yet")
 
 

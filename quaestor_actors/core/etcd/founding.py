@@ -6,7 +6,7 @@ identity: it may have confirmed writes that it no longer has, and the other memb
 So each host without data has a random *bootstrap id* (or *ticket*), which lasts until its etcd has data. If all hosts
 answer, and none has data, they found a cluster. The ids of the cluster and of its members are derived from all
 bootstrap ids. A host that loses its data gets a new bootstrap id, so it cannot take its old place. It asks a host whose
-etcd serves to admit it as a new member.
+etcd serves to admit it as a learner, which gets its vote when it has caught up.
 """
 
 from __future__ import annotations
@@ -81,10 +81,7 @@ class EtcdHostReport:
     The list is the one that a majority of these members has.
     """
     bootstrap_ids_of_admitted_hosts: Annotated[frozenset[str], Key("invited")] = frozenset()
-    """The random bootstrap ids of the hosts that the reporting host has added to its etcd cluster.
-
-    They are reported because that etcd may have no majority until these hosts have started.
-    """
+    """The hosts that 0.3.0 or etcdctl has added as voters. etcd may have no majority until they start."""
     is_requesting_host_an_etcd_member: Annotated[bool, NOT_STORED] = False
     """Whether the host that asked for this report is a member of the reporting host's etcd cluster.
 
@@ -250,9 +247,9 @@ def explain_no_majority(
     """Return why this host's etcd has no majority, or "" if the other hosts' reports show no reason.
 
     Args:
-        reports: those of the hosts of all other members, by address.
+        reports: those of the hosts of all other voters, by address.
         configured_hosts: the hosts that this one names.
-        alone_file: the file with which an operator has this host continue alone.
+        alone_file: the file with which an operator has this host continue alone; empty: do not advise that.
     """
     hosts = 1 + len(reports)
     empty = [
@@ -266,7 +263,7 @@ def explain_no_majority(
         return _explain_cookie_mismatch(foreign)
     facts = [describe_missing_majority(hosts, lost, unusable=len(empty))] if lost else []
     facts += [f"{format_address_list(empty)} {_conjugate_have_for_hosts(empty)} no data"] if empty else []
-    if hosts - len(empty) - sum(each not in configured_hosts for each in lost) < compute_majority(hosts):
+    if alone_file and hosts - len(empty) - sum(each not in configured_hosts for each in lost) < compute_majority(hosts):
         facts.append(f"if that is for good, continue on one host only, with its data: touch {alone_file}")
     return ("" if lost else "no majority: ") + "; ".join(facts)
 

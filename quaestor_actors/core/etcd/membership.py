@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import chain
 
 from quaestor_actors.core.etcd.founding import EtcdHostReport, EtcdMemberHost, MissingReportReason
 from quaestor_actors.util.data_classes import dataclass
@@ -20,6 +21,8 @@ class ListedEtcdMember:
     peer_urls: tuple[str, ...]
     client_urls: tuple[str, ...]
     """The member's URLs for clients, which are empty if the member has never served."""
+    is_learner: bool = False
+    """Whether the member gets the data, but does not count for the majority. It refuses most requests."""
 
     @property
     def host(self) -> EtcdMemberHost:
@@ -42,55 +45,50 @@ class CannotJoinError(Exception):
     """
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NextStepToAdmitHost:
-    """The next etcd membership change needed to admit a host without data.
-
-    If no field is set, the host may start.
-    """
-
-    member_id_to_remove_first: str = ""
-    """The id of the etcd member to remove first, or "" if there is none."""
-    should_add_member: bool = False
-    """Whether to add the host as a new member."""
-
-
-def plan_admission(
-    members: Sequence[ListedEtcdMember],
-    newcomer: str,
-    hosts: Collection[str],
-    *,
-    is_expected: bool,
-    serving_ids: Collection[str] = (),
-) -> NextStepToAdmitHost:
-    """Return which etcd member to remove or add next, so that a host without data can join the cluster.
+def find_member_to_replace(
+    members: Sequence[ListedEtcdMember], newcomer: str, hosts: Collection[str], *, active_ids: Collection[str] = ()
+) -> ListedEtcdMember | None:
+    """Return the next member to remove before a host without data is added as a learner, or None.
 
     Args:
         members: the current members.
         newcomer: the URL of the host's etcd.
-        hosts: the URLs of all hosts, as the asked one names them.
-        is_expected: whether a member with this URL was added for the ticket that this host has now.
-        serving_ids: the members that serve although the asked host does not name them. Its list may be an old one.
+        hosts: the URLs of all hosts, as the asked one names them. Its list may be an old one.
+        active_ids: the members outside that list that serve, and the learners that may still catch up.
 
     Raises:
         CannotJoinError: the asked host does not name the newcomer.
     """
     if newcomer not in hosts:
         raise CannotJoinError("it does not name this host: name the same hosts everywhere")
-    own = next((member for member in members if member.has_peer_url(newcomer)), None)
-    if own is not None:
-        # A member that was added for another ticket may have confirmed writes before its host lost them.
-        return (
-            NextStepToAdmitHost()
-            if is_expected and not own.client_urls
-            else NextStepToAdmitHost(member_id_to_remove_first=own.member_id)
-        )
-    replaced = [
-        each.member_id for each in members if not each.has_peer_url(*hosts) and each.member_id not in serving_ids
-    ]
-    if replaced and len(members) >= len(hosts):
-        return NextStepToAdmitHost(member_id_to_remove_first=replaced[0])
-    return NextStepToAdmitHost(should_add_member=True)
+    # Even a learner is never used again: the leader would not resend what the host has confirmed and lost.
+    own = [each for each in members if each.has_peer_url(newcomer)]
+    idle = [each for each in members if each.member_id not in active_ids]
+    unnamed = [each for each in idle if not each.has_peer_url(*hosts) and len(members) >= len(hosts)]
+    # etcd allows only one learner.
+    return next(chain(own, unnamed, (each for each in idle if each.is_learner)), None)
+
+
+def is_awaited_as_second_voter(members: Iterable[ListedEtcdMember], url: str) -> bool:
+    """Return whether a host was added as the second voter, by etcdctl or by 0.3.0, and has never started.
+
+    There is no majority to replace that member. The other voter has every write, so the place is safe to take.
+    """
+    voters = [each for each in members if not each.is_learner]
+    others = [each for each in voters if each.name or not each.has_peer_url(url)]
+    return (len(voters), len(others)) == (2, 1)
+
+
+def is_ready_to_vote(members: Iterable[ListedEtcdMember], member_id: str) -> bool:
+    """Return whether a learner's own list of members shows that it has applied the log up to its start."""
+    return any(each.member_id == member_id and each.is_learner and each.client_urls for each in members)
+
+
+def may_advise_alone(members: Sequence[ListedEtcdMember], own_id: str, hosts: Sequence[EtcdMemberHost]) -> bool:
+    """Return whether this host has served as a voter, and no voter on one of `hosts` is still to join."""
+    voters = [each for each in members if not each.is_learner]
+    is_joining = any(is_awaited_as_second_voter(members, host.url) for host in hosts)
+    return not is_joining and any(each.member_id == own_id and each.client_urls for each in voters)
 
 
 def find_member_of_unconfigured_host(
@@ -176,8 +174,9 @@ def find_better_etcd_leader(
     for url, leads in leaders:
         # A host without members may be lost. It has no entry here.
         counts[url] += leads
+    voters = (each for each in members if not each.is_learner)
     others = [
-        (counts[url], each.member_id) for each in members for url in each.peer_urls if url in counts and url != own_url
+        (counts[url], each.member_id) for each in voters for url in each.peer_urls if url in counts and url != own_url
     ]
     fewest = min(others, default=None)
     return fewest[1] if fewest is not None and fewest[0] < counts[own_url] else ""

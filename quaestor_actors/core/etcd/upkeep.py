@@ -75,6 +75,7 @@ class EtcdStatus:
     size_bytes: int
     """The size of the database file, which only a defragmentation shrinks."""
     used_bytes: int
+    is_learner: bool = False
     is_full: bool = False
     """Whether the space alarm is on. etcd refuses all changes then."""
     is_damaged: bool = False

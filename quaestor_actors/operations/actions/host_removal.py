@@ -119,9 +119,11 @@ def _require_majority(cluster: RunningCluster, name: str) -> tuple[EtcdVoter, ..
 
 def _remove_from_etcd(cluster: RunningCluster, name: str, run: CommandRun) -> str:
     """Remove the host's member if it has one, and return why that is not possible yet, or ""."""
+    # A learner goes, too, or it might get its vote just before its host stops.
+    members = fetch_etcd_voters(cluster.directory, cluster.fetch_hosts().values(), with_learners=True)
     voters, refusal = _check_etcd(cluster, name)
-    if not refusal and any(each.host == name for each in voters):
+    if not refusal and any(each.host == name for each in members):
         move_etcd_leader_away(cluster.directory, voters, name)
-        remove_etcd_member(cluster.directory, voters, name)
+        remove_etcd_member(cluster.directory, members, name)
         run.report(f"{name}: removed its member of etcd")
     return refusal

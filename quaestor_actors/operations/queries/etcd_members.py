@@ -31,8 +31,10 @@ class _ServerAnswer(NamedTuple):
     members: tuple[ListedEtcdMember, ...]
 
 
-def fetch_etcd_voters(directory: Path, hosts: Iterable[HostView]) -> tuple[EtcdVoter, ...]:
-    """Return the members of the etcd that a cluster runs, or none if it runs no etcd itself.
+def fetch_etcd_voters(
+    directory: Path, hosts: Iterable[HostView], *, with_learners: bool = False
+) -> tuple[EtcdVoter, ...]:
+    """Return the voters of the etcd that a cluster runs, or none if it runs no etcd itself.
 
     Each endpoint is asked once, so during an election a member may seem not to serve.
 
@@ -42,7 +44,7 @@ def fetch_etcd_voters(directory: Path, hosts: Iterable[HostView]) -> tuple[EtcdV
     if (spec := _find_managed_etcd(directory)) is None:
         return ()
     names = {split_address(each.address)[0]: each.name for each in hosts if each.address}
-    return asyncio.run(_fetch_voters(spec, names))
+    return asyncio.run(_fetch_voters(spec, names, with_learners=with_learners))
 
 
 def move_etcd_leader_away(
@@ -94,7 +96,7 @@ def _find_managed_etcd(directory: Path) -> StoreSpec | None:
     return found.stores[0] if found is not None and found.has_managed_etcd and found.stores else None
 
 
-async def _fetch_voters(spec: StoreSpec, names: Mapping[str, str]) -> tuple[EtcdVoter, ...]:
+async def _fetch_voters(spec: StoreSpec, names: Mapping[str, str], *, with_learners: bool) -> tuple[EtcdVoter, ...]:
     results = await asyncio.gather(*(_ask_server(spec, each) for each in spec.endpoints))
     answers = [each for each in results if isinstance(each, _ServerAnswer)]
     if not answers:
@@ -104,7 +106,8 @@ async def _fetch_voters(spec: StoreSpec, names: Mapping[str, str]) -> tuple[Etcd
     for member in max(answers, key=lambda each: each.voter.is_serving).members:
         address = urlsplit(member.peer_urls[0]).hostname or ""
         voter = answered.get(member.member_id, EtcdVoter(host="", member_id=member.member_id))
-        voters.append(replace(voter, host=names.get(address, address)))
+        if with_learners or not member.is_learner:
+            voters.append(replace(voter, host=names.get(address, address)))
     return tuple(sorted(voters, key=lambda each: each.host))
 
 

@@ -43,13 +43,14 @@ class EtcdHosts:
         """Return the data directory of a host."""
         return self._directory / host / "data"
 
-    def launch(self, host: str, hosts: Sequence[str], *, is_secured: bool = True) -> None:
+    def launch(self, host: str, hosts: Sequence[str], *, is_secured: bool = True, prefix: tuple[str, ...] = ()) -> None:
         """Start a host with a list of hosts, without waiting for etcd. With no list it is a single machine."""
         directory = self._directory / host
         directory.mkdir(exist_ok=True)
         (directory / "cookie").touch(mode=0o600)
         (directory / "cookie").write_bytes(self.cookie)
         cluster = self.running[host] = make_cluster(directory, workers=0)
+        cluster.prefix = prefix
         self._write(host, hosts, is_secured=is_secured)
         cluster.start_launcher("cluster", "-c", directory, *(["--host", host] if hosts else []))
 

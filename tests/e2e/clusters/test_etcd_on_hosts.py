@@ -24,7 +24,7 @@ def hosts(tmp_path: Path) -> Iterator[EtcdHosts]:
 
 
 def value_at(hosts: EtcdHosts, host: str) -> str:
-    """Return the value as soon as etcd answers. It pauses while a second member joins."""
+    """Return the value as soon as etcd answers."""
     return wait_until(lambda: hosts.ctl(host, "get", "key", "--print-value-only"), what=f"the value at {host}")
 
 
@@ -47,3 +47,18 @@ def test__etcd_without_tls__is_secured_with_its_data(hosts: EtcdHosts) -> None:
     for scheme in ("http", "https"):
         without_certificate = [program("etcdctl"), f"--endpoints={scheme}://127.0.0.1:{hosts.port}", authority]
         assert subprocess.run([*without_certificate, "--command-timeout=500ms", "get", "key"], check=False).returncode
+
+
+@pytest.mark.timeout(400)
+def test__host_whose_etcd_cannot_start__costs_no_majority_and_can_be_removed(hosts: EtcdHosts) -> None:
+    hosts.launch_all(["a1"])
+    hosts.cut_power("a1")
+    hosts.launch("a1", THREE[:2])
+    # etcd needs 64 MB for its log.
+    hosts.launch("a2", THREE[:2], prefix=("prlimit", "--fsize=10000000"))
+    wait_until(lambda: "127.0.0.2" in (hosts.ctl("a1", "member", "list") or ""), what="the member of a2")
+    hosts.expect_serving(["a1"])
+
+    done = hosts.running["a1"].run("hosts", "remove", "a2")
+    assert done.returncode == 0, done.stdout + done.stderr
+    hosts.expect_members("a1", ["a1"])

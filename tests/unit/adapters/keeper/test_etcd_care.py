@@ -1,4 +1,4 @@
-"""The keeper keeps real servers of etcd small, and has a full one take changes again."""
+"""The keeper keeps real servers of etcd small, has a full one take changes again, and lets hosts join."""
 
 from __future__ import annotations
 
@@ -8,23 +8,28 @@ import logging
 import re
 import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, suppress
+from dataclasses import replace
 from datetime import datetime
 from itertools import pairwise
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from support.stores import EVENT_TIMEOUT_S, on_loop
-from testbed.etcd import EtcdCluster, run_etcd
+from testbed.etcd import EtcdCluster, EtcdNode, NodePlan, run_etcd
+from testbed.ports import free_port
 
 from quaestor_actors.adapters.etcd.members import EtcdAdminClient
-from quaestor_actors.adapters.keeper import member_repair
+from quaestor_actors.adapters.keeper import admission, member_repair
 from quaestor_actors.adapters.keeper.cluster_etcd import parse_local_etcd, parse_upkeep_rules
 from quaestor_actors.adapters.keeper.cluster_hosts import ClusterEtcdHostsClient
 from quaestor_actors.adapters.keeper.maintenance import EtcdMaintainer
 from quaestor_actors.adapters.keeper.member_repair import MembershipMaintainer
 from quaestor_actors.core.etcd import upkeep
 from quaestor_actors.core.etcd.flags import parse_flags
+from quaestor_actors.core.etcd.founding import EtcdDataStatus, EtcdDiskState, EtcdHostReport
+from quaestor_actors.core.etcd.membership import CannotJoinError
 from quaestor_actors.core.store import StoreError, StoreFullError
 
 QUOTA = 4_000_000
@@ -141,7 +146,7 @@ async def test__member_without_a_host_that_never_starts__is_removed_after_a_time
     monkeypatch.setattr(member_repair, "UNSTARTED_MEMBER_GRACE_S", 1.0)
     with run_etcd(tmp_path, "--strict-reconfig-check=false", size=2) as cluster:
         async with connected(cluster) as store:
-            await store.add_member("http://127.0.0.9:1")
+            await store.add_learner("http://127.0.0.9:1")
             began = time.monotonic()
             async with kept(cluster):
                 while len(await store.list_members()) == 3:  # noqa: ASYNC110 - no event
@@ -190,3 +195,76 @@ async def test__key_that_is_rewritten__never_fills_etcd(tmp_path: Path, monkeypa
             while (status := await store.read_status()).log_index < status.revision + upkeep.IN_MEMORY_LOG_ENTRIES:  # noqa: ASYNC110 - no event
                 await asyncio.sleep(0.02)
             assert status.size_bytes < QUOTA
+
+
+async def admit(cluster: EtcdCluster, name: str) -> NodePlan:
+    """Add a host through the first node, and return how its etcd starts."""
+    first = cluster.nodes[0].plan
+    ports = {each: free_port() for each in ("client_port", "peer_port", "health_port")}
+    plan = replace(first, name=name, folder=first.folder.with_name(name), **ports)
+    new = parse_local_etcd(parse_flags(plan.command), directory=Path(), owner=None)
+    others = ClusterEtcdHostsClient(new, cluster.spec(), parse_upkeep_rules({}), environ={}, has_cookie=False)
+    async with connected(cluster) as store:
+        urls = [new.this_host.url, *(each.host.url for each in await store.list_members())]
+        found = await admission.admit_host(new.this_host, urls, store, new, others)
+    return replace(plan, initial_cluster=found.initial_cluster, flags=("--initial-cluster-state=existing",))
+
+
+@pytest.mark.parametrize("keeper", [0, 1], ids=["by the voter", "by the learner"])
+@on_loop
+async def test__learner__gives_way_unless_it_runs_and_is_promoted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, keeper: int
+) -> None:
+    monkeypatch.setattr(admission, "MEMBER_CHANGE_TIMEOUT_S", 0.4)
+    with run_etcd(tmp_path) as cluster, ExitStack() as stack:
+        async with connected(cluster) as store, asyncio.timeout(EVENT_TIMEOUT_S), asyncio.TaskGroup() as tasks:
+            await admit(cluster, "failed")
+            assert await store.put("key", "value")
+            assert await store._read_raft_term_if_single_server()
+            node = EtcdNode(await admit(cluster, "second"))
+            stack.callback(node.kill)
+            while not all(each.name for each in await store.list_members()):  # noqa: ASYNC110 - no event
+                await asyncio.sleep(0.05)
+            with pytest.raises(CannotJoinError, match="second joins first"):
+                await admit(cluster, "third")
+            both = EtcdCluster([*cluster.nodes, node])
+            hosts = ",".join(f"{each.plan.name}=http://127.0.0.1:{each.plan.peer_port}" for each in both.nodes)
+            task = tasks.create_task(keep(both, keeper, f"--initial-cluster={hosts}"))
+            async with connected(both, 1) as second:
+                while not await is_taken(second, "key", "other"):
+                    pass
+            task.cancel()
+
+
+@on_loop
+async def test__learner_that_has_caught_up_and_ended__gets_no_vote(tmp_path: Path) -> None:
+    with run_etcd(tmp_path) as cluster, ExitStack() as stack:
+        async with connected(cluster) as store, asyncio.timeout(EVENT_TIMEOUT_S):
+            # etcd itself would promote a learner that has nine tenths of the log.
+            await store.append_no_op_raft_log_entries(100)
+            node = EtcdNode(await admit(cluster, "second"))
+            stack.callback(node.kill)
+            while not all(each.name for each in await store.list_members()):  # noqa: ASYNC110 - no event
+                await asyncio.sleep(0.05)
+            node.kill()
+            hosts = f"--initial-cluster=second=http://127.0.0.1:{node.plan.peer_port}"
+            flags = parse_flags([*cluster.nodes[0].plan.command, hosts])
+            own = parse_local_etcd(flags, directory=Path(), owner=None)
+            others = ClusterEtcdHostsClient(own, cluster.spec(), parse_upkeep_rules({}), environ={}, has_cookie=False)
+            care = MembershipMaintainer(own, store, others, restart=pytest.fail, report=lambda _: None)
+            await care.check_membership_and_data(await store.read_status())
+            await others.close()
+            assert [each.name for each in await store.list_members() if each.is_learner] == ["second"]
+
+
+@on_loop
+async def test__etcd_that_restarts_for_a_second_host__gets_no_advice_to_continue_alone(tmp_path: Path) -> None:
+    with run_etcd(tmp_path) as cluster:
+        flags = parse_flags([*cluster.nodes[0].plan.command, "--initial-cluster=second=http://127.0.0.9:1"])
+    own, others, reasons = parse_local_etcd(flags, directory=Path(), owner=None), AsyncMock(), list[str]()
+    others.fetch_report.return_value = EtcdHostReport(
+        disk=EtcdDiskState(status=EtcdDataStatus.EMPTY), hosts=own.addresses
+    )
+    care = MembershipMaintainer(own, AsyncMock(), others, restart=pytest.fail, report=reasons.append)
+    await care.check_membership_and_data(None)
+    assert reasons == ["no majority: second has no data"]

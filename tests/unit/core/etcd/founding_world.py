@@ -15,7 +15,7 @@ from quaestor_actors.core.etcd.founding import (
     build_initial_cluster_token,
     decide_startup,
 )
-from quaestor_actors.core.etcd.membership import ListedEtcdMember, NextStepToAdmitHost, plan_admission
+from quaestor_actors.core.etcd.membership import ListedEtcdMember, find_member_to_replace
 
 
 @dataclass
@@ -23,11 +23,15 @@ class SimCluster:
     """A cluster of etcd. All its members agree on who belongs to it, and a majority of them on its writes."""
 
     members: dict[str, str]
-    """The addresses of the members by number."""
-    published: set[str] = field(default_factory=set)
-    """The members that have served."""
+    """The addresses of the voters by number."""
+    learners: dict[str, str] = field(default_factory=dict)
     writes: int = 0
     """Those that were acknowledged."""
+
+    @property
+    def listed(self) -> dict[str, str]:
+        """The voters and the learners."""
+        return self.members | self.learners
 
 
 @dataclass
@@ -45,8 +49,6 @@ class SimHost:
     is_cut: bool = False
     reports: dict[str, EtcdHostReport | MissingReportReason] | None = None
     """What it has heard from the others, perhaps some time ago; None: it has not asked since it last did something."""
-    invited: dict[str, str] = field(default_factory=dict)
-    """The addresses of the hosts that it has made members, with their tickets."""
     former: SimHost | None = None
     """This host with its former disk."""
 
@@ -83,7 +85,7 @@ class FoundingWorld:
 
     def _report(self, host: SimHost, asker: SimHost) -> EtcdHostReport:
         is_served = bool(self._voters(host)) and host.writes > 0
-        members = frozenset(self.clusters[host.disk.cluster_id].members) if is_served else None
+        members = frozenset(self.clusters[host.disk.cluster_id].listed) if is_served else None
         disk = host.disk
         if (
             host.runs
@@ -91,12 +93,7 @@ class FoundingWorld:
             and disk.bootstrap_id_by_founding_host != asker.disk.bootstrap_id_by_founding_host
         ):
             disk = replace(disk, bootstrap_id_by_founding_host={})
-        return EtcdHostReport(
-            disk=disk,
-            hosts=host.hosts,
-            members=members,
-            bootstrap_ids_of_admitted_hosts=frozenset(host.invited.values()),
-        )
+        return EtcdHostReport(disk=disk, hosts=host.hosts, members=members)
 
     # What happens
 
@@ -160,31 +157,22 @@ class FoundingWorld:
         if cluster is None or not asked.runs or newcomer.address not in asked.hosts:
             return
         for _ in range(changes):
-            is_expected = asked.invited.get(newcomer.address) == newcomer.disk.random_bootstrap_id
-            if not is_expected and not self._voters(asked):
+            if not self.write(asked, self._voters(asked)):
                 return
             listed = [
                 ListedEtcdMember(
-                    member_id=member,
-                    name="",
-                    peer_urls=(url,),
-                    client_urls=("u",) if member in cluster.published else (),
+                    member_id=member, name="", peer_urls=(url,), client_urls=(), is_learner=member in cluster.learners
                 )
-                for member, url in cluster.members.items()
+                for member, url in cluster.listed.items()
             ]
-            change = plan_admission(listed, newcomer.address, asked.hosts, is_expected=is_expected)
-            if change == NextStepToAdmitHost():
+            active = cluster.learners.keys() & {each.disk.member_id for each in self._reachable(asked) if each.runs}
+            if replaced := find_member_to_replace(listed, newcomer.address, asked.hosts, active_ids=active):
+                del (cluster.learners if replaced.is_learner else cluster.members)[replaced.member_id]
+            elif not cluster.learners:
+                cluster.learners[own := f"m{next(self._numbers)}"] = newcomer.address
                 if is_answered:
-                    (own,) = (member for member, url in cluster.members.items() if url == newcomer.address)
                     self._start(newcomer, asked.disk.cluster_id, own, {})
                 return
-            if not self.write(asked, self._voters(asked)):
-                return
-            if change.member_id_to_remove_first:
-                del cluster.members[change.member_id_to_remove_first]
-            else:
-                asked.invited[newcomer.address] = newcomer.disk.random_bootstrap_id
-                cluster.members[f"m{next(self._numbers)}"] = newcomer.address
 
     def write(self, host: SimHost, quorum: Iterable[SimHost]) -> bool:
         """Have a majority acknowledge a write, and return whether it has."""
@@ -204,9 +192,13 @@ class FoundingWorld:
         return True
 
     def publish(self, host: SimHost) -> None:
-        """Have a member's etcd tell the others that it serves."""
-        if self.write(host, self._voters(host)):
-            self.clusters[host.disk.cluster_id].published.add(host.disk.member_id)
+        """Have a member's etcd tell the others that it serves. A learner catches up, and gets its vote."""
+        cluster, member = self.clusters.get(host.disk.cluster_id), host.disk.member_id
+        if cluster is not None and host.runs and member in cluster.learners:
+            others = (each for each in self._reachable(host) if each.disk.cluster_id == host.disk.cluster_id)
+            if any(self.write(each, self._voters(each)) for each in others):
+                cluster.members[member] = cluster.learners.pop(member)
+        self.write(host, self._voters(host))
 
     def stop(self, host: SimHost) -> None:
         """End everything on a host."""
@@ -228,13 +220,7 @@ class FoundingWorld:
             for address, ticket in disk.bootstrap_id_by_founding_host.items()
             if ticket in tickets
         }
-        invited = {
-            address
-            for each in self.hosts
-            for address, ticket in each.invited.items()
-            if each is not wiped and ticket in tickets
-        }
-        return [member for member, url in cluster.members.items() if member not in alive | late and url not in invited]
+        return [member for member in cluster.members if member not in alive | late]
 
     def wipe(self, host: SimHost) -> None:
         """Give a host a new disk."""
@@ -246,7 +232,7 @@ class FoundingWorld:
         """Give a host its former disk again."""
         if (former := host.former) is not None:
             self.wipe(host)
-            host.disk, host.writes, host.invited = former.disk, former.writes, former.invited
+            host.disk, host.writes = former.disk, former.writes
             self.forgetful.discard(host.disk.member_id)
 
     def grow(self) -> None:
@@ -264,13 +250,13 @@ class FoundingWorld:
     def _forget(self, host: SimHost) -> None:
         if host.disk.member_id:
             self.forgetful.add(host.disk.member_id)
-        host.disk, host.writes, host.invited = self._empty(), 0, {}
+        host.disk, host.writes = self._empty(), 0
 
     def end_removed(self) -> None:
         """End each etcd that hears from a majority that it was removed."""
         for host in self.hosts:
             cluster = self.clusters.get(host.disk.cluster_id)
-            if host.runs and cluster is not None and host.disk.member_id not in cluster.members:
+            if host.runs and cluster is not None and host.disk.member_id not in cluster.listed:
                 others = (each for each in self._reachable(host) if each.disk.cluster_id == host.disk.cluster_id)
                 if any(map(self._voters, others)):
                     self.stop(host)

@@ -20,11 +20,13 @@ from quaestor_actors.core.etcd.founding import (
 from quaestor_actors.core.etcd.membership import (
     CannotJoinError,
     ListedEtcdMember,
-    NextStepToAdmitHost,
     find_better_etcd_leader,
+    find_member_to_replace,
     format_initial_cluster,
+    is_awaited_as_second_voter,
     is_next_to_enable_peer_tls,
-    plan_admission,
+    is_ready_to_vote,
+    may_advise_alone,
     should_keep_peer_port_without_tls,
     should_remove_member,
 )
@@ -194,35 +196,53 @@ def member(name: str, *, serves: bool = True) -> ListedEtcdMember:
     )
 
 
+def listed(text: str) -> list[ListedEtcdMember]:
+    """Return a member for each word. With `-` it has never started, and with `?` it is a learner."""
+    return [replace(member(each[-1], serves="-" not in each), is_learner="?" in each) for each in text.split()]
+
+
 @pytest.mark.parametrize(
-    ("members", "hosts", "is_expected", "change"),
+    ("members", "hosts", "active", "replaced"),
     [
-        (["a", "b", "c"], "abc", False, NextStepToAdmitHost(member_id_to_remove_first="c0")),
-        (["a", "b"], "abc", False, NextStepToAdmitHost(should_add_member=True)),
+        ("a b c", "abc", "", "c0"),
+        ("a b", "abc", "", None),
         # Its place may be that of a host that has lost its data before it served.
-        (["a", "b", "-c"], "abc", False, NextStepToAdmitHost(member_id_to_remove_first="c0")),
-        (["a", "b", "-c"], "abc", True, NextStepToAdmitHost()),
-        # Another machine takes the place of b.
-        (["a", "b", "d"], "acd", False, NextStepToAdmitHost(member_id_to_remove_first="b0")),
-        (["a", "b"], "abcd", False, NextStepToAdmitHost(should_add_member=True)),
+        ("a b -c", "abc", "", "c0"),
+        ("a b -?c", "abc", "c0", "c0"),
+        # Another machine takes the place of b, unless b serves: the list may be an old one.
+        ("a b d", "acd", "", "b0"),
+        ("a b d", "acd", "b0", None),
+        ("a b", "acd", "", None),
+        ("a -?b", "abc", "", "b0"),
+        ("a ?b", "abc", "b0", None),
     ],
 )
-def test__host_without_data__gets_in_by_one_change_after_the_other(
-    members: list[str], hosts: str, is_expected: bool, change: NextStepToAdmitHost  # noqa: FBT001 - by name
-) -> None:  # fmt: skip
-    listed = [member(each[-1], serves=len(each) == 1) for each in members]
-    urls = frozenset(URLS[each] for each in hosts)
-    assert plan_admission(listed, URLS["c"], urls, is_expected=is_expected) == change
+def test__host_without_data__replaces_what_is_in_its_way(
+    members: str, hosts: str, active: str, replaced: str | None
+) -> None:
+    found = find_member_to_replace(listed(members), URLS["c"], [URLS[each] for each in hosts], active_ids=[active])
+    assert (found and found.member_id) == replaced
 
 
-def test__member_that_serves__is_not_replaced_for_a_host_with_an_old_list() -> None:
-    listed, urls = [member(each) for each in "abd"], [URLS[each] for each in "abc"]
-    assert plan_admission(listed, URLS["c"], urls, is_expected=False) == NextStepToAdmitHost(
-        member_id_to_remove_first="d0"
-    )
-    assert plan_admission(listed, URLS["c"], urls, is_expected=False, serving_ids=["d0"]) == NextStepToAdmitHost(
-        should_add_member=True
-    )
+def test__unused_place__is_taken_only_if_the_majority_needs_it() -> None:
+    lists = ("a -b", "a -b ?c", "a b", "a -?b", "a -b c", "a -c", "a")
+    assert [each for each in lists if is_awaited_as_second_voter(listed(each), URLS["b"])] == ["a -b", "a -b ?c"]
+
+
+def test__host_that_0_3_0_has_added_as_a_voter__asks_again_without_a_majority() -> None:
+    report = replace(says(SERVED), bootstrap_ids_of_admitted_hosts=frozenset({"t"}))
+    assert decide_startup("a:1", empty("t"), HOSTS, {"b:1": report}).action is StartupAction.ASK_TO_JOIN
+
+
+def test__learner__is_ready_when_it_knows_of_its_own_start() -> None:
+    assert [each for each in ("", "a -?b", "a ?b", "a b", "a ?c") if is_ready_to_vote(listed(each), "b0")] == ["a ?b"]
+
+
+def test__join_under_way__gets_no_advice_to_continue_alone() -> None:
+    hosts = [build_etcd_host(each) for each in HOSTS]
+    lists = ("", "d", "-a d", "?a d", "a -b", "a b", "a -d")
+    assert [each for each in lists if may_advise_alone(listed(each), "a0", hosts)] == ["a b", "a -d"]
+    assert "touch" not in explain_no_majority({"b:1": says(empty("t"))}, configured_hosts=HOSTS, alone_file="")
 
 
 def test__members_without_tls__change_to_it_in_turn_when_all_have_certificates() -> None:
@@ -242,7 +262,7 @@ def test__members_without_tls__change_to_it_in_turn_when_all_have_certificates()
 
 def test__host_that_nobody_names__does_not_get_in() -> None:
     with pytest.raises(CannotJoinError, match="name the same hosts everywhere"):
-        plan_admission([member("a")], URLS["d"], frozenset({URLS["a"], URLS["b"]}), is_expected=False)
+        find_member_to_replace([member("a")], URLS["d"], frozenset({URLS["a"], URLS["b"]}))
 
 
 def test__new_member__names_all_with_itself() -> None:
@@ -255,6 +275,7 @@ def test__leader_of_etcd__moves_to_the_host_with_the_fewest_leaders() -> None:
     leaders = [(URLS["a"], True), (URLS["b"], True), (URLS["c"], False)]
     assert find_better_etcd_leader(members, URLS["a"], leaders) == "c0"
     assert not find_better_etcd_leader(members, URLS["c"], leaders)
+    assert not find_better_etcd_leader(listed("a b ?c"), URLS["a"], leaders)
     # A host without members may be lost.
     assert not find_better_etcd_leader(members, URLS["a"], leaders[:2])
 

@@ -93,7 +93,7 @@ Faults.TestCase.settings = settings(max_examples=examples(1000), stateful_step_c
 TestHostsUnderFaults = Faults.TestCase
 
 
-def test__answer_to_a_new_member_is_lost__it_gets_another_though_there_is_no_majority() -> None:
+def test__answer_to_a_new_member_is_lost__it_joins_under_another_id() -> None:
     world = FoundingWorld(1)
     world.settle(rounds=2)
     world.grow()
@@ -101,7 +101,6 @@ def test__answer_to_a_new_member_is_lost__it_gets_another_though_there_is_no_maj
     first.hosts = world.names
     world.look(new)
     world.act(new, is_answered=False)
-    assert not world.serving()
     world.settle(rounds=3)
 
 
