@@ -17,7 +17,7 @@ from quaestor_actors.core.etcd.choice import (
     EtcdDataDirectory,
     EtcdProgram,
     NoSuitableEtcdError,
-    build_upgrade_consent_command,
+    describe_upgrade_step,
     format_version,
     increment_minor_version,
 )
@@ -96,8 +96,5 @@ def _advise_upgrade(program: EtcdProgram, data: EtcdDataDirectory, search_path: 
         yield f"  for a better etcd, take {wanted}: {format_download_advice(platform.machine())}"
     newer = (each for each in programs if each.minor_version == following and not each.is_packaged)
     if program.minor_version != following and (found := next(newer, None)) is not None:
-        command = build_upgrade_consent_command(data.directory, following)
-        yield (
-            f"  to move its data to {_describe_etcd_version_and_path(found)} for good, run `{command}`, "
-            "and restart etcd"
-        )
+        step = describe_upgrade_step(data)
+        yield f"  to move its data to {_describe_etcd_version_and_path(found)} for good at a restart of etcd, {step}"

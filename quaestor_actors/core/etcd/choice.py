@@ -17,6 +17,8 @@ from quaestor_actors.util.records import Key
 
 MIN_ETCD_VERSION: Final = (3, 4)
 """The oldest supported version. Earlier ones lack arguments and requests that are used here."""
+MIN_VERSION_BEFORE_3_6: Final = (3, 5, 26)
+"""The release that repairs the stored list of members, which 3.6 reads (etcd's "Upgrade etcd from v3.5 to v3.6")."""
 UPGRADE_CONSENT_FILE_PREFIX: Final = "upgrade-to-"
 """The name prefix of the file with which the user approves an upgrade to a minor etcd version.
 
@@ -176,8 +178,7 @@ def _build_version_mismatch_error(programs: Sequence[EtcdProgram], data: EtcdDat
     following = increment_minor_version(data.minor_version)
     needed, later = format_version(data.minor_version), format_version(following)
     if any(each.minor_version == following for each in programs):
-        command = build_upgrade_consent_command(data.directory, following)
-        remedy = f"install etcd {needed}, or move the data to {later} for good: {command}"
+        remedy = f"install etcd {needed}; to move the data to {later} for good, {describe_upgrade_step(data)}"
     elif any(each.minor_version > following for each in programs):
         remedy = f"data moves by one minor version at a time; install etcd {needed} or {later}"
     elif all(each.version for each in programs):
@@ -193,9 +194,15 @@ def increment_minor_version(minor: Version) -> Version:
     return minor[0], minor[1] + 1
 
 
-def build_upgrade_consent_command(directory: str, minor: Version) -> str:
-    """Return the shell command with which the user lets a minor version open a data directory."""
-    return f"touch {shlex.quote(f'{directory}/{UPGRADE_CONSENT_FILE_PREFIX}{format_version(minor)}')}"
+def describe_upgrade_step(data: EtcdDataDirectory) -> str:
+    """Return what the user does next to move the data to the following minor version."""
+    following = format_version(increment_minor_version(data.minor_version))
+    consent = f"run `touch {shlex.quote(f'{data.directory}/{UPGRADE_CONSENT_FILE_PREFIX}{following}')}`"
+    if data.minor_version != MIN_VERSION_BEFORE_3_6[:2]:
+        return consent
+    first = f"first run {format_version(MIN_VERSION_BEFORE_3_6)} or a later 3.5 on all of etcd's hosts"
+    is_too_old = data.last_start is not None and () < data.last_start.program.version < MIN_VERSION_BEFORE_3_6
+    return first if is_too_old else f"{first}, then {consent}"
 
 
 def format_version(version: Version) -> str:

@@ -81,7 +81,7 @@ def test__the_command_of_the_refusal_moves_the_data_and_can_be_withdrawn(tmp_pat
     data = tmp_path / "my data"
     with pytest.raises(NoSuitableEtcdError, match=r"is of etcd 3\.4, and .* is 3\.5\.1") as refusal:
         select_and_record_etcd_program(data, search_path="", joins=(3, 4))
-    subprocess.run(["sh", "-c", str(refusal.value).partition("for good: ")[2]], check=True)
+    subprocess.run(["sh", "-c", str(refusal.value).split("`")[1]], check=True)
     search_path = install_all(tmp_path, "3.4.23")
     assert select_and_record_etcd_program(data, search_path=search_path, joins=(3, 4)).minor_version == (3, 5)
     (data / "upgrade-to-3.5").unlink()
@@ -120,7 +120,7 @@ def test__naming_a_newer_etcd_moves_the_data_and_an_upgrade_in_its_place_does_no
     assert start(install(tmp_path / "usr", "3.5.16")) == (3, 5, 16)
     assert start(install(tmp_path / "usr", "3.5.21")) == (3, 5, 21)
     for _ in range(2):
-        with pytest.raises(NoSuitableEtcdError, match=r"upgrade-to-3\.6"):
+        with pytest.raises(NoSuitableEtcdError, match=r"first run 3\.5\.26"):
             start(install(tmp_path / "usr", "3.6.4"))
     for _ in range(2):
         assert start(install(tmp_path / "opt", "3.6.4")) == (3, 6, 4)
