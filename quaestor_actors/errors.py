@@ -76,6 +76,7 @@ class ConfigError(QuaestorError):
         self.spec = spec if is_usable else None
         self.configuration: Any = configuration if is_usable else None
         self.read: Any = configuration
+        self.cluster: str = "" if spec is None else spec.name
 
     @property
     def leading_file(self) -> str:

@@ -23,6 +23,7 @@ from quaestor_actors.core.configuration import (
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import NO_ANSWER_MESSAGE, UnresponsiveError
 from quaestor_actors.util.directory_names import (
+    find_retargeted_links,
     make_absolute_keeping_symlinks,
     read_symlinks,
     replace_symlinks_with_targets,
@@ -76,6 +77,7 @@ class ConfigFiles:
         The value is None for a file that is empty or invalid.
         """
         self._contents_by_file: dict[Path, bytes] = {}
+        self._unedited_files: Mapping[str, bytes] = {}
         self._secrets: dict[str, bytes] = {}
         self._watched_patterns: dict[str, None] = {}
 
@@ -233,6 +235,7 @@ class ConfigFiles:
             secrets=secrets,
             secrets_digest=hashlib.sha256(repr(secrets).encode()).hexdigest()[:32] if secrets else "",
             watched=tuple(self._watched_patterns),
+            unedited_files=self._unedited_files,
         )
 
     def _to_absolute_config_path(self, file: Path) -> str:
@@ -274,7 +277,8 @@ class ArchivedConfigFiles(ConfigFiles):
         """Use the file contents and secrets that a stored configuration holds."""
         self.directory = self.absolute_config_directory = Path(configuration.folder)
         self.symlink_targets = update_missing_symlink_targets(configuration.links)
-        self.assumed_links = {}
+        self.assumed_links = {} if configuration.digest else find_retargeted_links(configuration.links.items())
+        self._unedited_files = configuration.unedited_files
         self.archived_secret_values = configuration.secrets
         self._contents_by_file = {Path(name): content for name, content in configuration.files.items()}
         self.total_bytes = sum(map(len, self._contents_by_file.values()))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 import yaml
@@ -17,6 +18,7 @@ from quaestor_actors.errors import OperationError
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
+    from quaestor_actors.core.configuration import Configuration
     from quaestor_actors.core.hosts.list_edit import HostListEdit, ListedHost
 
 _CLUSTER: Final = "clusterConfig"
@@ -47,6 +49,14 @@ def edit_host_list(files: Mapping[str, bytes], edit: HostListEdit) -> dict[str, 
         _remove_host(main, name)
     _pin_etcd_hosts(main)
     return {each.file: each.content for each in (main, *others) if each.content != files[each.file]}
+
+
+def keep_host_list(configuration: Configuration, edit: HostListEdit) -> Configuration:
+    """Return a configuration with the edits that commands have made on this machine; the same object if it has them."""
+    if not (edit.added or edit.removed) or not (edited := edit_host_list(configuration.files, edit)):
+        return configuration
+    unedited = {name: configuration.files[name] for name in edited}
+    return replace(configuration, files={**configuration.files, **edited}, unedited_files=unedited)
 
 
 def _find_node(node: yaml.Node | None, *path: str) -> yaml.Node | None:

@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import field
 from fnmatch import fnmatchcase
+from posixpath import basename
 from typing import Annotated
 
 from quaestor_actors.util.data_classes import dataclass
@@ -33,6 +34,16 @@ def matches_glob(path: str, pattern: str) -> bool:
     """Return whether an absolute path matches an absolute glob(7) pattern."""
     names, parts = path.split("/"), pattern.split("/")
     return len(names) == len(parts) and all(map(fnmatchcase, names, parts))
+
+
+def join_release(name: str, digest: str) -> str:
+    """Return the identity of a release from the name of its directory, if it has one, and its settings."""
+    return f"{name}@{digest}" if name else digest
+
+
+def parse_release_name(release: str) -> str:
+    """Return the name of a release's directory, or an empty string if no link leads to it."""
+    return release.rpartition("@")[0]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,6 +77,18 @@ class Configuration:
     """
     watched: tuple[str, ...] = ()
     """The glob patterns of further files whose change or creation counts as a configuration change."""
+    unedited_files: Annotated[Mapping[str, bytes], NOT_STORED] = field(default_factory=dict, repr=False)
+    """What the disk has of those `files` that were given the machine's list of hosts when they were read."""
+
+    @property
+    def release_link(self) -> str:
+        """The link that chooses the release, if any. One that keeps the name, as `/home -> /usr/home`, does not."""
+        return next((link for link, target in self.links.items() if basename(link) != basename(target)), "")
+
+    @property
+    def release(self) -> str:
+        """The identity of the release, which is the same on all hosts. etcd holds it, so it must not change."""
+        return join_release(basename(self.links.get(self.release_link, "")), self.digest)
 
     @property
     def paths_by_name(self) -> dict[str, str]:
@@ -75,7 +98,8 @@ class Configuration:
     @property
     def contents_with_env_files(self) -> dict[str, bytes]:
         """The content of each configuration file and each `envFile`, by absolute path."""
-        return {**self.files, **{name: content for name, content in self.secrets.items() if name.startswith("/")}}
+        env_files = {name: content for name, content in self.secrets.items() if name.startswith("/")}
+        return {**self.files, **self.unedited_files, **env_files}
 
     def is_equivalent_to(self, other: Configuration) -> bool:
         """Return whether two configurations give the same cluster. Comments and spaces do not count."""

@@ -793,6 +793,8 @@ class ClusterSpec:
     """Whether this host uses its address and `cookie_file` even while it is the only one in `hosts`."""
     tls_of_remote_services: tuple[tuple[str, ClientTls], ...] = field(default=(), compare=False)
     """The certificates with which this host's balancer reaches the services of agents that run only on other hosts."""
+    release: str = field(default="", compare=False)
+    """The release of `origin`, for the root, which does not get the files."""
 
     @property
     def one_off_steps(self) -> frozenset[str]:

@@ -17,6 +17,7 @@ from quaestor_actors.actors.messages.view import (
     add_error_rates,
     map_loads_to_members,
 )
+from quaestor_actors.actors.release_differences import find_release_differences
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.states import (
@@ -152,14 +153,16 @@ def build_overview(parts: Sequence[HostOverview], now: float) -> OverviewDataSec
     views = [part.seen.view for part in parts]
     coordination = next((tree.coordination for tree in collect_current_trees(views).values()), None)
     differences = describe_host_differences(views) if len(views) > 1 else ()
+    releases = find_release_differences(collect_current_trees(views))
     problems = [
+        *(_build_problem_entry(ProblemSeverity.ERROR, line, host) for host, line in releases.items()),
         *(problem for part in parts for problem in part.problems),
         *map(_build_member_problem_entry, find_placement_problems(views)),
         *(
             _build_problem_entry(ProblemSeverity.WARNING, line)
             for line in list_floating_placement_warnings(coordination)
         ),
-        *(_build_problem_entry(ProblemSeverity.NOTE, line) for line in differences),
+        *(_build_problem_entry(ProblemSeverity.NOTE, line) for line in differences if line not in releases.values()),
     ]
     members = {key: entry for part in parts for key, entry in part.members.items()}
     for host, member in find_moved_members(views):

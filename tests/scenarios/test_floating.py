@@ -138,7 +138,7 @@ def test__stop__ends_floating_members_and_deletes_the_hosts_keys__and_the_next_s
     # The stop must wait neither for the end of the lease nor for an actor that waits in vain.
     cluster.advance(1)
     assert (cluster.exit_code, cluster.processes.alive) == (0, [])
-    assert cluster.etcd.read(KEYS).keys() == {"agreement", "slots/Cron/1", "slots/Cron/2"}
+    assert cluster.etcd.read(KEYS).keys() == {"agreement", "release", "slots/Cron/1", "slots/Cron/2"}
     assert not (cluster.runtime / "agents" / "floating.term").exists()
     cluster.launch()
     cluster.advance(2)

@@ -36,9 +36,9 @@ DRAWN_OVER = re.compile(r"[^\n]*\r|\x1b\[[\d;]*[A-Za-z]")
 
 VARYING = re.compile(
     r"(?P<time>\d\d:\d\d:\d\d)|(?P<date>[A-Z][a-z]{2} +\d\d?)|(?P<duration>(?:[\d.]+(?:ms|s|m|h))+\b)"
-    r"|(?P<number>\b\d{4,}\b)|(?P<space>\s+)"
+    r"|(?P<number>\b\d{4,}\b)|(?P<space>\s+)|(?P<digest>@[\da-f]{12})"
 )
-"""What differs from run to run: times, and numbers of processes and ports."""
+"""What differs from run to run: times, digests, and numbers of processes and ports."""
 
 
 def pattern_of(line: str) -> tuple[re.Pattern[str], list[str]]:
@@ -54,6 +54,8 @@ def pattern_of(line: str) -> tuple[re.Pattern[str], list[str]]:
                 pattern += r"\w+ +\d+"
             case "duration":
                 pattern += r"(?:[\d.]+(?:ms|s|m|h))+"
+            case "digest":
+                pattern += r"@\w+"
             case "number":
                 pattern += r"(\d+)"
                 numbers.append(found[0])

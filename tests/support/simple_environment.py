@@ -172,6 +172,7 @@ class SeenProcesses(FakeProcesses):
         self.on_look: Callable[[], None] = lambda: None
         self.environments: dict[str, Mapping[str, str]] = {}
         """What each member has inherited at its last start, by its name."""
+        self.arguments: dict[str, Any] = {}
 
     def signal_group(self, watched: WatchedProcess, number: signal.Signals) -> None:
         if (process := self._get_process(watched)).is_alive:
@@ -182,7 +183,7 @@ class SeenProcesses(FakeProcesses):
         if fault := self._lacking.get(spec.agent_type):
             raise SpawnError(fault)
         name = how["member"].split()[-3]
-        self.environments[name] = how["environment"]
+        self.environments[name], self.arguments[name] = how["environment"], spec.arguments
         return super().spawn(spec, **how)
 
     def find_tagged(self, prefix: str) -> dict[ProcessId, str]:

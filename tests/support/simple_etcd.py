@@ -29,11 +29,15 @@ class SimpleEtcd:
 
     def ignore_leases(self) -> None:
         """Stop answering requests that grant or renew a lease."""
+        self.ignore("grant", "keep_alive")
 
-        async def ignore(_: Any) -> None:
+    def ignore(self, *methods: str) -> None:
+        async def ignore(*_: Any, **__: Any) -> None:
             raise StoreUnavailableError("no answer")
 
-        vars(self._store).update(grant=ignore, keep_alive=ignore)
+        self._ignored = methods
+        vars(self._store).update(dict.fromkeys(methods, ignore))
 
     def recover(self) -> None:
-        del self._store.grant, self._store.keep_alive
+        for each in self._ignored:
+            delattr(self._store, each)

@@ -20,7 +20,13 @@ from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.cli.commands.launch import _ConfigurationReloadReader
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher import change_queue, configuration_source, scale_file, start_configuration
+from quaestor_actors.daemon.launcher import (
+    catch_up,
+    change_queue,
+    configuration_source,
+    scale_file,
+    start_configuration,
+)
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.file_polls import POLL_INTERVAL_S
 from quaestor_actors.daemon.launcher.loop import LauncherLoop
@@ -81,7 +87,7 @@ class SimpleLauncher:
         self._patch = pytest.MonkeyPatch()
         for variable, value in self._environ.items():
             self._patch.setenv(variable, value)
-        for module in (configuration_source, change_queue):
+        for module in (configuration_source, change_queue, catch_up):
             self._patch.setattr(module, "time", SimpleNamespace(monotonic=clock, time_ns=time.time_ns))
         self._patch.setattr(runtime_directory, "find_launcher_pid", lambda _: LAUNCHER_PID if self.is_running else None)
         read_without_forking(self._patch)
@@ -173,7 +179,12 @@ class SimpleLauncher:
     @property
     def wake_at(self) -> float | None:
         """When `tick` is due."""
-        return 0.0 if self._deploys.queue.fds else self._next_poll_at
+        times = [at for at in (self._next_poll_at, *(each.wake_at for each in self._catch_ups)) if at is not None]
+        return 0.0 if self._deploys.queue.fds else min(times, default=None)
+
+    @property
+    def _catch_ups(self) -> list[catch_up.ReleaseCatchUp]:
+        return [each for each in self._loop._event_sources if isinstance(each, catch_up.ReleaseCatchUp)]
 
     def end_rest(self) -> None:
         """Poll the files again, as after an event of the kernel."""
@@ -184,7 +195,8 @@ class SimpleLauncher:
         if self._next_poll_at is not None and self._clock() >= self._next_poll_at:
             watcher.poll_files()
             self._next_poll_at = None
-        watcher.tick()
+        for each in (watcher, *self._catch_ups):
+            each.tick()
         self._deploys.queue.tick()
         if watcher.needs_polling:
             self.end_rest()

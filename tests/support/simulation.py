@@ -28,6 +28,7 @@ from support.simple_traffic import SimpleTraffic
 from testbed.command_line import Answer, quaestor
 
 from quaestor_actors.cli.doctor.clusters import _check_running_cluster
+from quaestor_actors.config import load_cluster
 from quaestor_actors.core.configuration import CLUSTER_FILE
 from quaestor_actors.core.member import Health
 from quaestor_actors.core.member.socket_files import SocketFile
@@ -255,10 +256,14 @@ class Simulation:
         return self.status()["change"]
 
     @property
+    def release_of_files(self) -> str:
+        return load_cluster(self.file.parent, environ={}, host="a1").configuration.release
+
+    @property
     def findings(self) -> list[str]:
         """What `doctor` finds about the members. Its checks of the machine would look at the real one."""
         self._machine.settle()
-        found = (each for each in _check_running_cluster(self.runtime) if each.check == "members")
+        found = (each for each in _check_running_cluster(self.runtime) if each.check in {"members", "release"})
         return [f"{each.severity.value}: {each.what}; {each.remedy}" for each in found]
 
     @property

@@ -68,6 +68,8 @@ class MemberStarter:
         )
         if fact is None and self._agent.plan.spec.step_digest and self.floating_step is not None:
             fact, spec = self.floating_step.decide_start(effect, spec)
+        if fact is None and self._agent.plan.step_hold is not None:
+            fact = self._agent.plan.step_hold.check_start(effect, group)
         fact = fact or self._processes.spawn(effect, spec)
         if isinstance(fact, StartDeferred | PortHeldByMember):
             self._deferred_spawns[effect] = fact

@@ -27,6 +27,7 @@ from quaestor_actors.actors.problems import (
     find_last_failed_member,
     find_problems,
 )
+from quaestor_actors.actors.release_differences import find_release_differences, is_on_trial
 from quaestor_actors.core.alerts.crashes import CrashSeries, describe_crash_loop, update_crash_series
 from quaestor_actors.core.alerts.incidents import CRASH_LOOP_STAGE, AlertCondition
 from quaestor_actors.core.alerts.message import WHOLE_CLUSTER_SUBJECT
@@ -533,6 +534,27 @@ def find_lost_host_conditions(
             yield _assign_reporters(condition, reporters)
         elif host.state == HostConnectionState.JOINED and at < host.since + RECOVERY_PERIOD_S:
             yield format_host_subject(name)
+
+
+def find_release_conditions(hosts: Mapping[str, HostView], *, own: str, at: float) -> ConditionsOrUncertainSubjects:
+    """Yield an alert condition for each host with another release. The first host that knows releases reports it."""
+    trees = {name: host.tree for name, host in hosts.items() if host.is_current and host.tree is not None}
+    reporters = [host for host in _list_earlier_hosts(own, hosts) if host.tree is not None and host.tree.release]
+    reasons = find_release_differences(trees)
+    for name in hosts:
+        subject = f"the deploy to {name}"
+        if name in reasons:
+            condition = AlertCondition(
+                subject=subject,
+                kind=IncidentKind.DEPLOY_FAILED,
+                since=at,
+                reason=reasons[name],
+                host=name,
+                has_grace_period=True,
+            )
+            yield _assign_reporters(condition, reporters)
+        elif name not in trees or is_on_trial(trees[name]):
+            yield subject
 
 
 def format_host_subject(name: str) -> str:

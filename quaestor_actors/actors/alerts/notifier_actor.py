@@ -191,13 +191,7 @@ class NotifierActor(ProcessActor):
     def _request_host_states(self) -> None:
         if not self._start_message.host:
             return
-        at = self.env.wall_clock()
-        views, own = self._views, self._start_message.host
-        lost = alert_conditions.find_lost_host_conditions(views.hosts, self._expected_hosts, own=own, at=at)
-        has_shared = bool(views.floating) or any(
-            isinstance(each, AlertCondition) for each in (*self._find_cluster_conditions(at), *lost)
-        )
-        asks = ((ALL_HOSTS_WILDCARD, StatusRequest(request_id="")),) if has_shared else ()
+        asks = ((ALL_HOSTS_WILDCARD, StatusRequest(request_id="")),)
         self.send(
             self.parent, HostsRequest(request_id="", asks=asks, known_versions=list_versions(self._trees_by_host))
         )
@@ -225,6 +219,7 @@ class NotifierActor(ProcessActor):
                 self._find_cluster_conditions(at), self._views, own=host, at=at
             ),
             *alert_conditions.find_lost_host_conditions(self._views.hosts, self._expected_hosts, own=host, at=at),
+            *alert_conditions.find_release_conditions(self._views.hosts, own=host, at=at),
             *self._list_expiring_certificates(at),
             *alert_conditions.list_unreported_subjects(self._views, self._list_open_subjects()),
         ]

@@ -116,7 +116,11 @@ class CoordinatorActor(ProcessActor):
 
     def _configure(self, message: ConfigureCoordinator) -> None:
         self._rules = replace(
-            self._rules, hosts=message.hosts, floating_agents=message.floating_agents, is_drained=message.is_drained
+            self._rules,
+            hosts=message.hosts,
+            floating_agents=message.floating_agents,
+            is_drained=message.is_drained,
+            release=message.release,
         )
         if message.etcd_endpoints != self._store_spec.endpoints:
             self._store_spec = replace(self._store_spec, endpoints=message.etcd_endpoints)
@@ -255,6 +259,10 @@ class CoordinatorActor(ProcessActor):
             places=self._build_placement_views(),
             since=self.env.wall_clock() if before is None or is_new else before.since,
             trouble=error,
+            release_number=roles.releases.number if state.is_synced_with_etcd else None,
+            releases=roles.releases.releases,
+            is_rollback=roles.releases.is_rollback,
+            behind=tuple(sorted(roles.releases.behind)),
         )
         if view != before:
             self._reported_view = view
@@ -318,6 +326,7 @@ def _build_coordination_rules(message: StartCoordinator) -> HostCoordinationSett
         hosts=message.hosts,
         floating_agents=message.floating_agents,
         is_drained=message.is_drained,
+        release=message.release,
         ttl_s=ttl_s,
         refresh_interval_s=compute_lease_renewal_interval_s(ttl_s),
     )

@@ -12,6 +12,7 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.messages.supervision import CarriedActorAddress
 from quaestor_actors.actors.messages.view import MemberView
+from quaestor_actors.core.agent.one_off import StepHold
 from quaestor_actors.core.agent.state import (
     Dependencies,
     Event,
@@ -79,6 +80,7 @@ class AgentPlan:
     """The reason why members must neither start nor be replaced yet, or empty if they may."""
     one_off_step_permission: OneOffRunPermission = field(default_factory=OneOffRunPermission)
     """The coordinator's answer on whether this floating one-off step may run here, with its fencing token."""
+    step_hold: StepHold | None = None
     is_drained: bool = False
     """Whether the members stay out of discovery, and a job starts no scheduled run.
 

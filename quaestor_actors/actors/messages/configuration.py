@@ -11,6 +11,7 @@ from quaestor_actors.util.data_classes import dataclass
 # Only for annotations: a command starts faster without them.
 if TYPE_CHECKING:
     from quaestor_actors.core.changes.plan import ChangePlan
+    from quaestor_actors.core.hosts.grants import FinishedDeploy
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,11 +27,7 @@ class ConfigurationRequest(WireMessage):
     goes_back: bool = False
     """Whether to roll back to the previous good configuration instead of applying the files."""
     entry: int = 0
-    """The number of the configuration history entry to apply, or 0 for none.
-
-    The field is set only in requests to the operator's own host, because another host might run an older quaestor that
-    ignores it.
-    """
+    """The number of the configuration history entry to apply, or 0 for none."""
     canary: str = ""
     """The canary size per agent as the operator typed it, or empty if all members get the change.
 
@@ -48,6 +45,8 @@ class ConfigurationRequest(WireMessage):
 
     The host refuses the request if its plan has a different hash by now.
     """
+    release: str = ""
+    """The release that the host must end up with, wherever its link points, or empty for any. 0.3.0 ignores it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,3 +66,13 @@ class ConfigurationReply(WireMessage):
     """With a plan: the warnings about the files, or None if a command has to read them itself to know all."""
     main_file: str = ""
     """With a plan: the path of the leading configuration file."""
+    release: str = ""
+    """With a plan: the release to which it leads. It is empty from 0.3.0."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RecordDeployRequest:
+    """A command's request to its own root to have the wanted release written to etcd. It gets a `MaintenanceReply`."""
+
+    request_id: str
+    deploy: FinishedDeploy

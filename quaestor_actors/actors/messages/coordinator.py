@@ -6,10 +6,12 @@ The two actors also exchange classes of `core.hosts.coordination`. The root send
 
 from __future__ import annotations
 
+from dataclasses import field
 from pathlib import Path
 
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.messages.view import CoordinationView
+from quaestor_actors.core.hosts.grants import HostRelease
 from quaestor_actors.core.spec import Floating, StoreSpec
 from quaestor_actors.util.data_classes import dataclass
 
@@ -27,6 +29,7 @@ class StartCoordinator:
     directory: Path
     """The directory of the file in which the coordinator saves its lease and fencing tokens."""
     is_drained: bool = False
+    release: HostRelease = field(default_factory=HostRelease)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,6 +40,7 @@ class ConfigureCoordinator:
     floating_agents: tuple[Floating, ...]
     etcd_endpoints: tuple[tuple[str, int], ...]
     is_drained: bool
+    release: HostRelease
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

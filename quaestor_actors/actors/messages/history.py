@@ -12,6 +12,8 @@ class HistoryRequest(LauncherRequest):
 
     number: int | None = None
     """The entry that comes with the content of its files, as does the last good one before it. Others have none."""
+    is_brief: bool = False
+    """Whether the entries come without their actions and steps, which are long in a large cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -110,6 +110,14 @@ class UpdateConfigurationView:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class CatchUp:
+    """The root's message that names the release which this host has missed. An empty one says that there is none."""
+
+    release: str = ""
+    is_rollback: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationTrialEnded:
     """The root's report to the launcher of the verdict of a configuration's trial."""
 

@@ -45,4 +45,4 @@ class ApplySpecDifference:
 
 def drop_files(spec: ClusterSpec) -> ClusterSpec:
     """Return a specification without the content of its files, which the root does not need."""
-    return replace(spec, origin=None)
+    return replace(spec, origin=None, release=spec.origin.release if spec.origin else "")

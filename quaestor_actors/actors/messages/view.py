@@ -351,6 +351,11 @@ class CoordinationView(WireMessage):
     """The hosts that are online or configured here, but missing from the cluster's host list in etcd."""
     withheld: tuple[str, ...] = ()
     """The floating members that are configured on this host, but missing from the shared list in etcd."""
+    release_number: int | None = None
+    """This and the next fields are those of `ReleaseRecord`. It is None until the host has read that."""
+    releases: tuple[str, ...] = ()
+    is_rollback: bool = False
+    behind: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -404,6 +409,8 @@ class ConfigurationView(WireMessage):
     """A description of the current step of the configuration change, or empty if there is none."""
     digest: str = ""
     """A digest of the configuration's files, which is the same on all hosts, or empty if it is not known."""
+    lack: str = ""
+    """Why the host cannot catch up with the cluster's release, if it has tried."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -457,6 +464,8 @@ class TreeView(WireMessage):
     """The silences of the whole cluster that are in force, as far as this host knows."""
     ended_silences: tuple[SilenceView, ...] = ()
     """The silences that ended before an earlier version would have, which another host may still have."""
+    release: str = ""
+    """The release that is in force or on trial. It is empty without files, and from 0.3.0."""
 
     @property
     def silence_versions(self) -> tuple[SilenceView, ...]:

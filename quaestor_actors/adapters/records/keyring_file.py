@@ -57,6 +57,13 @@ class KeyringFile:
                 warn(str(error))
         return keyring
 
+    def overrules_cookie_file(self) -> bool:
+        """Return whether the next start takes the kept cookie, because the release has none, or a known one."""
+        with suppress(OperationError):
+            if self._link and (kept := self._read_keyring()) and kept.cookies:
+                return self._is_release_without_cookie() or adopt_cookie(kept, self._read_cookie()) is kept
+        return False
+
     def _take_keyring_beside_cookie(self, cookie: bytes) -> Keyring:
         open_file = partial(KeyringFile, cluster=self._cluster, host=self._host)
         found = {self._cookie_file: open_file(self._cookie_file).read_for(cookie)}

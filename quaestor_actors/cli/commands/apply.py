@@ -23,8 +23,8 @@ from quaestor_actors.operations.actions.host_rollout import (
     ConfigurationRefusedError,
     HostRollout,
     ask_for_plans,
-    begin_host_rollout,
 )
+from quaestor_actors.operations.actions.release_rollout import begin_host_rollout
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
     ConfigurationReadResult,
@@ -86,6 +86,7 @@ def apply(
     exits with 1.
 
     The command changes only this host. With --hosts it changes one host at a time, and stops at the first that fails.
+    With --hosts all, each host gets this host's release, and all go back if one fails.
 
     If the cluster has already begun this change, the command follows it. If the change has failed, it is tried again.
     A member that has failed twice in a row counts as serving when it has served for stableSeconds (30).
@@ -186,7 +187,7 @@ def read_running_configuration(
         ) from error
 
 
-def build_rollout(cluster: RunningCluster, hosts: str | None, *, carry: bool) -> HostRollout:
+def build_rollout(cluster: RunningCluster, hosts: str | None, *, carry: bool, promotes: bool = False) -> HostRollout:
     """Return the `HostRollout` that applies the configuration to the hosts named in `--hosts`, one at a time.
 
     If `carry` is True (option `--carry`), this host's configuration files are copied to those hosts.
@@ -194,7 +195,9 @@ def build_rollout(cluster: RunningCluster, hosts: str | None, *, carry: bool) ->
     if hosts is None:
         raise click.UsageError("--carry needs --hosts: say --hosts all, or name some")
     files = _list_files_to_copy_to_hosts(read_running_configuration(cluster).configuration) if carry else ()
-    return begin_host_rollout(cluster, hosts, ConfigurationRequest(request_id="", by=find_user_name(), files=files))
+    return begin_host_rollout(
+        cluster, hosts, ConfigurationRequest(request_id="", by=find_user_name(), files=files), promotes=promotes
+    )
 
 
 def _list_files_to_copy_to_hosts(configuration: Configuration) -> tuple[tuple[str, bytes], ...]:

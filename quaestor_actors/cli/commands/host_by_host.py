@@ -20,9 +20,11 @@ from quaestor_actors.operations.actions.host_rollout import (
     OutdatedPlanError,
     check_confirmed_plan_digest,
     fetch_plans,
+    finish_rollout,
     request_host_config_change,
     roll_out,
 )
+from quaestor_actors.operations.actions.release_rollout import take_back
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
@@ -69,7 +71,7 @@ def run_rollout(rollout: HostRollout, options: ChangeOptions, *, local: Configur
         OperationError: a host has failed, and the ones after it have not changed; or a host was left out.
         click.exceptions.Exit: the user declines, the time is over, or Ctrl+C.
     """
-    for reason in rollout.skipped_hosts:
+    for reason in rollout.skipped_hosts.values():
         click.echo(f"quaestor: left out: {reason}", err=True)
     plans = fetch_plans(rollout, None if local is None else {LOCAL_HOST_PLACEHOLDER: local})
     file = "" if local is None else local.main_file
@@ -79,15 +81,19 @@ def run_rollout(rollout: HostRollout, options: ChangeOptions, *, local: Configur
         except OutdatedPlanError as error:
             raise _build_outdated_plan_error(error) from error
     _print_plans(rollout, plans, file)
-    if not (options.skips_confirmation or options.digest) and any(plan.actions for plan in plans.values()):
+    if rollout.release:
+        click.echo(f"all hosts get release {rollout.release}", err=True)
+    has_actions = rollout.promotion is not None or any(plan.actions for plan in plans.values())
+    if has_actions and not (options.skips_confirmation or options.digest):
         ask_for_confirmation()
     pending = [host for host in rollout.host_order if host != LOCAL_HOST_PLACEHOLDER]
-    with _report_other_hosts_on_failure(rollout.host_order, pending, options.command_name):
+    with _report_other_hosts_on_failure(rollout, pending, options):
         for change in roll_out(rollout, lambda host: _begin_change(rollout, host, plans[host], options, file)):
             if not options.skips_waiting_for_completion:
                 wait_for_config_change(change, rollout.cluster, options.timeout_s)
             if pending and change.configuration is not None:
                 click.echo(f"{pending.pop(0)}: configuration {change.configuration.number} is in force")
+    finish_rollout(rollout)
 
 
 def _print_plans(rollout: HostRollout, plans: Mapping[str, ChangePlan], file: str) -> None:
@@ -135,31 +141,50 @@ def _build_outdated_plan_error(error: OutdatedPlanError) -> ConflictError:
 
 
 @contextmanager
-def _report_other_hosts_on_failure(order: tuple[str, ...], pending: list[str], command: str) -> Iterator[None]:
-    """Add the state of the other hosts to whatever ends a rollout at the first of the `pending` hosts."""
+def _report_other_hosts_on_failure(rollout: HostRollout, pending: list[str], options: ChangeOptions) -> Iterator[None]:
+    """Add the state of the other hosts to whatever ends a rollout at the first of the `pending` hosts.
+
+    A deploy to all hosts that has failed is taken back first.
+    """
     try:
         yield
     except (click.exceptions.Exit, click.Abort, KeyboardInterrupt):
         if pending:
-            click.echo(f"quaestor: {_describe_other_hosts(order, pending[0])}", err=True)
+            click.echo(f"quaestor: {_describe_other_hosts(rollout, pending[0])}", err=True)
         raise
     except (ConflictError, NotRunningError, OperationError) as error:
-        if not pending:
-            raise
-        host, rest = pending[0], _describe_other_hosts(order, pending[0])
-        if not isinstance(error, ConflictError):
-            raise type(error)(f"{error}\n{rest}") from error
+        host, is_refused = next(iter(pending), ""), isinstance(error, ConflictError)
         # Exit code 5 says that nothing has changed.
-        kind = ConflictError if host == order[0] else OperationError
-        raise kind(f"{command} on {host} has failed: {error}\n{rest}") from error
+        is_unchanged = is_refused and host == rollout.host_order[0]
+        if rollout.base_release and not is_unchanged and not isinstance(error, NotRunningError):
+            rest = "\n".join(_take_back(rollout, options))
+        elif pending:
+            rest = _describe_other_hosts(rollout, host)
+        else:
+            raise
+        if not is_refused:
+            raise type(error)(f"{error}\n{rest}".rstrip()) from error
+        kind = ConflictError if is_unchanged else OperationError
+        raise kind(f"{options.command_name} on {host} has failed: {error}\n{rest}".rstrip()) from error
 
 
-def _describe_other_hosts(order: tuple[str, ...], current: str) -> str:
+def _take_back(rollout: HostRollout, options: ChangeOptions) -> Iterator[str]:
+    """Wait for each host that goes back, and yield its result."""
+    for change in take_back(rollout):
+        try:
+            wait_for_config_change(change, rollout.cluster, options.timeout_s)
+            yield f"{change.reconfigured_host}: back on release {rollout.base_release}"
+        except OperationError as error:
+            yield f"{error}; `{format_advised_command('rollback', '--hosts', 'all')}` tries again"
+
+
+def _describe_other_hosts(rollout: HostRollout, current: str) -> str:
     """Return a message that says which other hosts a rollout has already changed, and which it has not."""
+    order = rollout.host_order
     changed, later = order[: order.index(current)], order[order.index(current) + 1 :]
     parts = [f"{', '.join(later)}: not changed"] if later else []
     if changed:
-        back = format_advised_command("rollback", "--hosts", ",".join(changed))
+        back = format_advised_command("rollback", "--hosts", "all" if rollout.release else ",".join(changed))
         parts.append(f"{', '.join(changed)}: changed; `{back}` restores the previous configuration")
     return "; ".join(parts) or "there is no other host"
 

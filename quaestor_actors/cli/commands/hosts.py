@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import click
 
 from quaestor_actors.cli.commands.host_drain import drain, rebalance, undrain
@@ -11,6 +13,9 @@ from quaestor_actors.cli.options import cluster_option, pass_cluster_to_subcomma
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.reports.hosts import fetch_hosts_listing
+from quaestor_actors.operations.views.hosts import HostRow
+from quaestor_actors.operations.views.listing import OutputListing
+from quaestor_actors.operations.views.problems import wrap_text
 
 
 @click.group(invoke_without_command=True, subcommand_metavar="[COMMAND]")
@@ -26,7 +31,14 @@ def hosts(name: str | None, output: OutputOptions) -> None:
     """
     pass_cluster_to_subcommand(name)
     if click.get_current_context().invoked_subcommand is None:
-        output.print_or_watch_listing(lambda: fetch_hosts_listing(find_running_cluster(name)))
+        output.print_or_watch_listing(lambda: _build_listing(name, output.measure_screen().width))
+
+
+def _build_listing(name: str | None, width: int | None) -> OutputListing[HostRow]:
+    listing = fetch_hosts_listing(find_running_cluster(name))
+    return replace(
+        listing, header_lines=tuple(line for each in listing.header_lines for line in wrap_text(each, width))
+    )
 
 
 hosts.add_command(drain)

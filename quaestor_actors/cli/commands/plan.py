@@ -48,8 +48,8 @@ def plan(
     """Show what the configuration files would change in the running cluster. Change nothing.
 
     The launcher makes these changes when its files change or when it gets SIGHUP. With --watch, the command reads the
-    files again at each refresh. With --hosts, each host reads its own files. With --carry, each host reads the files of
-    this host instead.
+    files again at each refresh. With --hosts, each host reads its own files, or with `all` its copy of this host's
+    release. With --carry, each host reads the files of this host instead.
 
     The plan includes earlier changes that are still under way. More than three members with the same change share a
     line, and long values are shortened. `-o json` has each member and the whole values. With a table, the steps
@@ -66,7 +66,7 @@ def plan(
                 )
             cluster = find_running_cluster(name)
             rollout = build_rollout(cluster, hosts, carry=carry)
-            remarks = tuple(f"left out: {each}" for each in rollout.skipped_hosts)
+            remarks = tuple(f"left out: {each}" for each in rollout.skipped_hosts.values())
             return build_plan_listing(
                 fetch_plans(rollout), cluster=cluster.name, remarks=remarks, width=output.measure_screen().width
             )

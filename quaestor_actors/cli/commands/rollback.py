@@ -11,7 +11,7 @@ from quaestor_actors.cli.commands.control import add_wait_options
 from quaestor_actors.cli.commands.host_by_host import ChangeOptions, run_rollout
 from quaestor_actors.cli.options import cluster_option, hosts_option
 from quaestor_actors.core.changes.history import HistoryEntry
-from quaestor_actors.operations.actions.host_rollout import begin_host_rollout
+from quaestor_actors.operations.actions.release_rollout import begin_host_rollout
 from quaestor_actors.operations.queries.history import (
     list_changed_files,
     load_cluster_history,
@@ -19,7 +19,6 @@ from quaestor_actors.operations.queries.history import (
     require_previous_good_entry,
 )
 from quaestor_actors.operations.queries.hosts import find_running_cluster
-from quaestor_actors.util import paths
 
 
 @click.command()
@@ -36,7 +35,8 @@ def rollback(
     NUMBER is a number from `quaestor history`. The default is the last good configuration before the current one. The
     command shows the changes and asks for confirmation. It does not change the files, but names those that differ.
 
-    With --hosts, each host rolls back to its own last good configuration before the current one.
+    With --hosts all, every host returns to the same release: the one before the last deploy, or that of NUMBER. Hosts
+    that you name each roll back to their own last good configuration before the current one.
 
     Example: quaestor rollback 7
     """
@@ -45,17 +45,14 @@ def rollback(
         command_name="rollback", skips_confirmation=yes, skips_waiting_for_completion=no_wait, timeout_s=timeout_s
     )
     if hosts is not None:
-        if number is not None or no_wait:
-            raise click.UsageError("--hosts rolls back one host at a time: leave out NUMBER and --no-wait")
-        request = ConfigurationRequest(request_id="", by=find_user_name(), goes_back=True)
+        if no_wait or (number is not None and hosts != "all"):
+            raise click.UsageError("--hosts takes no --no-wait, and a NUMBER only with `all`")
+        request = ConfigurationRequest(request_id="", by=find_user_name(), goes_back=True, entry=number or 0)
         run_rollout(begin_host_rollout(cluster, hosts, request), options)
         return
     _, past = load_cluster_history(cluster.name)
     entry = require_previous_good_entry(past) if number is None else require_history_entry(past, number)
     click.echo(f"the rollback returns to configuration {entry.number} ({entry.how} by {entry.by})", err=True)
-    for link, release in entry.configuration.links.items():
-        if not paths.is_directory(release):
-            click.echo(f"its release {release} is gone, so members start from the current target of {link}", err=True)
     request = ConfigurationRequest(request_id="", by=find_user_name(), entry=entry.number)
     change_local_configuration(cluster, request, options, previous=entry.configuration)
     for line in _describe_changed_files(entry):
@@ -67,13 +64,7 @@ def _describe_changed_files(entry: HistoryEntry) -> list[str]:
     changed, links = list_changed_files(entry.configuration), entry.configuration.links
     if not changed:
         return []
-    lines = [
-        f"to keep the rollback, point the link {link} at {links[link]}"
-        if paths.is_directory(links[link])
-        else f"the link {link} no longer points at {links[link]}, which is gone"
-        for link in changed
-        if link in links
-    ]
+    lines = [f"to keep the rollback, point the link {link} at {links[link]}" for link in changed if link in links]
     if files := [name for name in changed if name not in links]:
         lines.append(f"to keep the rollback, restore {', '.join(files)} from `quaestor history {entry.number} --files`")
     return ["a rollback changes no files, so the next `quaestor apply` or edit of a file can undo it", *lines]

@@ -5,10 +5,15 @@ from __future__ import annotations
 import click
 
 from quaestor_actors.adapters.machine.user_name import find_user_name
-from quaestor_actors.cli.commands.apply import yes_option
+from quaestor_actors.cli.commands.apply import build_rollout, yes_option
 from quaestor_actors.cli.commands.control import add_wait_options
-from quaestor_actors.cli.commands.host_by_host import ask_for_confirmation, wait_for_config_change
-from quaestor_actors.cli.options import cluster_option
+from quaestor_actors.cli.commands.host_by_host import (
+    ChangeOptions,
+    ask_for_confirmation,
+    run_rollout,
+    wait_for_config_change,
+)
+from quaestor_actors.cli.options import cluster_option, copy_config_to_hosts_option
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.operations.actions.trial import prepare_abort, prepare_promotion, submit_decision
 from quaestor_actors.operations.queries.hosts import find_running_cluster
@@ -16,16 +21,20 @@ from quaestor_actors.operations.queries.hosts import find_running_cluster
 
 @click.command()
 @yes_option
+@click.option("--hosts", type=click.Choice(["all"]), help="Then deploy the canary's release to all other hosts.")
+@copy_config_to_hosts_option
 @add_wait_options
 @cluster_option
-def promote(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | None) -> None:
+def promote(
+    name: str | None, *, yes: bool, hosts: str | None, carry: bool, no_wait: bool, timeout_s: float | None
+) -> None:
     """Give the canaries' configuration to all members, and wait until they are serving with it.
 
     Use `quaestor status` first to compare the canaries with the other members. The other members change one after
     another. By default, the cluster rolls back to the last good configuration if one fails. The command then exits with
     1.
 
-    The default timeout is 300 seconds. The command changes only this host.
+    The default timeout is 300 seconds. Without --hosts, the command changes only this host.
 
     Example: quaestor promote --yes
     """
@@ -37,6 +46,12 @@ def promote(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | No
     for action, members in (("starts", decision.added_members), ("stops", decision.removed_members)):
         if members:
             click.echo(f"configuration {change.number} {action} {format_member_list(members)}")
+    if hosts is not None or carry:
+        if no_wait:
+            raise click.UsageError("--hosts waits for each host before the next one: leave out --no-wait")
+        options = ChangeOptions(command_name="promote", skips_confirmation=yes, timeout_s=timeout_s)
+        run_rollout(build_rollout(cluster, hosts, carry=carry, promotes=True), options)
+        return
     begun = submit_decision(cluster, decision, by=find_user_name(), confirm=None if yes else ask_for_confirmation)
     if not no_wait:
         wait_for_config_change(begun, cluster, timeout_s)

@@ -10,12 +10,14 @@ from contextlib import suppress
 from pathlib import Path
 
 from quaestor_actors.actors.messages.view import TreeView
+from quaestor_actors.actors.release_differences import find_release_differences
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.members.output_relay import find_log_writer, find_readers
 from quaestor_actors.adapters.members.processes import is_stopped
 from quaestor_actors.adapters.output.member_output import build_log_path
 from quaestor_actors.adapters.output.output_file import writes_to_removed_file
 from quaestor_actors.adapters.records import runtime_directory
+from quaestor_actors.adapters.records.keyring_file import KeyringFile
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.diagnosis.problems import Finding, Severity, build_kill_command
 from quaestor_actors.core.environment import COOKIE_VARIABLE
@@ -36,6 +38,7 @@ from quaestor_actors.transport.running_clusters import (
     is_cluster_directory_readable,
 )
 from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.directory_names import read_symlinks
 from quaestor_actors.util.secret_file import ALLOW_ALL_FLAWS_RULES, load_secret
 
 _OPEN_FILES_ALARM_FRACTION = 0.9
@@ -225,6 +228,9 @@ def _report_problems(status: ClusterStatus) -> Iterator[Finding]:
             remedy=f"{problem.remedy}; {explain} says more",
             is_advice=problem.first.is_harmless,
         )
+    for name, line in find_release_differences(status.current_trees).items():
+        what, _, remedy = line.rpartition("; ")
+        yield Finding(check="release", severity=Severity.ERROR, what=what, where=name, remedy=remedy)
     for host in status.hosts:
         if not host.is_current:
             yield Finding(
@@ -254,12 +260,14 @@ def _check_suspended_members(tree: TreeView) -> Iterator[Finding]:
 
 def _check_cookie_change(cluster: RunningCluster, file: Path) -> Iterator[Finding]:
     """Yield a finding for an unfinished change of the cookie, or else for a cookie file that was replaced."""
-    unfinished = ""
-    # Other checks report a cluster that does not answer.
-    with suppress(NotRunningError):
+    unfinished, is_kept = "", False
+    # Other checks report a cluster or a file system that does not answer.
+    with suppress(NotRunningError, OSError):
+        keyring = KeyringFile(file, read_symlinks(file.parent), cluster=cluster.name, host=cluster.own_host)
+        is_kept = keyring.overrules_cookie_file()
         unfinished = describe_unfinished_cookie_change(cluster)
     if not unfinished:
-        yield from _check_replaced_cookie(cluster.directory, file)
+        yield from () if is_kept else _check_replaced_cookie(cluster.directory, file)
         return
     command = shlex.join(("quaestor", "hosts", "rotate-cookie", "--cluster", cluster.name))
     yield Finding(

@@ -19,12 +19,42 @@ from quaestor_actors.core.agent import trial
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.agent.trial import Trial, TrialStage
-from quaestor_actors.core.member.state import LIVE_STATES, MemberRules, SupervisedMember
+from quaestor_actors.core.member.state import (
+    LIVE_STATES,
+    MemberRules,
+    SpawnFailed,
+    SpawnProcess,
+    StartDeferred,
+    SupervisedMember,
+)
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.core.states import MemberState
+from quaestor_actors.util.data_classes import dataclass
 
 DEFAULT_ONE_OFF_TIMEOUT_S = MemberRules().max_run_s
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StepHold:
+    """Keeps a one-off step from running, because the host's release is outdated, or may be."""
+
+    reason: str
+    waits: bool = False
+    """Whether the start waits. Otherwise it fails, which blocks nothing if the step has succeeded before."""
+    spares_configured: bool = False
+    """Whether only the settings from before the current change are outdated."""
+    spares_first_run: bool = False
+    """Whether settings that have never succeeded may run."""
+
+    def check_start(self, start: SpawnProcess, group: AgentState) -> StartDeferred | SpawnFailed | None:
+        """Return what happens instead of a start, if anything."""
+        member = group.find_process(start.member_id)
+        if member is None or (self.spares_configured and member.fingerprint in group.configured_fingerprints.values()):
+            return None
+        if self.spares_first_run and identify_run(member, group) not in group.successful_runs:
+            return None
+        return (StartDeferred if self.waits else SpawnFailed)(incarnation=start.incarnation, reason=self.reason)
 
 
 def list_members_due_to_run(change: Trial, members: Mapping[str, SupervisedMember]) -> list[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Annotated, Final
 
+from quaestor_actors.core.changes.request import ChangeOrigin
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.hosts.selector import format_member_list
@@ -81,9 +82,34 @@ class ConfigurationHistory:
 
     @property
     def previous_good_entry(self) -> HistoryEntry | None:
-        """The last good entry before the one in force, or None if there is none or it was removed as too old."""
+        """The last good entry before the one in force, or None if there is none or it was removed as too old.
+
+        A rollback keeps a command's edit of the list of hosts, so that is no step to take back.
+        """
         current = self.entry_in_force
-        return None if current is None or current.former is None else self.find_entry(current.former)
+        while current is not None and current.how.startswith(ChangeOrigin.HOST_LIST):
+            current = self.find_entry(current.former or 0)
+        return None if current is None else self.find_entry(current.former or 0)
+
+    @property
+    def release(self) -> str:
+        """The release that is in force or on trial, if any."""
+        return "" if (entry := self.entry_in_force) is None else entry.configuration.release
+
+    @property
+    def previous_release(self) -> str:
+        """The release of `previous_good_entry`, if any."""
+        return "" if (entry := self.previous_good_entry) is None else entry.configuration.release
+
+    @property
+    def has_rolled_back(self) -> bool:
+        """Whether a rollback has brought the configuration in force."""
+        return self.entry_in_force is not None and self.entry_in_force.how.startswith(ChangeOrigin.ROLLBACK)
+
+    def find_release(self, release: str) -> HistoryEntry | None:
+        """Return the last entry in which a release has proven itself, if any."""
+        good = (each for each in reversed(self.entries) if each.result is ConfigurationOutcome.GOOD)
+        return next((each for each in good if each.configuration.release == release), None)
 
     @property
     def entry_in_force(self) -> HistoryEntry | None:

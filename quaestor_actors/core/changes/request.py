@@ -8,6 +8,9 @@ from quaestor_actors.core.changes.verdict import Canary
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.util.data_classes import dataclass
 
+BY_OTHER_HOSTS = "the other hosts"
+"""How the history names the user when a host catches up."""
+
 
 class ChangeOrigin(StrEnum):
     """What has caused a change. The values are the words that the history stores."""

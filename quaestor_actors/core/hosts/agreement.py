@@ -1,15 +1,14 @@
 """Decides which hosts and floating members a cluster has, while the configurations of its hosts differ.
 
-Nobody can tell which of two hosts' configurations is newer: hosts number them separately, and their clocks may differ.
-But each host knows when its own configuration changes. So each host *declares* its hosts and floating agents in etcd,
-and only the difference from its previous declaration changes the agreement. A host that has missed a change has no such
-difference, so it changes nothing.
+A change of one host takes effect before the cluster wants its release. So each host *declares* its hosts and floating
+agents in etcd, and only the difference from its previous declaration changes the agreement. A host that has missed a
+change has no such difference, so it changes nothing.
 
 Hosts and agents are both *items* with a count: 1 for a listed host, and the number of members for an agent. A host may
 lower only a count that it has declared itself. A host's first declaration lowers no count, and raises none that a
-change has set. A declaration that some host has already replaced is an old one, as after a rollback; it takes nothing
-away from other hosts. A count that no listed host declares is replaced by the highest one that they declare, so hosts
-with the same configuration get exactly that configuration.
+change has set. A release that the cluster wants or has wanted (`core.hosts.releases`) is an old one, as after a
+rollback; it takes nothing away from other hosts. A count that no listed host declares is replaced by the highest one
+that they declare, so hosts with the same configuration get exactly that configuration.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ from quaestor_actors.util.records import INLINE, Key
 _HOST_KEY_PREFIX, _AGENT_KEY_PREFIX = "hosts/", "agents/"
 
 _MAX_REMEMBERED_CONFIGS_PER_HOST = 10
-"""The number of a host's earlier configurations that are remembered, to recognise a rollback."""
+"""The number of a host's earlier configurations that are remembered. 0.3.0 recognises a rollback by them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,7 +118,12 @@ class Agreement:
 
 
 def merge_host_config_into_agreement(
-    agreement: Agreement, host: str, own: DeclaredHostConfig, online_hosts: AbstractSet[str]
+    agreement: Agreement,
+    host: str,
+    own: DeclaredHostConfig,
+    online_hosts: AbstractSet[str],
+    *,
+    is_old: bool | None = None,
 ) -> Agreement:
     """Return the agreement, updated with the hosts and floating agents that one host has configured.
 
@@ -130,6 +134,7 @@ def merge_host_config_into_agreement(
         host: the host that declares.
         own: its configuration.
         online_hosts: the hosts that are online.
+        is_old: whether its release is an old one; None: some host names no release, so decide as 0.3.0 does.
     """
     before = agreement.record_by_host.get(host)
     if _HOST_KEY_PREFIX + host not in agreement.count_by_host_or_agent:
@@ -147,7 +152,7 @@ def merge_host_config_into_agreement(
     after = (
         _merge_first_host_config(agreement, host, own)
         if before is None
-        else _merge_changed_host_config(agreement, host, own, online_hosts)
+        else _merge_changed_host_config(agreement, host, own, online_hosts, is_old=is_old)
     )
     # Hosts come first, as only listed ones have a say about agents. The host that declares is the last one to go.
     items = {
@@ -175,10 +180,11 @@ def _merge_first_host_config(agreement: Agreement, host: str, own: DeclaredHostC
 
 
 def _merge_changed_host_config(
-    agreement: Agreement, host: str, own: DeclaredHostConfig, online_hosts: AbstractSet[str]
+    agreement: Agreement, host: str, own: DeclaredHostConfig, online_hosts: AbstractSet[str], *, is_old: bool | None
 ) -> Agreement:
     before, digest = agreement.record_by_host[host], _compute_host_config_digest(own)
-    is_old = any(digest in each.earlier_config_digests for each in agreement.record_by_host.values())
+    if is_old is None:
+        is_old = any(digest in each.earlier_config_digests for each in agreement.record_by_host.values())
     old, new = before.declared_config.count_by_host_or_agent, own.count_by_host_or_agent
     others = {
         name: each.count_by_host_or_agent for name, each in agreement.declared_config_by_host.items() if name != host

@@ -3,6 +3,7 @@
     quaestor/clusters/{cluster}/hosts/{host}             the host is present; under its lease
     quaestor/clusters/{cluster}/coordinator              the host that coordinates; under its lease
     quaestor/clusters/{cluster}/agreement                the hosts and floating agents: `core.hosts.agreement`
+    quaestor/clusters/{cluster}/release                  the wanted release and its predecessors: `core.hosts.releases`
     quaestor/clusters/{cluster}/slots/{agent}/{number}   the host on which a floating member is to run
     quaestor/clusters/{cluster}/claims/{agent}/{number}  the host that runs the member; under its lease
     quaestor/clusters/{cluster}/jobs/{agent}/{number}    the record of a floating job
@@ -39,6 +40,11 @@ def build_coordinator_key(cluster: str) -> str:
 def build_agreement_key(cluster: str) -> str:
     """Return the key of the hosts' agreement."""
     return f"{build_cluster_prefix(cluster)}agreement"
+
+
+def build_release_key(cluster: str) -> str:
+    """Return the key of the record of the cluster's releases."""
+    return f"{build_cluster_prefix(cluster)}release"
 
 
 def build_host_key(cluster: str, host: str) -> str:

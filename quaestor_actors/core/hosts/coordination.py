@@ -43,6 +43,7 @@ from quaestor_actors.core.hosts.grants import (
     HostLease,
     HostLeaving,
     HostOneOffSteps,
+    HostRelease,
     MemberMove,
     OneOffRunAnswer,
     RunningMembersChanged,
@@ -97,6 +98,7 @@ class HostCoordinationSettings:
     refresh_interval_s: float = 1.0
     """The interval at which the lease is renewed."""
     is_drained: bool = False
+    release: HostRelease = field(default_factory=HostRelease)
 
     @property
     def margin_s(self) -> float:
@@ -313,6 +315,7 @@ def build_placement_planner(state: CoordinationState, rules: HostCoordinationSet
         hosts=rules.hosts,
         floating_agents=rules.floating_agents,
         is_drained=rules.is_drained,
+        release=rules.release,
     )
 
 

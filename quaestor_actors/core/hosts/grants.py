@@ -1,4 +1,4 @@
-"""Defines the messages between the coordinator, the root and the agents about floating members.
+"""Defines the messages between the coordinator, the root and the agents about floating members and releases.
 
 They are kept apart from `core.hosts.coordination` to save memory: every cluster loads these few classes, but that
 module takes 0.7 MB in each actor, and only clusters with several hosts need it.
@@ -173,3 +173,25 @@ class RunningMembersChanged:
 @dataclass(frozen=True, slots=True)
 class HostLeaving:
     """The host is about to stop; its floating members stop first."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FinishedDeploy:
+    """A command has brought a release to all hosts but the absent ones."""
+
+    number: int
+    """That of the `ReleaseRecord` which the command has seen. The deploy changes no other."""
+    release: str
+    is_rollback: bool = False
+    absent_hosts: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostRelease:
+    """What one host adds to the `ReleaseRecord`."""
+
+    release: str = ""
+    """The one in force or on trial, or an empty string for a cluster without files."""
+    is_on_trial: bool = False
+    is_rollback: bool = False
+    deploy: FinishedDeploy | None = None

@@ -6,6 +6,8 @@ from quaestor_actors.core.spec import ADMIN_PORT
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
+COOKIE_FILE = "cookie"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListedHost(WireMessage):

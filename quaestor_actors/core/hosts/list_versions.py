@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from quaestor_actors.core.hosts.list_edit import HostListEdit, ListedHost
+from quaestor_actors.core.hosts.list_edit import COOKIE_FILE, HostListEdit, ListedHost
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
@@ -55,6 +55,14 @@ def record_command(versions: HostVersions, edit: HostListEdit) -> HostVersions:
     names = {name.lower() for name in (*(host.name for host in edit.added), *edit.removed)}
     edited = (each for each in versions.values() if each.name.lower() in names)
     return _update_versions(versions, (replace(each, is_for_all_hosts=True) for each in edited))
+
+
+def collect_commands(versions: HostVersions) -> HostListEdit:
+    """Return all that commands have done to the list. It belongs to the machine, so each release gets it."""
+    edited = [versions[name] for name in sorted(versions) if versions[name].is_for_all_hosts]
+    added = tuple(each.host for each in edited if each.host is not None)
+    removed = tuple(each.name for each in edited if each.host is None)
+    return HostListEdit(added=added, removed=removed, cookie_file=COOKIE_FILE if added else "")
 
 
 def merge_numbers(versions: HostVersions, others: Iterable[Collection[HostVersion]]) -> HostVersions:

@@ -20,6 +20,8 @@ def place_members(
     order: Iterable[str],
     current_placement: Mapping[Slot, str | None],
     eligible_hosts: Mapping[Slot, AbstractSet[str]] | None = None,
+    *,
+    avoided_hosts: AbstractSet[str] = frozenset(),
 ) -> dict[Slot, str]:
     """Choose a host for each floating member, leaving out the members for which there is none.
 
@@ -29,6 +31,7 @@ def place_members(
         order: All hosts in the order of the configuration. Of two equally good hosts, the first one is chosen.
         current_placement: The current placement; None: the member has to move.
         eligible_hosts: For each member, the hosts whose configuration has it; None: all have all.
+        avoided_hosts: The hosts that get a member only if no other one has it.
     """
     rank = {host: number for number, host in enumerate(order)}
     known = sorted(hosts & rank.keys(), key=rank.__getitem__)
@@ -45,6 +48,8 @@ def place_members(
         for slot in agent.slots:
             eligible = hosts if eligible_hosts is None else eligible_hosts[slot]
             candidates = [host for host in known if host in eligible or slot not in current_placement]
+            if eligible - avoided_hosts:
+                candidates = [host for host in candidates if host not in avoided_hosts]
             if slot not in placed and candidates:
                 best = placed[slot] = _choose_best_host(agent, candidates, eligible, members, load)
                 members[best] += 1

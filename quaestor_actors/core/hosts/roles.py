@@ -17,10 +17,13 @@ from quaestor_actors.core.hosts.agreement import (
 )
 from quaestor_actors.core.hosts.agreement_text import format_agreement, parse_agreement
 from quaestor_actors.core.hosts.cluster_keys import build_unchanged_conditions
+from quaestor_actors.core.hosts.grants import HostRelease
 from quaestor_actors.core.hosts.placement import place_members
+from quaestor_actors.core.hosts.releases import ReleaseRecord, declare_release, parse_release_record
 from quaestor_actors.core.hosts.step_claims import EtcdOperationsAndConditions
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import MAX_OPERATIONS, Delete, HasLease, KeyValue, Operation, Put
+from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
 
 
@@ -36,7 +39,14 @@ class PlacementPlanner:
     host: str
     hosts: tuple[str, ...]
     floating_agents: tuple[Floating, ...]
+    release: HostRelease
     is_drained: bool = False
+
+    @property
+    def releases(self) -> ReleaseRecord:
+        """The cluster's releases, as stored in etcd."""
+        found = self.entries.get(cluster_keys.build_release_key(self.cluster))
+        return ReleaseRecord() if found is None else parse_release_record(found.value)
 
     @property
     def agreement(self) -> Agreement:
@@ -80,7 +90,7 @@ class PlacementPlanner:
         return agreement.has_member(step) and step in holder.declared_config.floating_members
 
     def plan_write_announcing_this_host(self, lease: int) -> EtcdOperationsAndConditions | None:
-        """Return the etcd write that publishes this host's configuration and presence, or None.
+        """Return the etcd write that publishes this host's configuration, release and presence, or None.
 
         The presence is published only if the agreement lists the host, and the host is not drained.
         """
@@ -95,8 +105,13 @@ class PlacementPlanner:
             self.agreement,
             DeclaredHostConfig(hosts=frozenset(self.hosts), floating_agents=frozenset(self.floating_agents)),
         )
-        after = merge_host_config_into_agreement(before, self.host, own, self.online_hosts)
+        record, online = self.releases, self.online_hosts
+        is_known = record.wanted and before.declared_config_by_host.keys() <= record.running.keys()
+        is_old = self.release.release in record.releases if is_known else None
+        after = merge_host_config_into_agreement(before, self.host, own, online, is_old=is_old)
         operations: list[Operation] = []
+        if (declared := declare_release(record, self.host, self.release, listed=after.hosts, online=online)) != record:
+            operations.append(Put(key=cluster_keys.build_release_key(self.cluster), value=records.dumps(declared)))
         if key not in self.entries and self.host in after.hosts and not self.is_drained:
             operations.append(Put(key=key, value=self.host, lease=lease))
         if after is not before:
@@ -161,10 +176,15 @@ class PlacementPlanner:
         kept = {
             slot: None if self._has_host_config_removed_member(slot, host) else host for slot, host in places.items()
         }
+        # A returning host may find members placed on it, or may have been the only one for a moment.
+        differing = self.releases.differing_hosts
+        for slot, host in places.items():
+            if host in self.releases.behind and having.get(slot, set()) - differing:
+                kept[slot] = None
         order = dict.fromkeys((*self.hosts, *sorted(hosts)))
         return [
             Put(key=cluster_keys.build_member_placement_key(self.cluster, slot), value=host)
-            for slot, host in sorted(place_members(agents, hosts, order, kept, having).items())
+            for slot, host in sorted(place_members(agents, hosts, order, kept, having, avoided_hosts=differing).items())
             if places.get(slot) != host
         ]
 

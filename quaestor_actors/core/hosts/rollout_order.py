@@ -19,6 +19,7 @@ class ConfigRolloutHostOrder:
     unreachable_hosts: tuple[str, ...] = ()
     """The hosts that were named, but cannot be reached. If there are any, no host may change."""
     unknown_hosts: tuple[str, ...] = ()
+    is_for_all: bool = False
 
 
 def plan_host_rollout(requested_hosts: Iterable[str], hosts: Mapping[str, bool], *, own: str) -> ConfigRolloutHostOrder:
@@ -39,6 +40,8 @@ def plan_host_rollout(requested_hosts: Iterable[str], hosts: Mapping[str, bool],
         return ConfigRolloutHostOrder(
             ordered_hosts=tuple(name for name in everyone if hosts[name]),
             skipped_hosts=tuple(name for name in everyone if not hosts[name]),
+            unreachable_hosts=() if hosts[own] else (own,),
+            is_for_all=True,
         )
     return ConfigRolloutHostOrder(
         ordered_hosts=tuple(name for name in names if hosts.get(name)),

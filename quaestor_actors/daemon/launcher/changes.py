@@ -73,6 +73,8 @@ class ConfigurationTracker(EventSource):
         """The configuration change that is on trial, or None if the specification in force is good."""
         self._waiting_files_remark = ""
         """The remark that changed files wait for an operator, of which the history knows nothing."""
+        self.lack = ""
+        """Why this host cannot catch up with the cluster's release, if it has tried."""
 
     @property
     def why_config_files_are_not_applied(self) -> str:
@@ -203,13 +205,15 @@ class ConfigurationTracker(EventSource):
 
     # Changes
 
-    def find_earlier_entry(self, number: int) -> HistoryEntry | None:
+    def find_earlier_entry(self, number: int, release: str = "") -> HistoryEntry | None:
         """Return the history entry with a given number, or None if there is none.
 
-        Number 0 means the last good entry before the one in force.
+        Number 0 means the last good entry of `release`, or without that the last good one before the one in force.
         """
         past = self._secrets.fill_in(self.store.read())
-        return past.find_entry(number) if number else past.previous_good_entry
+        if number:
+            return past.find_entry(number)
+        return past.find_release(release) if release else past.previous_good_entry
 
     def needs_manual_apply(self, spec: ClusterSpec) -> bool:
         """Return whether configuration files that were just saved have to wait until an operator applies them."""
@@ -444,4 +448,5 @@ class ConfigurationTracker(EventSource):
             canary=str(canary or ""),
             differs=self.why_config_files_are_not_applied,
             digest=latest.configuration.digest,
+            lack=self.lack,
         )

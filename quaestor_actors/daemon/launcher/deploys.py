@@ -36,6 +36,7 @@ from quaestor_actors.core.changes.confirmation import explain_digest_mismatch
 from quaestor_actors.core.changes.planning import PlannedChange, RunningMember, plan_change, plan_rollback
 from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.changes.verdict import apply_edit_to_last_good_spec, try_parse_canary
+from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.member.state import HEALTHY_STATES
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.states import AgentPhase, ConfigurationOutcome
@@ -48,11 +49,13 @@ from quaestor_actors.daemon.launcher.configuration_source import (
 )
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.daemon.launcher.received_files import check_received_files, place_received_files
+from quaestor_actors.daemon.launcher.release_links import locate_release, point_link
 from quaestor_actors.daemon.root.running_members import describe_members
 from quaestor_actors.errors import OperationError
-from quaestor_actors.util import bounded
+from quaestor_actors.util import bounded, paths
 from quaestor_actors.util import ports as machine_ports
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.directory_names import replace_symlinks_with_targets
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.environment import PortOperations, ProcessOperations
@@ -111,6 +114,8 @@ class DeployManager(EventSource):
         self.source = source
         self.watcher = ConfigurationWatcher(source, self.request_change)
         self.queue = ChangeQueue(source, self.watcher, lambda: self.spec, callbacks.print_line)
+        self.keep_host_list: Callable[[Configuration], Configuration] = lambda each: each
+        """The function that gives an earlier configuration the hosts that commands have added and removed."""
         self._launcher = callbacks
         self._port_operations = ports
         self._process_operations: ProcessOperations = processes
@@ -168,7 +173,7 @@ class DeployManager(EventSource):
             case ForwardedRequest(request=ReloadRequest()):
                 self._handle_reload_request(message.request)
             case ForwardedRequest(request=ConfigurationRequest()):
-                self._handle_operator_request(message.request, partial(self._send_reply, message))
+                self.handle_operator_request(message.request, partial(self._send_reply, message))
             case ConfigurationTrialEnded():
                 self._apply_trial_decision(lambda: self.changes.apply_verdict(message.verdict, self.spec))
             case AgentScaled():
@@ -224,7 +229,7 @@ class DeployManager(EventSource):
                 entry=number,
                 canary=str(message.canary or ""),
             )
-            self._handle_operator_request(wanted, lambda reply: self._launcher.record_refusal(reply.refusal))
+            self.handle_operator_request(wanted, lambda reply: self._launcher.record_refusal(reply.refusal))
         elif number not in {0, latest}:
             meant = f"it is for configuration {number}, and the last one is {latest}"
             self._launcher.print_line(f"{message.step.value} by {by} is refused: {meant}")
@@ -234,13 +239,13 @@ class DeployManager(EventSource):
         else:
             self._apply_trial_decision(lambda: self.changes.abort(by))
 
-    def _handle_operator_request(
+    def handle_operator_request(
         self, wanted: ConfigurationRequest, reply: Callable[[ConfigurationReply], None]
     ) -> None:
         """Queue the request of a command or an API on any host."""
         try:
             request = self._build_request(wanted)
-        except OperationError as error:
+        except (OperationError, OSError) as error:
             reply(ConfigurationReply(request_id=wanted.request_id, refusal=str(error)))
             return
         if not self._is_stopping:
@@ -258,22 +263,26 @@ class DeployManager(EventSource):
             canary=try_parse_canary(wanted.canary),
             only_plans=wanted.only_plans,
         )
-        if wanted.goes_back or wanted.entry:
-            if (entry := self.changes.find_earlier_entry(wanted.entry)) is None:
-                which = f"configuration {wanted.entry}" if wanted.entry else "good configuration before the current one"
-                raise OperationError(f"it has no {which}")
-            request = replace(
-                request,
-                origin=ChangeOrigin.ROLLBACK,
-                detail=str(entry.number),
-                configuration=entry.configuration,
-                has_passed_trial=entry.result is ConfigurationOutcome.GOOD,
-            )
         if not self.source.files:
             raise OperationError(NO_FILES_REASON)
+        if wanted.goes_back or wanted.entry:
+            request = replace(request, origin=ChangeOrigin.ROLLBACK, detail=wanted.release, has_passed_trial=True)
+            if (entry := self.changes.find_earlier_entry(wanted.entry, wanted.release)) is not None:
+                if gone := [each for each in entry.configuration.links.values() if not paths.is_directory(each)]:
+                    raise OperationError(f"{gone[0]}, the release of configuration {entry.number}, is gone; restore it")
+                return replace(
+                    request,
+                    detail=str(entry.number),
+                    configuration=self.keep_host_list(entry.configuration),
+                    has_passed_trial=entry.result is ConfigurationOutcome.GOOD,
+                )
+            if wanted.entry or not wanted.release:
+                which = f"configuration {wanted.entry}" if wanted.entry else "good configuration before the current one"
+                raise OperationError(f"it has no {which}")
+        found = locate_release(self.source.files[0].parent, wanted.release) if wanted.release else None
         if wanted.files:
-            return replace(request, configuration=place_received_files(wanted.files, self.source.files))
-        return request
+            found = place_received_files(wanted.files, self.source.files, found)
+        return replace(request, configuration=found)
 
     def _finish_operator_request(
         self, wanted: ConfigurationRequest, request: ChangeRequest, read: ReadResult
@@ -282,25 +291,30 @@ class DeployManager(EventSource):
         reply = ConfigurationReply(request_id=wanted.request_id)
         if read.spec is None:
             return replace(reply, refusal=read.refusal)
-        received = request.configuration.files if wanted.files and request.configuration is not None else {}
-        if received and read.spec.origin is not None and (refusal := check_received_files(received, read.spec.origin)):
+        origin = read.spec.origin
+        if refusal := _check_files(wanted, request, read.spec, self.spec):
             return replace(reply, refusal=refusal)
         planned = self._plan_change(read.spec, request)
         if planned.plan.refusal is not None:
             return replace(reply, refusal=planned.plan.refusal)
         if wanted.only_plans:
-            main_file = "" if read.spec.origin is None else next(iter(read.spec.origin.files))
-            return replace(reply, plan=planned.plan, warnings=read.warnings, main_file=main_file)
+            main_file, release = ("", "") if origin is None else (next(iter(origin.files)), origin.release)
+            return replace(reply, plan=planned.plan, warnings=read.warnings, main_file=main_file, release=release)
         if wanted.digest and explain_digest_mismatch(planned.plan, wanted.digest):
             return replace(reply, refusal=OUTDATED_PLAN_REASON, plan=planned.plan, is_outdated=True)
-        if received:
-            files = {Path(name): content for name, content in received.items()}
+        if request.origin is ChangeOrigin.APPLY and (new := request.configuration) is not None:
             try:
-                bounded.write_with_timeout(self.source.files[0].parent, write_configuration_files, files)
-            except OperationError as error:
+                bounded.write_with_timeout(new.folder, _install, new)
+            except (OperationError, OSError) as error:
                 return replace(reply, refusal=str(error))
         self.queue.mark_files_as_read()
         return replace(reply, number=self.begin_change(read.spec, request, planned))
+
+    def report_lack(self, lack: str) -> None:
+        """Show in the status why this host cannot catch up. An empty text clears that."""
+        if lack != self.changes.lack:
+            self.changes.lack = lack
+            self._send_configuration_view()
 
     def _send_reply(self, message: ForwardedRequest, reply: ConfigurationReply) -> None:
         self._launcher.send_to_root(ForwardedReply(reply=reply, reply_to=message.reply_to))
@@ -414,3 +428,31 @@ class DeployManager(EventSource):
     def _send_configuration_view(self) -> None:
         if (view := self.changes.view) is not None:
             self._launcher.send_to_root(UpdateConfigurationView(view=view))
+
+
+def _check_files(wanted: ConfigurationRequest, request: ChangeRequest, spec: ClusterSpec, running: ClusterSpec) -> str:
+    """Return why the configuration that was read is not the one that an operator means, or an empty string."""
+    if (read := spec.origin) is None:
+        return ""
+    if request.origin is ChangeOrigin.ROLLBACK and running.has_other_hosts and not spec.hosts:
+        return (
+            "that configuration has no hosts; copy what you need from `quaestor history NUMBER --files`, and apply it"
+        )
+    # A cluster bears with the lack of a program that it runs already. But in another release, it is another program.
+    for lack in spec.lacks if wanted.release and running.origin and running.origin.links != read.links else ():
+        if (in_release := replace_symlinks_with_targets(lack, read.links)) != lack:
+            return in_release
+    if wanted.files and request.configuration is not None:
+        return check_received_files(request.configuration.files, read)
+    if wanted.release in {"", read.release}:
+        return ""
+    place = replace_symlinks_with_targets(read.folder, read.links)
+    return f"its files in {place} have other settings than release {wanted.release}; copy them there, or use --carry"
+
+
+def _install(new: Configuration) -> None:
+    """Write any carried files into their release, and only then point the link at it."""
+    if files := {Path(replace_symlinks_with_targets(name, new.links)): each for name, each in new.files.items()}:
+        write_configuration_files(files)
+    if new.release_link:
+        point_link(new)

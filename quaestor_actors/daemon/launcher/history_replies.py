@@ -32,9 +32,8 @@ def build_history_reply(request: HistoryRequest, history: ConfigurationHistory) 
     """Return a history with the files of the requested entry and of the one that it is compared with."""
     wanted = None if request.number is None else history.find_entry(request.number)
     compared = () if wanted is None else (wanted.number, wanted.former)
-    entries = tuple(
-        serialize_entry(each if each.number in compared else _empty_files(each)) for each in history.entries
-    )
+    shortened = (replace(each, actions=(), steps=()) if request.is_brief else each for each in history.entries)
+    entries = tuple(serialize_entry(each if each.number in compared else _empty_files(each)) for each in shortened)
     if sum(map(len, entries)) > MAX_REPLY_CHARACTERS:
         refusal = "its history is too large for a message; run `quaestor history` on that host"
         return HistoryReply(request_id=request.request_id, refusal=refusal)

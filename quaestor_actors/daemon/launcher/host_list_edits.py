@@ -129,6 +129,7 @@ class HostListEditor(EventSource):
         if planned.plan.refusal is not None:
             raise OperationError(planned.plan.refusal)
         on_disk = bounded.read_with_timeout(base.folder, _read_files, tuple(base.files))
+        on_disk |= {name: base.files[name] for name, each in base.unedited_files.items() if on_disk[name] == each}
         files = {Path(path): content for path, content in _edit_files(on_disk, request).items()}
         bounded.read_with_timeout(base.folder, require_replaceable, tuple(files))
         reply = HostListReply(request_id=request.request_id, written=tuple(map(str, files)), plan=planned.plan)

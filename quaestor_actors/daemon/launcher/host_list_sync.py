@@ -30,6 +30,8 @@ from quaestor_actors.adapters.records.host_versions_file import (
     load_host_versions,
     save_host_versions,
 )
+from quaestor_actors.core.changes.request import BY_OTHER_HOSTS
+from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.hosts import list_versions
 from quaestor_actors.core.hosts.list_edit import HostListEdit
 from quaestor_actors.core.hosts.list_versions import HostVersions
@@ -66,6 +68,12 @@ class HostListSync(EventSource):
         self._compare_at: float | None = None
         self._attempts_left = 0
         self._missed_edit_refusal = ""
+        deploys.keep_host_list = self._keep_host_list
+
+    def _keep_host_list(self, configuration: Configuration) -> Configuration:
+        from quaestor_actors.config.host_edits import keep_host_list  # noqa: PLC0415 - each actor would carry YAML
+
+        return keep_host_list(configuration, list_versions.collect_commands(self._record_own_list()))
 
     @property
     def wake_at(self) -> float | None:
@@ -110,7 +118,7 @@ class HostListSync(EventSource):
         edit = list_versions.find_missed_edit(versions, others, own=reply.own)
         if edit != HostListEdit():
             self._compare_at = None
-            request = HostListRequest(request_id="", edit=edit, by="the other hosts")
+            request = HostListRequest(request_id="", edit=edit, by=BY_OTHER_HOSTS)
             self._editor.begin_edit(request, partial(self._finish_missed_edit, edit))
 
     def _finish_missed_edit(self, edit: HostListEdit, result: HostListReply) -> None:
@@ -141,7 +149,8 @@ class HostListSync(EventSource):
             # A rollback leaves the files as they are, so it is no reason for other hosts to edit theirs.
             return self._versions
         good = spec if changes.change is None else changes.change.previous_spec or spec
-        return self._save(list_versions.record_own_list(self._versions, good.hosts))
+        # The command that adds the second host gets its reply before the verdict.
+        return self._save(list_versions.record_own_list(self._versions, (good if good.has_other_hosts else spec).hosts))
 
     def _save(self, versions: HostVersions) -> HostVersions:
         if versions and versions != self._versions:

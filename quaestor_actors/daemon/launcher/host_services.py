@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from quaestor_actors.daemon.launcher.catch_up import ReleaseCatchUp
 from quaestor_actors.daemon.launcher.cookie_changes import CookieChanger
 from quaestor_actors.daemon.launcher.deploys import DeployManager
 from quaestor_actors.daemon.launcher.event_source import EventSource
@@ -19,7 +20,7 @@ from quaestor_actors.daemon.launcher.port_probes import PortProbeServer
 def create_host_services(
     host: HostSetup, deploys: DeployManager, send_to_root: Callable[[object], None], print_line: Callable[[str], None]
 ) -> list[EventSource]:
-    """Return the parts that follow the list of hosts, and that answer each `LauncherRequest`."""
+    """Return the parts that follow the release and the list of hosts, and that answer each `LauncherRequest`."""
     logs, editor = host.directories.logs, HostListEditor(deploys, print_line)
     return [
         CookieChanger(host, print_line),
@@ -27,6 +28,7 @@ def create_host_services(
         LeaveHandler(lambda: deploys.running_spec, send_to_root, print_line),
         PortProbeServer(lambda: deploys.running_spec),
         HistoryServer(deploys.changes.store.read),
+        ReleaseCatchUp(deploys, print_line),
         editor,
         HostListSync(deploys, editor, logs, send_to_root, print_line),
     ]

@@ -14,24 +14,30 @@ from quaestor_actors.core.configuration import (
 )
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded
-from quaestor_actors.util.directory_names import read_symlinks
+from quaestor_actors.util.directory_names import read_symlinks, replace_symlinks_with_targets
 
 _TRANSFERABLE_FILES = (CLUSTER_FILE, LOAD_BALANCER_FILE)
 
 
-def place_received_files(carried: tuple[tuple[str, bytes], ...], own: tuple[Path, ...]) -> Configuration:
+def place_received_files(
+    carried: tuple[tuple[str, bytes], ...], own: tuple[Path, ...], release: Configuration | None
+) -> Configuration:
     """Return the configuration that this host would have with the files of another. Nothing is written to disk.
 
     Args:
         carried: the files from another host, by name.
         own: the files of this host, the leading one first; some may not exist.
+        release: the result of `locate_release`.
 
     Raises:
         OperationError: a name is not that of a configuration file.
     """
-    files = bounded.read_with_timeout(own[0], _merge_files, carried, own)
-    contents = {str(file): content for file, content in files.items()}
-    return Configuration(files=contents, folder=str(own[0].parent), links=read_symlinks(own[0].parent))
+    folder = own[0].parent
+    links = read_symlinks(folder) if release is None else release.links
+    real = Path(replace_symlinks_with_targets(str(folder), links))
+    files = bounded.read_with_timeout(own[0], _merge_files, carried, tuple(real / file.name for file in own))
+    contents = {str(folder / file.relative_to(real)): content for file, content in files.items()}
+    return Configuration(files=contents, folder=str(folder), links=links)
 
 
 def _merge_files(carried: tuple[tuple[str, bytes], ...], own: tuple[Path, ...]) -> dict[Path, bytes]:

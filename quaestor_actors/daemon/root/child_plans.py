@@ -37,13 +37,14 @@ from quaestor_actors.actors.messages.registry import StartRegistry
 from quaestor_actors.actors.messages.supervision import ActorIdentity, StartCarrier
 from quaestor_actors.actors.messages.user_actor import StartUserActor
 from quaestor_actors.actors.registry.registry_actor import CarriedRegistryActor, RegistryActor
+from quaestor_actors.core.agent.one_off import StepHold
 from quaestor_actors.core.agent.rules import build_member_rules
 from quaestor_actors.core.agent.state import Dependencies, MovedMemberState
 from quaestor_actors.core.alerts.links import list_page_addresses
 from quaestor_actors.core.changes.progress import ChangeProgress, extract_settings_for_all_agents
 from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.etcd.agent import derive_quota_settings, find_managed_etcd
-from quaestor_actors.core.hosts.grants import MemberMove, OneOffRunPermission
+from quaestor_actors.core.hosts.grants import HostRelease, MemberMove, OneOffRunPermission
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.shared_agents import list_unshared_agents
@@ -133,6 +134,8 @@ class ChildActorPlanner:
         self._planned_supervisors: set[str] = set()
         """The supervisors whose last plans still hold."""
         self._member_count = 0
+        self.release = HostRelease()
+        self.step_hold: StepHold | None = None
         """The number of members on this host, all of which share one carrier, one prober and the CPUs."""
         self._affected_agents: set[str] = set()
         """The agents whose plans may have changed with the specification."""
@@ -292,6 +295,7 @@ class ChildActorPlanner:
             xds_control_plane=self._control_plane,
             host=self.spec.host,
             one_off_step_permission=self.one_off_step_permissions.get(agent.agent_type, OneOffRunPermission()),
+            step_hold=self.step_hold if self._is_one_off(agent) else None,
             reason_to_delay_starts=self.changes.start_delay_reasons_by_agent.get(agent.agent_type)
             or self.restart_holds.get(agent.agent_type, ""),
             is_drained=self.drain is not None if agent.floating is None else is_moving_job,
@@ -492,6 +496,7 @@ class ChildActorPlanner:
             hosts=tuple(host.name for host in self.spec.hosts),
             floating_agents=self.placeable_agents,
             is_drained=self.drain is not None,
+            release=self.release,
             store=self.spec.stores[0],
             directory=self.start.state_directory,
         )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.base import ProcessActor
@@ -43,6 +43,8 @@ class RootContext(ProcessActor):
     """Each member as its supervisor last reported it, even if that supervisor no longer responds."""
     floating: FloatingAgentManager | None = None
     """The part for floating agents, or None until the cluster has one, or a coordinator."""
+    on_spec_changed: Callable[[], None]
+    """What to call when the plans have a new specification, before the supervisors get it."""
     has_unpublished_changes = False
     """Whether the tree has changed since it was last published to the launcher, coordinator and registry."""
 

@@ -21,6 +21,7 @@ from quaestor_actors.core.hosts.floating import (
     parse_floating_member_names,
 )
 from quaestor_actors.core.hosts.grants import (
+    FinishedDeploy,
     FloatingMemberGrant,
     HostLeaving,
     HostOneOffSteps,
@@ -164,6 +165,11 @@ class FloatingAgentManager:
         }
         self._set_moves({**self._plans.moves, **new})
 
+    def record_deploy(self, deploy: FinishedDeploy) -> None:
+        """Have the coordinator write a command's result as soon as it can, unless this host changes before that."""
+        self._plans.release = replace(self._plans.release, deploy=deploy)
+        self._configure_coordinator(self._children.find_address(COORDINATOR))
+
     def on_drain_changed(self) -> None:
         """Notify the coordinator that the host was drained or undrained, and cancel the moves that still wait."""
         self._set_moves({})
@@ -201,6 +207,7 @@ class FloatingAgentManager:
                 floating_agents=self._plans.placeable_agents,
                 etcd_endpoints=spec.stores[0].endpoints,
                 is_drained=self._plans.drain is not None,
+                release=self._plans.release,
             )
             self._root.send(coordinator, settings)
 

@@ -20,6 +20,7 @@ from quaestor_actors.core.states import AgentPhase
 from quaestor_actors.core.wire_message import fill_missing_fields
 from quaestor_actors.daemon.root.agent_order import retry_awaited_steps
 from quaestor_actors.daemon.root.context import RootContext
+from quaestor_actors.daemon.root.releases import ReleaseFollower
 from quaestor_actors.daemon.root.running_members import describe_members
 from quaestor_actors.daemon.root.spec_applier import apply_spec, update_agent_wait_reasons
 from quaestor_actors.daemon.root.view import TreeViewBuilder
@@ -32,8 +33,8 @@ class Reconfigurer:
     each further step of the change when it is due.
     """
 
-    def __init__(self, root: RootContext, view: TreeViewBuilder) -> None:
-        self._root, self._view = root, view
+    def __init__(self, root: RootContext, view: TreeViewBuilder, releases: ReleaseFollower) -> None:
+        self._root, self._view, self._releases = root, view, releases
         self._last_received_agents = root.changes.desired_spec.agents
         self._reload_message_count = 0
         """The number of `ApplyClusterSpec` messages, each with a configuration, that the launcher has sent the root."""
@@ -62,6 +63,7 @@ class Reconfigurer:
             if found.refusal is not None:
                 return
             if not found.actions:
+                self._releases.is_confirmed = True
                 retry_awaited_steps(self._root)
         apply_spec(self._root, message.spec, message.change)
 

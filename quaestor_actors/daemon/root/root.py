@@ -12,7 +12,7 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentChanged
 from quaestor_actors.actors.messages.balancer import BalancerChanged
-from quaestor_actors.actors.messages.configuration import ConfigurationRequest
+from quaestor_actors.actors.messages.configuration import ConfigurationRequest, RecordDeployRequest
 from quaestor_actors.actors.messages.coordinator import CoordinationReported
 from quaestor_actors.actors.messages.host_drain import DrainRequest, RunningCallsRequest
 from quaestor_actors.actors.messages.hosts import (
@@ -21,6 +21,7 @@ from quaestor_actors.actors.messages.hosts import (
     HostsChanged,
     HostsRequest,
     LauncherRequest,
+    MaintenanceReply,
 )
 from quaestor_actors.actors.messages.keeper import EtcdUnavailabilityReported, RestartEtcd
 from quaestor_actors.actors.messages.launcher import (
@@ -79,6 +80,7 @@ from quaestor_actors.daemon.root.member_views import MemberViews
 from quaestor_actors.daemon.root.offer_inquiries import OfferRequestAggregator
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
 from quaestor_actors.daemon.root.reconfigurer import Reconfigurer
+from quaestor_actors.daemon.root.releases import ReleaseFollower
 from quaestor_actors.daemon.root.signal_requests import forward_signal
 from quaestor_actors.daemon.root.silences import SilenceKeeper
 from quaestor_actors.daemon.root.view import TreeViewBuilder
@@ -116,7 +118,9 @@ class RootSupervisor(RootContext):
         self._commands = MemberCommandSender(self)
         self._offers = OfferRequestAggregator(self)
         self._signals: ChildInquiries[SignalReply] = ChildInquiries(self)
-        self._reconfigurer = Reconfigurer(self, self._view)
+        self._releases = ReleaseFollower(self)
+        self.on_spec_changed = self._releases.on_spec_changed
+        self._reconfigurer = Reconfigurer(self, self._view, self._releases)
         self._feed = StatusFeed(self, self._view)
         self._drain = HostDrainKeeper(self)
         self._silences = SilenceKeeper(self, self._view)
@@ -166,6 +170,9 @@ class RootSupervisor(RootContext):
                 self.send(sender, answer_member_settings_request(message, self.plans, self.members))
             case ReloadRequest() | ConfigurationRequest() | LauncherRequest():
                 operator_requests.forward_to_launcher(self, message, sender)
+            case RecordDeployRequest() if self.floating:
+                self.floating.record_deploy(message.deploy)
+                self.send(sender, MaintenanceReply(request_id=message.request_id))
             case DrainRequest():
                 self.note_change()
                 self.send(sender, self._drain.handle_request(message))
@@ -210,6 +217,7 @@ class RootSupervisor(RootContext):
                 # A change may be waiting for floating members to be placed.
                 self.note_change()
                 self.floating.handle_coordinator_message(message)
+                self._releases.on_report(message.view)
             case CheckAgentOffersRequest() | OffersRequest() | OffersReply():
                 self._offers.handle_offer_request_or_reply(message, sender)
             case FindActor():

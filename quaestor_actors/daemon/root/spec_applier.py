@@ -48,6 +48,7 @@ def apply_spec(
     with_new_waits = update_agent_wait_reasons(root)
     root.pending_commands.drop_commands_of_removed_supervisors(root.plans.agents)
     root.children.reconfigure(*root.plans.take_changed_plans())
+    root.on_spec_changed()
     affected = root.plans.take_agents_affected_by_spec()
     root.send_agent_plans(sorted(affected | with_new_waits), scaled_by=by)
     replace_changed_actors(root, actors_before)

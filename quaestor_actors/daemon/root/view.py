@@ -265,6 +265,7 @@ class TreeViewBuilder:
             registry=self._last_registry_report,
             reloads=self.configuration_reload_count,
             configuration=spec.digest,
+            release=spec.release,
             scaled=tuple(agent for agent, _ in spec.scaled),
             version=self._package_version,
             drain=self._root.plans.drain,

@@ -6,12 +6,11 @@ import os
 import socket
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final
 
 from quaestor_actors.actors.messages.joining import JoinTokenRequest
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME
-from quaestor_actors.core.hosts.list_edit import HostListEdit, ListedHost
+from quaestor_actors.core.hosts.list_edit import COOKIE_FILE, HostListEdit, ListedHost
 from quaestor_actors.core.location import split_address
 from quaestor_actors.core.spec import ADMIN_PORT
 from quaestor_actors.core.states import HostConnectionState
@@ -32,8 +31,6 @@ from quaestor_actors.transport.running_clusters import load_cluster_cookie
 from quaestor_actors.util.atomic_file import sync_directory, write_atomically
 from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.paths import make_absolute
-
-_COOKIE_FILE: Final = "cookie"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,7 +58,7 @@ def admit_host(cluster: RunningCluster, options: AdmissionOptions, run: CommandR
         new = _describe_new_host(hosts, cluster.own_host, options)
         if new.name in hosts and is_reachable(hosts[new.name]):
             return None
-        edit = HostListEdit(added=(new,), cookie_file=_COOKIE_FILE)
+        edit = HostListEdit(added=(new,), cookie_file=COOKIE_FILE)
         change = HostListChange(cluster=cluster, edit=edit, subject=new.name, run=run)
         for name in change.check():
             ask_launcher(cluster, name, JoinTokenRequest(request_id="", host=new.name))
@@ -103,7 +100,7 @@ def _add_second_host(cluster: RunningCluster, options: AdmissionOptions, run: Co
     own_name = record.configured_host_name or own[0].name
     if own_name.lower() == new.name.lower():
         raise ConflictError(f"{own_name} is the name of this machine; give the new host another one")
-    edit = HostListEdit(added=(*own, new), cookie_file=_COOKIE_FILE)
+    edit = HostListEdit(added=(*own, new), cookie_file=COOKIE_FILE)
     change = HostListChange(cluster=cluster, edit=edit, subject=new.name, run=run, own_name=own_name)
     created = _create_cookie_file(Path(record.configuration), load_cluster_cookie(cluster.directory, record))
     try:
@@ -145,7 +142,7 @@ def _describe_this_machine(new: ListedHost, options: AdmissionOptions) -> Listed
 def _create_cookie_file(main: Path, cookie: bytes) -> Path | None:
     """Write the cookie where the configuration will name it, and return that file; None: it exists already."""
     try:
-        name = read_cluster_setting(main, main.read_bytes(), "cookieFile", os.environ) or _COOKIE_FILE
+        name = read_cluster_setting(main, main.read_bytes(), "cookieFile", os.environ) or COOKIE_FILE
         file = Path(make_absolute(main.parent / name))
         if os.path.lexists(file):
             return None

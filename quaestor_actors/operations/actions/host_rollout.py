@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import replace
+from dataclasses import field, replace
 
-from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
+from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest, RecordDeployRequest
+from quaestor_actors.actors.messages.hosts import MaintenanceReply
 from quaestor_actors.actors.messages.view import ConfigurationView, TreeView
 from quaestor_actors.core.changes.confirmation import (
     compute_plan_digest,
@@ -14,15 +16,18 @@ from quaestor_actors.core.changes.confirmation import (
 )
 from quaestor_actors.core.changes.plan import CANARY_ACTION_SUBJECT, ChangePlan
 from quaestor_actors.core.changes.request import ChangeOrigin
+from quaestor_actors.core.changes.rollback_target import Histories
 from quaestor_actors.core.changes.verdict import try_parse_canary
-from quaestor_actors.core.hosts.rollout_order import plan_host_rollout
+from quaestor_actors.core.hosts.grants import FinishedDeploy
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import (
     ConfigurationOutcome,
     PlanActionKind,
 )
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster, explain_unreachable_host
+from quaestor_actors.operations.actions.trial import PromoteOrAbortDecision, submit_decision
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
+from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.waiting.goals import build_plan_goals
 from quaestor_actors.operations.waiting.outcome import (
     FAILED_CONFIG_OUTCOMES,
@@ -30,10 +35,13 @@ from quaestor_actors.operations.waiting.outcome import (
     RequestedChange,
     explain_why_canary_is_too_late,
 )
+from quaestor_actors.operations.waiting.polling import watch_hosts
 from quaestor_actors.util.data_classes import dataclass
 
 CONFIG_READ_TIMEOUT_S = 35.0
 """The seconds within which a launcher reads its configuration, or gives up."""
+RECORD_TIMEOUT_S = 15.0
+"""The seconds for which a deploy waits until etcd names its release."""
 MAX_CHANGE_REQUEST_ATTEMPTS = 3
 """The maximum number of attempts to start a change on a host that keeps answering that its plan is outdated.
 
@@ -63,37 +71,21 @@ class HostRollout:
     """The request to change the configuration, which is sent to each host."""
     host_order: tuple[str, ...] = (LOCAL_HOST_PLACEHOLDER,)
     """The hosts that get the request, in order."""
-    skipped_hosts: tuple[str, ...] = ()
+    skipped_hosts: Mapping[str, str] = field(default_factory=dict)
     """The hosts that are skipped, each with the reason."""
+    histories: Histories = field(default_factory=dict)
+    """Those of the hosts at the start, if the rollout is for all hosts."""
+    entries: Mapping[str, int] = field(default_factory=dict)
+    """In a rollback of all hosts: each host's number for the release, or 0 if it has never run that."""
+    base_release: str = ""
+    """In a deploy to all hosts: the release to which they return if it fails."""
+    promotion: PromoteOrAbortDecision | None = None
+    """What this host does instead of the request."""
 
-
-def begin_host_rollout(cluster: RunningCluster, host_names: str, request: ConfigurationRequest) -> HostRollout:
-    """Return a rollout to the hosts that an operator has named.
-
-    Args:
-        cluster: the running cluster.
-        host_names: the hosts with commas between them, or `all`.
-        request: the request for each host.
-
-    Raises:
-        ConflictError: there is no such host.
-        OperationError: a named host cannot be reached.
-    """
-    own = cluster.own_host
-    if not own:
-        raise ConflictError(f"the cluster {cluster.name!r} has no other hosts; name none")
-    hosts = cluster.fetch_hosts()
-    chosen = plan_host_rollout(host_names.split(","), {name: host.is_current for name, host in hosts.items()}, own=own)
-    if chosen.unknown_hosts:
-        raise ConflictError(f"there is no host {chosen.unknown_hosts[0]!r}; the hosts are {', '.join(hosts)}")
-    if chosen.unreachable_hosts:
-        raise OperationError(f"{explain_unreachable_host(hosts[chosen.unreachable_hosts[0]])}; nothing was done")
-    return HostRollout(
-        cluster=cluster,
-        host_order=chosen.ordered_hosts,
-        skipped_hosts=tuple(explain_unreachable_host(hosts[name]) for name in chosen.skipped_hosts),
-        request=replace(request, by=f"{request.by} on {own}"),
-    )
+    @property
+    def release(self) -> str:
+        """The release that the whole cluster gets, if the rollout is for all hosts."""
+        return self.request.release if self.histories else ""
 
 
 def ask_for_plans(rollout: HostRollout) -> dict[str, ConfigurationReply]:
@@ -134,21 +126,55 @@ def check_confirmed_plan_digest(rollout: HostRollout, plans: Mapping[str, Change
 
 
 def roll_out(rollout: HostRollout, begin: Callable[[str], RequestedChange]) -> Iterator[RequestedChange]:
-    """Begin the change on one host after the other, and yield what to wait for. The caller stops at the first failure.
+    """Begin the change on one host after the other, and yield what to wait for.
 
-    Raises:
-        OperationError: a host was left out.
+    The caller stops at the first failure, and follows `take_back`. Otherwise it calls `finish_rollout`.
     """
     changes = []
     for host in rollout.host_order:
         changes.append(begin(host))
-        yield changes[-1]
+        # A member that is broken in every release must not keep the other hosts from going back.
+        yield ignore_untouched_members(changes[-1]) if rollout.entries else changes[-1]
     # A later host may be the coordinator, and have placed new floating members on an earlier one.
-    yield from changes[:-1]
+    yield from changes if rollout.entries else changes[:-1]
+
+
+def ignore_untouched_members(change: RequestedChange) -> RequestedChange:
+    """Return a change that is complete even if members that it does not replace fail."""
+    wanted = change.configuration
+    return replace(change, configuration=wanted and replace(wanted, must_untouched_members_serve=False))
+
+
+def finish_rollout(rollout: HostRollout) -> None:
+    """Have etcd name the release that all hosts now run.
+
+    Raises:
+        OperationError: a host was left out.
+    """
+    is_recorded = rollout.release and _record_release(rollout)
     if rollout.skipped_hosts:
-        raise OperationError(
-            "not all hosts have the configuration; repeat this for the skipped hosts when they are back"
+        remedy = "the skipped hosts catch up if they have the release" if is_recorded else "repeat this"
+        raise OperationError(f"not all hosts have the configuration; {remedy} when they are back")
+
+
+def _record_release(rollout: HostRollout) -> bool:
+    absent, deploy = frozenset(rollout.skipped_hosts), None
+    for look in watch_hosts(lambda: rollout.cluster, time.monotonic() + RECORD_TIMEOUT_S, only_here=True):
+        if not look.hosts or (tree := look.hosts[LOCAL_HOST_PLACEHOLDER].tree) is None:
+            continue
+        if (view := tree.coordination) is None or tree.release != rollout.release:
+            return False
+        if (number := view.release_number) is None or (deploy is not None and deploy.number == number):
+            continue
+        if rollout.release in view.releases[-1:] and (deploy is not None or not absent):
+            return True
+        deploy = FinishedDeploy(
+            number=number, release=rollout.release, is_rollback=rollout.request.goes_back, absent_hosts=absent
         )
+        request = RecordDeployRequest(request_id="", deploy=deploy)
+        rollout.cluster.ask(request, MaintenanceReply, timeout_s=RECORD_TIMEOUT_S)
+    emit_remark(f"etcd has not recorded release {rollout.release} within {RECORD_TIMEOUT_S:g} s")
+    return False
 
 
 def request_host_config_change(
@@ -168,12 +194,14 @@ def request_host_config_change(
         OutdatedPlanError: its plan has changed meanwhile.
         ConflictError: a canary comes too late.
     """
+    if rollout.promotion is not None and host == rollout.cluster.own_host:
+        return submit_decision(rollout.cluster, rollout.promotion, by=rollout.request.by)
     plan = confirmed_plan
     if is_binding and rollout.request.canary:
         # A canary must know whether the change has begun meanwhile.
         plan = _fetch_plan_and_check_unchanged(rollout, host, confirmed_plan)
     for _ in range(MAX_CHANGE_REQUEST_ATTEMPTS):
-        before = rollout.cluster.fetch_hosts(only_here=not host)[host].tree
+        before = rollout.cluster.fetch_hosts(only_here=not host, timeout_s=CONFIG_READ_TIMEOUT_S)[host].tree
         _reject_canary_if_rollout_is_ahead(rollout.request, plan, before)
         reply = _send_config_request_to_hosts(
             rollout, (host,), replace(rollout.request, digest=plan.digest if is_binding else "")
@@ -255,7 +283,8 @@ def _send_config_request_to_hosts(
 
     If a host refuses or does not answer, the field `refusal` of its reply says why.
     """
-    views, replies = rollout.cluster.ask_hosts(dict.fromkeys(hosts, request), timeout_s=CONFIG_READ_TIMEOUT_S)
+    requests = {host: replace(request, entry=rollout.entries.get(host, request.entry)) for host in hosts}
+    views, replies = rollout.cluster.ask_hosts(requests, timeout_s=CONFIG_READ_TIMEOUT_S)
     for host in hosts:
         reply = replies.get(host) or ConfigurationReply(request_id="", refusal=views[host].reason or "does not answer")
         replies[host] = replace(reply, refusal=reply.refusal or (reply.plan and reply.plan.refusal) or "")

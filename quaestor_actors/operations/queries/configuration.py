@@ -35,6 +35,7 @@ from quaestor_actors.util.directory_names import (
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.records.launchers import LaunchedCluster
+    from quaestor_actors.config.loaded import LoadedClusterConfig
 
 REAP_TIMEOUT_S = 1.0
 FILE_OR_NAME_LOOKUP_TIMEOUT_S = 4.0
@@ -368,15 +369,16 @@ def read_cluster_config(
 
     found = _find_config_directory(directory, CLUSTER_FILE, previous)
     environ = os.environ if environ is None else environ
-    loaded = load_cluster(
+    load = partial(
+        load_cluster,
         found,
         environ=environ,
         host=host,
         is_tolerant=is_tolerant,
-        previous=previous,
         find_in_force=_find_config_in_force,
         find_running_host=find_running_host,
     )
+    loaded = load(previous=previous) if previous and previous.files else _load_with_host_list(load, previous)
     return ConfigurationReadResult(
         spec=loaded.spec,
         watched_files=list_files_to_watch(loaded.files, CLUSTER_FILE, LOAD_BALANCER_FILE),
@@ -384,6 +386,47 @@ def read_cluster_config(
         warnings=loaded.warnings,
         configuration=loaded.configuration,
     )
+
+
+def _load_with_host_list(load: Callable[..., LoadedClusterConfig], links: Configuration | None) -> LoadedClusterConfig:
+    """Load the files on the disk. Those of a release get the hosts that commands have added and removed."""
+    try:
+        loaded = load(previous=links)
+    except ConfigError as error:
+        # The release may not even list this host.
+        if not error.cluster or (edited := _edit_host_list(error.read, error.cluster)) is None:
+            raise
+    else:
+        if (edited := _edit_host_list(loaded.configuration, loaded.spec.name)) is None:
+            return loaded
+    loaded = load(previous=replace(edited, digest=""))
+    hosts = ", ".join(each.name for each in loaded.spec.hosts)
+    warning = f"{loaded.files[0]}: the hosts are {hosts}, as `quaestor hosts admit` and `hosts remove` have left them"
+    return replace(loaded, warnings=(*loaded.warnings, warning))
+
+
+def _edit_host_list(read: Configuration, cluster: str) -> Configuration | None:
+    if not read.release_link:
+        return None
+    from quaestor_actors.adapters.records import runtime_directory
+    from quaestor_actors.adapters.records.host_versions_file import HOST_VERSIONS_FILE_NAME, load_host_versions
+    from quaestor_actors.config.host_edits import keep_host_list
+    from quaestor_actors.core.hosts.list_versions import collect_commands
+
+    runtime = runtime_directory.find_runtime_base_directory(os.environ) / cluster
+    try:
+        versions = load_host_versions(
+            runtime_directory.find_log_directory(os.environ, runtime) / HOST_VERSIONS_FILE_NAME
+        )
+    except (OSError, ValueError):
+        # The launcher reports that, and takes the list from the other hosts.
+        return None
+    try:
+        edited = keep_host_list(read, collect_commands(versions or {}))
+    except OperationError as error:
+        fault = ConfigFault(file=next(iter(read.files)), line=0, column=0, path="hosts", message=str(error))
+        raise ConfigError((fault,), configuration=read) from error
+    return None if edited is read else edited
 
 
 def _name_on_disk(files: Sequence[Path], previous: Configuration | None) -> tuple[Path, ...]:

@@ -248,14 +248,16 @@ class RunningCluster:
         assert copy.tree is not None  # noqa: S101 - the reply builds on the version in the request
         return copy.tree
 
-    def fetch_hosts(self, *, only_here: bool = False, wait_s: float = 0.0) -> dict[str, HostView]:
+    def fetch_hosts(
+        self, *, only_here: bool = False, wait_s: float = 0.0, timeout_s: float | None = None
+    ) -> dict[str, HostView]:
         """Return all hosts by name, each with its current or last known tree.
 
         With `only_here`, return this one alone, as `LOCAL_HOST_PLACEHOLDER`. `wait_s` is the time to wait for a change,
-        which must be well below the time for an answer.
+        which must be well below `timeout_s`, the time for an answer.
         """
         request = StatusRequest(request_id="", wait_s=wait_s)
-        hosts, _ = self.ask_hosts({LOCAL_HOST_PLACEHOLDER: request} if only_here else request)
+        hosts, _ = self.ask_hosts({LOCAL_HOST_PLACEHOLDER: request} if only_here else request, timeout_s=timeout_s)
         if LOCAL_HOST_PLACEHOLDER not in hosts and hosts[self.own_host].tree is None:
             raise NotRunningError(f"the cluster {self.name!r} does not answer on this host")
         return hosts

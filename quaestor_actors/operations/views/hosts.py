@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from quaestor_actors.actors.messages.view import HostView
+from quaestor_actors.actors.release_differences import is_on_trial
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.states import (
     MemberState,
@@ -106,8 +107,16 @@ def build_hosts_listing(status: ClusterStatus) -> OutputListing[HostRow]:
         rows=rows,
         document=document,
         header_lines=differences,
-        remarks=() if rows else (f"the cluster {status.tree.cluster!r} runs on this machine alone",),
+        remarks=_describe_common_release(status)
+        if rows
+        else (f"the cluster {status.tree.cluster!r} runs on this machine alone",),
     )
+
+
+def _describe_common_release(status: ClusterStatus) -> tuple[str, ...]:
+    trees, release = status.current_trees.values(), status.tree.release
+    is_common = release and all(tree.release == release and not is_on_trial(tree) for tree in trees)
+    return (f"all hosts that answer run release {release}",) if is_common else ()
 
 
 def _build_row(host: HostView, coordinator: str | None) -> HostRow:

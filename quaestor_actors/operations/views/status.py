@@ -17,7 +17,6 @@ from quaestor_actors.actors.messages.view import (
     UNKNOWN_MEMBER_STATE,
     ActorView,
     AgentView,
-    ConfigurationView,
     CoordinationView,
     HostView,
     LoadView,
@@ -29,6 +28,7 @@ from quaestor_actors.actors.messages.view import (
     describe_error_rate,
 )
 from quaestor_actors.actors.problems import find_problems
+from quaestor_actors.actors.release_differences import find_release_differences
 from quaestor_actors.core.alerts.silences import list_silences_in_force
 from quaestor_actors.core.diagnosis.remedies import suggest_etcd_remedy
 from quaestor_actors.core.duration import format_duration
@@ -53,7 +53,6 @@ from quaestor_actors.core.states import (
 )
 from quaestor_actors.operations.views import jobs
 from quaestor_actors.operations.views.changes import (
-    CONFIG_OUTCOMES_DURING_TRIAL,
     format_config_change_lines,
 )
 from quaestor_actors.operations.views.fields import (
@@ -111,7 +110,6 @@ NO_LOADS_WARNING = "balancer: does not answer, so loads and error rates may be m
 MIN_RATE_FOR_ERRORS_COLUMN = 0.001
 """The lowest error rate at which a table shows its ERRORS column."""
 
-CONFIG_MISMATCH_ADVICE = "run `quaestor apply --hosts all --carry` on the host with the right one"
 
 _ETCD_OUTAGE_CONSEQUENCES: dict[str, str] = {
     StoreConnectionState.CONNECTING: "",
@@ -607,11 +605,11 @@ def list_floating_placement_warnings(view: CoordinationView | None) -> list[str]
     ]
 
 
-# Differences between the hosts of one cluster: configuration, version, agents scaled by hand.
+# Differences between the hosts of one cluster: release, version, agents scaled by hand.
 
 
 def describe_host_differences(hosts: Sequence[HostView]) -> tuple[str, ...]:
-    """Describe how the answering hosts differ in configuration, version or manual scaling.
+    """Describe how the answering hosts differ in release, version or manual scaling.
 
     Usually they do not differ, and the result is empty.
 
@@ -620,31 +618,15 @@ def describe_host_differences(hosts: Sequence[HostView]) -> tuple[str, ...]:
     """
     trees = collect_current_trees(hosts)
     return (
-        *_describe_config_differences(trees),
+        *find_release_differences(trees).values(),
         *_describe_host_version_differences(trees),
         *_describe_manual_scaling(trees),
     )
 
 
-def _is_on_trial(change: ConfigurationView | None) -> bool:
-    return change is not None and change.result in CONFIG_OUTCOMES_DURING_TRIAL and change.former is not None
-
-
-def _describe_config_differences(trees: dict[str, TreeView]) -> list[str]:
-    # A host that tries another configuration differs on purpose, until that is over.
-    decided = {name: each for name, each in trees.items() if not _is_on_trial(each.change)}
-    usual, *others = _group_hosts_by_value(decided, lambda tree: tree.configuration) or [[]]
-    if others and len(usual) == 1:
-        return [f"{_join_names(list(decided))} have different configurations: {CONFIG_MISMATCH_ADVICE}"]
-    return [
-        f"{_join_names(names)} {'has' if len(names) == 1 else 'have'} another configuration than "
-        f"{_join_names(usual)}: {CONFIG_MISMATCH_ADVICE}"
-        for names in others
-    ]
-
-
 def _describe_host_version_differences(trees: dict[str, TreeView]) -> list[str]:
-    groups = _group_hosts_by_value(trees, lambda tree: tree.version)
+    versions = Counter(tree.version for tree in trees.values() if tree.version).most_common()
+    groups = [[name for name, tree in trees.items() if tree.version == version] for version, _ in versions]
     if len(groups) < 2:  # noqa: PLR2004 - one or none is no difference
         return []
     parts = [
@@ -660,18 +642,6 @@ def _describe_manual_scaling(trees: dict[str, TreeView]) -> list[str]:
         for name, tree in trees.items()
         if tree.scaled
     ]
-
-
-def _group_hosts_by_value(trees: dict[str, TreeView], by: Callable[[TreeView], str]) -> list[list[str]]:
-    """Group host names by a value from their status, with the largest group first.
-
-    Hosts whose value is empty are left out.
-    """
-    found: dict[str, list[str]] = {}
-    for name, tree in trees.items():
-        if value := by(tree):
-            found.setdefault(value, []).append(name)
-    return sorted(found.values(), key=len, reverse=True)
 
 
 def _join_names(names: Sequence[str]) -> str:

@@ -165,6 +165,10 @@ class CoordinationDocument(TypedDict):
     """The hosts, present or in this host's configuration, that are not among the agreed ones. They have no role."""
     withheld: NotRequired[Sequence[str]]
     """The floating members in this host's configuration that are not among the agreed ones. They do not run."""
+    releases: NotRequired[Sequence[str]]
+    """The wanted release, after its predecessors."""
+    behind: NotRequired[Sequence[str]]
+    """The hosts that have missed the wanted release, and catch up."""
 
 
 class HostFields(TypedDict):
@@ -187,6 +191,8 @@ class HostFields(TypedDict):
     """ISO 8601: the time of the last answer; null: there was none."""
     configuration: Annotated[Filled | None, Field("tree.configuration")]
     """The digest of the host's current configuration, from its last answer; null: it has never answered."""
+    release: NotRequired[Annotated[Filled | None, Field("tree.release")]]
+    """The host's release as `DIRECTORY@DIGEST`, or as the digest without a link; null: it has not told it."""
     version: Annotated[Filled | None, Field("tree.version")]
     """The version of quaestor on the host, from its last answer; null: it has never answered."""
     scaled: Annotated[Sequence[str], Field(lambda host, _now: host.tree.scaled if host.tree else ())]

@@ -8,6 +8,7 @@ from functools import cached_property
 
 from quaestor_actors.actors.messages.host_drain import AgentDrainSettings
 from quaestor_actors.actors.messages.view import CoordinationView, HostView, MemberView, PlaceView, TreeView
+from quaestor_actors.actors.release_differences import find_release_differences
 from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.core.hosts.placement import place_members, plan_rebalance
 from quaestor_actors.core.member_name import MemberName
@@ -64,13 +65,15 @@ class HostsSnapshot:
         return None if tree is None else next((each for each in tree.members if each.member == place.member), None)
 
     def list_eligible_hosts(self, slot: Slot) -> list[str]:
-        """Return the hosts that can take a floating member."""
+        """Return the hosts that can take a floating member. Those with another release count only if no other can."""
         online = () if self.coordination is None else self.coordination.hosts
-        return [
+        able = [
             name
             for name, tree in self.trees.items()
             if name in online and tree.drain is None and slot.member_name in tree.floating
         ]
+        differing = find_release_differences(self.trees)
+        return [name for name in able if name not in differing] or able
 
     def list_floating_agents(self) -> list[Floating]:
         """Return the agents that have placed members, with `spread` and `prefer` from `host` if it has them."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
@@ -28,13 +29,14 @@ from quaestor_actors.operations.actions.host_rollout import (
     ConfigurationRefusedError,
     HostRollout,
     OutdatedPlanError,
-    begin_host_rollout,
     check_confirmed_plan_digest,
     fetch_plans,
+    finish_rollout,
     request_host_config_change,
     roll_out,
 )
 from quaestor_actors.operations.actions.members import run_member_command
+from quaestor_actors.operations.actions.release_rollout import begin_host_rollout, take_back
 from quaestor_actors.operations.actions.scaling import scale_agent
 from quaestor_actors.operations.actions.signals import SignalReport, send_signal
 from quaestor_actors.operations.actions.trial import (
@@ -112,7 +114,9 @@ async def _run_change(api_request: ApiRequest, begin: Callable[[], RequestedChan
         return _build_change_response(api_request, await _wait_for_changes(api_request, iter_changes()), remarks)
 
 
-async def _wait_for_changes(api_request: ApiRequest, changes: Iterable[RequestedChange]) -> list[ChangeEvaluation]:
+async def _wait_for_changes(
+    api_request: ApiRequest, changes: Iterable[RequestedChange], after_failure: Iterable[RequestedChange] = ()
+) -> list[ChangeEvaluation]:
     """Wait for changes in turn, until one fails, its time is over, or the client disconnects.
 
     Return the last outcome on each host. The cluster continues its change in any case.
@@ -123,6 +127,10 @@ async def _wait_for_changes(api_request: ApiRequest, changes: Iterable[Requested
             deadline = time.monotonic() + api_request.values["wait"]
             for outcome, _ in follow_change(lambda: api_request.cluster, change, deadline):
                 yield outcome
+            for back in after_failure if outcome.progress is GoalProgress.FAILED else ():
+                deadline = time.monotonic() + api_request.values["wait"]
+                last, _ = deque(follow_change(lambda: api_request.cluster, back, deadline), maxlen=1)[0]
+                emit_remark(last.error or f"{back.display_name}: {last.progress.value}")
             if outcome.progress is not GoalProgress.REACHED:
                 return
 
@@ -256,6 +264,8 @@ def handle_plan(api_request: ApiRequest) -> Mapping[str, object]:
         api_request, _build_rollback_request(api_request) if goes_back else ConfigurationRequest(request_id="")
     )
     plans = fetch_plans(rollout)
+    if rollout.request.entry:
+        emit_remark(f"the rollback returns to configuration {rollout.request.entry}")
     is_local = rollout.host_order == (LOCAL_HOST_PLACEHOLDER,)
     doing = list_unfinished_actions(api_request.cluster.fetch_tree()) if is_local else ()
     return resolve_listing_document(
@@ -281,9 +291,9 @@ async def handle_rollback(api_request: ApiRequest) -> Response:
 def _build_rollback_request(api_request: ApiRequest) -> ConfigurationRequest:
     number = api_request.values["number"]
     if api_request.values["hosts"]:
-        if number is not None:
-            raise HTTPException(400, "with hosts, each host goes back to its own last good one: leave out number")
-        return ConfigurationRequest(request_id="", goes_back=True)
+        if number is not None and [*api_request.values["hosts"]] != ["all"]:
+            raise HTTPException(400, "each named host goes back to its own last good one: leave out number")
+        return ConfigurationRequest(request_id="", goes_back=True, entry=number or 0)
     past = read_history(require_log_directory(api_request.directory))
     entry = require_previous_good_entry(past) if number is None else require_history_entry(past, number)
     return ConfigurationRequest(request_id="", entry=entry.number)
@@ -294,8 +304,10 @@ def _build_config_rollout(api_request: ApiRequest, request: ConfigurationRequest
     if not (named := api_request.values["hosts"]):
         return HostRollout(cluster=api_request.cluster, request=request)
     rollout = begin_host_rollout(api_request.cluster, ",".join(named), request)
-    for reason in rollout.skipped_hosts:
+    for reason in rollout.skipped_hosts.values():
         emit_remark(f"left out: {reason}")
+    if rollout.release:
+        emit_remark(f"all hosts get release {rollout.release}")
     return rollout
 
 
@@ -308,10 +320,15 @@ async def _change_configuration(api_request: ApiRequest, command: str, request: 
         rollout = await run_in_threadpool(_build_config_rollout, api_request, request)
         plans = await run_in_threadpool(fetch_plans, rollout)
         begin = partial(_begin_change_on_host, rollout, plans, command, is_binding=bool(digest))
+
+        def iter_changes() -> Iterator[RequestedChange]:
+            yield from roll_out(rollout, begin)
+            finish_rollout(rollout)
+
         try:
             if digest:
                 await run_in_threadpool(check_confirmed_plan_digest, rollout, plans, digest)
-            outcomes = await _wait_for_changes(api_request, roll_out(rollout, begin))
+            outcomes = await _wait_for_changes(api_request, iter_changes(), take_back(rollout))
         except OutdatedPlanError as error:
             refusal: ErrorDocument = {"error": f"{error}; nothing was done", "is_outdated": True}
             return build_json_response(refusal, 409, remarks=remarks)
@@ -403,7 +420,7 @@ WAIT_PARAMETER = ApiParameter(
 )
 _HOSTS_PARAMETER = ApiParameter(
     name="hosts",
-    description="Host names, or `all`. Each host reads its own files. Default: only the host that gets the request.",
+    description="Host names, which each read their own files; or `all`, for one release. Default: only this host.",
     default=(),
     is_repeatable=True,
 )

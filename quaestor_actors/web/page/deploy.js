@@ -219,7 +219,7 @@ async function revertDeploy(each) {
 }
 
 /**
- * Show the plan of one host's rollback, and send it.
+ * Show the plan of a rollback, and send it.
  * @param {string} title
  * @param {string} effect
  * @param {string} command
@@ -235,36 +235,8 @@ async function confirmRollback(title, effect, command, values, refusal = "") {
   sendChange(title, "rollback", request, (reason) => confirmRollback(title, effect, command, values, reason));
 }
 
-/** @param {string} refusal Why the API has refused the previous attempt. */
-async function rollBack(refusal = "") {
-  // Only the history of a host knows the good configuration before the current one.
-  const history = await fetchOrNotify("Roll back", "history");
-  if (!history) return;
-  const previous = history.entries.find((/** @type {any} */ each) => each.in_force)?.former;
-  const plansByHost = await Promise.all(
-    listRevertibleChanges().map(async ({ host, change }) => {
-      /** @type {Plan | undefined} */
-      const plan = await fetchOrNotify("Roll back", "plan", { rollback: "true", ...(host ? { hosts: host } : {}) });
-      return plan ? [{ host, change, plan }] : [];
-    }),
-  );
-  const offered = plansByHost.flat();
-  if (!offered.length) return;
-  const choices = offered.flatMap(({ host, change, plan }) => {
-    const step = `from configuration ${change.number} to ${(host === cluster.host && previous) || "the last good one before it"}`;
-    const box = h("input", { type: "checkbox", name: "hosts", value: host, checked: true });
-    return [
-      host ? h("label", { class: "choice" }, box, `${host}: ${step}`) : h("p", {}, `The cluster goes ${step}.`),
-      ...buildPlan(plan),
-    ];
-  });
-  const body = [buildRefusal(refusal), ...choices, h("p", {}, ROLLBACK_EFFECT)];
-  const answer = await askUser("Roll back?", body, buildAnswerButton("Roll back", "yes"));
-  const chosen = offered.filter(({ host }) => answer && (!host || answer.getAll("hosts").includes(host)));
-  if (!chosen.length) return;
-  const digest = chosen.map(({ plan }) => plan.digest).join(".");
-  const where = cluster.host ? { hosts: chosen.map(({ host }) => host), wait: HOST_WAIT_S } : {};
-  sendChange("Roll back", "rollback", { ...where, digest }, rollBack);
+function rollBack() {
+  confirmRollback("Roll back", ROLLBACK_EFFECT, "Roll back", cluster.host ? { hosts: "all" } : {});
 }
 
 /**

@@ -69,9 +69,8 @@ def test__configuration_goes_from_host_to_host__until_one_fails(three: list[Host
     answer = first.run("apply", "--hosts", "all", "--carry", "--yes")
     assert answer.returncode == 1
     assert "a2 has failed: configuration 3 failed, and 2 is in force again" in answer.stderr
-    back = "quaestor rollback --hosts a1"
-    assert f"a3: not changed; a1: changed; `{back}` restores the previous configuration" in answer.stderr
+    assert "a1: back on release" in answer.stderr
     wait_until(lambda: versions(second) == ["2", "2"], PATIENCE_S, "the second host to be as before")
-    assert [versions(host) for host in (first, third)] == [["3", "3"], ["2", "2"]]
-    answer = third.run(*back.split()[1:], "--yes")
-    assert (answer.returncode, versions(first)) == (0, ["2", "2"]), answer.stderr
+    assert [versions(host) for host in (first, third)] == [["2", "2"]] * 2
+    answer = third.run("rollback", "1", "--hosts", "all", "--yes")
+    assert (answer.returncode, [versions(host) for host in three]) == (0, [["1", "1"]] * 3), answer.stderr

@@ -2,62 +2,19 @@
 
 from __future__ import annotations
 
-import os
 import re
-from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from support.followed_page import BLOCK, Shell, follow, replaced, shell, type_in
-from testbed.cluster import QUAESTOR, ROOT
-from testbed.firewall import load_rules, why_impossible
-from testbed.host_networks import HostNetworks, host_networks
+from e2e.guides.machines import ADDRESSES, JOIN, PLACE, split_into_steps
+from support.followed_page import BLOCK, Shell, follow, replaced, type_in
+from testbed.cluster import ROOT
+from testbed.host_networks import HostNetworks
 from testbed.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
 GUIDE = ROOT / "docs" / "guides" / "several-machines.md"
-ADDRESSES = {"a1": "10.0.0.7", "a2": "10.0.0.8", "a3": "10.0.0.9"}
-JOIN = "quaestor join qj1-TOKEN"
-PLACE = re.compile(r"On \*\*(a\d|every machine)\*\*")
-"""Says where the reader types, until the guide names another place."""
-
-
-@pytest.fixture
-def networks() -> Iterator[HostNetworks]:
-    if (why := why_impossible()) is not None:
-        pytest.skip(why)
-    with host_networks(len(ADDRESSES)) as made:
-        yield made
-
-
-@pytest.fixture
-def shells(tmp_path: Path, networks: HostNetworks) -> Iterator[dict[str, Shell]]:
-    """Yield a shell on each machine, in the empty directory `HOST/shop`."""
-    with ExitStack() as stack:
-        opened = {}
-        for number, host in enumerate(ADDRESSES):
-            load_rules(networks, number)
-            (folder := tmp_path / host / "shop").mkdir(parents=True)
-            environment = os.environ | {
-                "PATH": f"{QUAESTOR.parent}{os.pathsep}{os.environ['PATH']}",
-                "QUAESTOR_SECRETS_DIR": str(tmp_path / host / "secrets"),
-                "QUAESTOR_PEERS_DIR": str(tmp_path / host / "peers"),
-            }
-            opened[host] = stack.enter_context(
-                shell(folder, environment, state=tmp_path / host, prefix=networks.prefix(number))
-            )
-        yield opened
-
-
-def split_into_steps(text: str) -> Iterator[str]:
-    """Yield each block with the text before it. A block of output stays with its commands."""
-    blocks, begin = list(BLOCK.finditer(text)), 0
-    for block, after in zip(blocks, [*blocks[1:], None], strict=True):
-        if after is None or after[1]:
-            yield text[begin : block.end()]
-            begin = block.end()
 
 
 def list_offers(on_host: Shell) -> list[str]:

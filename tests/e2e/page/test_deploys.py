@@ -61,7 +61,7 @@ def test__canary__is_compared_and_promoted_and_rolled_back(page: Page, shop: Sho
     confirm(page, "Promote")
     expect(card).to_contain_text("Configuration 2 is in force")
     press(card, "Roll back")
-    expect(page.get_by_role("dialog")).to_contain_text("from configuration 2 to 1")
+    expect(page.get_by_role("dialog")).to_contain_text("returns to configuration 1")
     confirm(page, "Roll back")
     expect(card).to_contain_text("Configuration 3 is in force")
     assert in_force(shop) == [(3, "rollback to 1")]
@@ -108,16 +108,16 @@ def test__question_about_a_deploy_that_has_ended__sends_nothing(page: Page, shop
 
 
 @pytest.mark.parametrize("shop", [2], indirect=True)
-def test__several_hosts__change_one_after_the_other_and_chosen_ones_go_back(page: Page, shop: Shop) -> None:
+def test__several_hosts__change_one_after_the_other_and_all_go_back(page: Page, shop: Shop) -> None:
     deploy(page, "Apply")
     expect(page.locator("#notices")).to_contain_text("Apply: done")
     assert [number for number, _ in in_force(shop)] == [2, 2]
     expect(page.locator("#configuration")).to_contain_text("Configuration 2 is in force")
     press(page, "Roll back")
-    page.get_by_label("a1: from configuration 2 to 1").uncheck()
+    expect(page.get_by_role("dialog")).to_contain_text("Checkout/1@a2")
     confirm(page, "Roll back")
     expect(page.locator("#notices")).to_contain_text("Roll back: done")
-    assert [number for number, _ in in_force(shop)] == [2, 3]
+    assert [number for number, _ in in_force(shop)] == [3, 3]
 
 
 def test__difference__has_release_links_and_tells_headers_from_lines(browser: Browser, tmp_path: Path) -> None:

@@ -21,6 +21,7 @@ from quaestor_actors.core.hosts import cluster_keys, coordination
 from quaestor_actors.core.hosts.agreement import Agreement, DeclaredHostConfig, merge_host_config_into_agreement
 from quaestor_actors.core.hosts.agreement_text import format_agreement, parse_agreement
 from quaestor_actors.core.hosts.coordination import Event, HostCoordinationSettings
+from quaestor_actors.core.hosts.releases import parse_release_record
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import NO_LEASE, Condition, Deleted, HasLease, KeyValue, Listing, Put, WatchBatch
 from quaestor_actors.core.store_requests import (
@@ -414,6 +415,8 @@ class World:
         if was is not None:
             self.moves += 1
             is_right = was.value in declared and slot in declared[was.value].floating_members
+            if record := past.get(cluster_keys.build_release_key(CLUSTER)):
+                is_right = is_right and was.value not in parse_release_record(record.value).behind
             assert not is_right or cluster_keys.build_host_key(CLUSTER, was.value) not in past, "what is right is moved"
             assert host not in declared or slot in declared[host].floating_members, (
                 "a copy is moved to a host that lacks it"

@@ -46,6 +46,7 @@ def test__keyring__outlives_its_release(current: Path, keyring: Keyring, release
     (file := open_file(current)).save(keyring)
     shutil.rmtree(current.resolve())
     assert start(current, release) == keyring
+    assert file.overrules_cookie_file()
     assert file.path.stat().st_mode & 0o777 == 0o600
     file.check_replaceable(keyring, "next")
 
@@ -53,6 +54,7 @@ def test__keyring__outlives_its_release(current: Path, keyring: Keyring, release
 def test__new_cookie__counts_also_after_a_rollback(current: Path, capsys: pytest.CaptureFixture[str]) -> None:
     start(current, "first")
     write_atomically(current / "cookie", NEW)
+    assert not open_file(current).overrules_cookie_file()
     assert start(current, "first") == start(current, "copy") == CHANGED
     assert capsys.readouterr().out.count("has a cookie that was replaced") == 1
 

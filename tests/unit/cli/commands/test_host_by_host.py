@@ -18,7 +18,7 @@ from quaestor_actors.actors.messages.view import ConfigurationView, HostView, Tr
 from quaestor_actors.cli.commands import host_by_host
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.operations.actions import host_rollout
+from quaestor_actors.operations.actions import release_rollout
 
 REPLACE = ChangePlan(actions=(PlanAction(subject="Worker/1", verb="replace", detail="its arguments"),), digest="new-1")
 VIEW = ConfigurationView(number=7, result="good", reason="", at=0.0, by="ann", how="apply", former=7)
@@ -70,10 +70,10 @@ class World:
             answers[name] = reply
         return self.fetch_hosts(), answers
 
-    def apply(self, hosts: str = "all", **options: Any) -> None:
+    def apply(self, hosts: str = "a2,a1,a3", **options: Any) -> None:
         request = ConfigurationRequest(request_id="", by="ann")
         host_by_host.run_rollout(
-            host_rollout.begin_host_rollout(self, hosts, request),
+            release_rollout.begin_host_rollout(self, hosts, request),
             host_by_host.ChangeOptions(**{"command_name": "apply", "skips_confirmation": True, **options}),
         )
 
@@ -112,14 +112,17 @@ def test__a_host_refuses_it_or_nobody_confirms__no_host_changes(world: World) ->
     assert world.asked == []
 
 
-def test__a_host_is_lost__is_left_out_of_all__and_refused_by_name(world: World) -> None:
+def test__a_host_is_lost__is_refused_by_name(world: World) -> None:
     world.lost = {"a3"}
     with pytest.raises(OperationError, match="a3, which is lost: no longer responds; nothing was done"):
         world.apply("a1,a3")
     assert world.asked == []
-    with pytest.raises(OperationError, match="not all hosts have the configuration"):
-        world.apply()
-    assert world.asked == ["a2", "a1"]
+
+
+def test__own_host_is_silent__is_not_left_out_of_all(world: World) -> None:
+    world.lost = {"a2"}
+    with pytest.raises(OperationError, match=r"^a2, .*nothing was done"):
+        world.apply("all")
 
 
 def test__no_verdict_in_time__the_command_ends_and_names_the_others(

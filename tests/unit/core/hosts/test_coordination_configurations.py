@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from unit.core.coordination_world import CLUSTER, World
 
 from quaestor_actors.core.hosts import cluster_keys, coordination
+from quaestor_actors.core.hosts.grants import HostRelease
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import Operation, Put
 from quaestor_actors.core.store_requests import ChangeStore
@@ -222,3 +225,33 @@ def test__agreement_that_cannot_be_read__is_declared_anew_and_nothing_is_deleted
     world.protected = {JOB}
     write(world, Put(key=cluster_keys.build_agreement_key(CLUSTER), value=text))
     world.converge()
+
+
+def release(world: World, names: str, version: str, *floating: Floating) -> None:
+    for name in names.split():
+        world.rules[name] = replace(world.rules[name], release=HostRelease(release=version))
+        deploy(world, name, *floating)
+
+
+def test__host_that_has_missed_a_release__has_members_only_while_no_other_can_take_them() -> None:
+    world = start(PURGE)
+    release(world, "a1 a2 a3", "v1", PURGE)
+    halt(world, "a1")
+    release(world, "a2 a3", "v2", PURGE)
+    boot(world, "a1")
+    halt(world, "a2")
+    assert list_served(world) == {"Purge/1": "a3"}
+    halt(world, "a3")
+    assert list_served(world) == {"Purge/1": "a1"}
+    boot(world, "a2")
+    world.recover()
+    assert list_served(world) == {"Purge/1": "a2"}
+
+
+@pytest.mark.parametrize(("version", "served"), [("v1", ["Purge/1"]), ("v3", ["Keep/1"])])
+def test__earlier_agents_again__are_a_rollback_only_in_an_earlier_release(version: str, served: list[str]) -> None:
+    world = start(KEEP)
+    release(world, "a1 a2 a3", "v1", KEEP)
+    release(world, "a1 a2 a3", "v2", PURGE)
+    release(world, "a1", version, KEEP)
+    assert list(list_served(world)) == served

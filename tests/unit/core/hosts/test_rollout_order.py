@@ -15,8 +15,8 @@ HOSTS = {"a1": True, "a2": True, "a3": False, "a10": True}
 @pytest.mark.parametrize(
     ("named", "found"),
     [
-        (["all"], ConfigRolloutHostOrder(ordered_hosts=("a2", "a1", "a10"), skipped_hosts=("a3",))),
-        (["*"], ConfigRolloutHostOrder(ordered_hosts=("a2", "a1", "a10"), skipped_hosts=("a3",))),
+        (["all"], ConfigRolloutHostOrder(ordered_hosts=("a2", "a1", "a10"), skipped_hosts=("a3",), is_for_all=True)),
+        (["*"], ConfigRolloutHostOrder(ordered_hosts=("a2", "a1", "a10"), skipped_hosts=("a3",), is_for_all=True)),
         (["a10", "A1", "a10"], ConfigRolloutHostOrder(ordered_hosts=("a10", "a1"))),
         (["a1", "a3"], ConfigRolloutHostOrder(ordered_hosts=("a1",), unreachable_hosts=("a3",))),
         (["a1", "b7", ""], ConfigRolloutHostOrder(ordered_hosts=("a1",), unknown_hosts=("b7", ""))),

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 from unit.daemon.launcher.test_changes import build_tracker
 
+from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.actors.messages.host_list import HostListRequest
 from quaestor_actors.actors.messages.hosts import ForwardedRequest
 from quaestor_actors.actors.messages.launcher import ConfigurationTrialEnded
@@ -24,6 +25,8 @@ from quaestor_actors.core.member.state import SupervisedMember
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
 from quaestor_actors.daemon.launcher.host_list_edits import HostListEditor
+from quaestor_actors.daemon.launcher.host_list_sync import HostListSync
+from quaestor_actors.operations.queries.configuration import read_cluster_config
 
 TEXT = """\
 clusterConfig:
@@ -151,3 +154,24 @@ def test__etcd_of_the_last_release__is_not_outdated(launcher):
     for recorded, expected in ((launch.hash_all_settings(), launch.fingerprint), ("other", "other")):
         state = AgentState(members={"etcd": SupervisedMember(member_id="etcd", fingerprint=recorded)})
         assert upgrade_etcd_fingerprint(state, agent).members["etcd"].fingerprint == expected
+
+
+def test__edit_of_a_command__outlives_a_rollback_and_the_next_release(launcher, tmp_path, monkeypatch):
+    monkeypatch.setenv("QUAESTOR_LOG_DIR", str(tmp_path))
+    (tmp_path / "demo").mkdir()
+    sync = HostListSync(launcher.deploys, launcher.editor, tmp_path / "demo", id, str)
+    launcher.deploy()
+    launcher.judge()
+    for edit in ADD, HostListEdit(removed=("a2",)):
+        sync.handle_request(HostListRequest(request_id="", edit=edit), id)
+        launcher.tick()
+        launcher.judge()
+    launcher.deploys.handle_operator_request(ConfigurationRequest(request_id="", goes_back=True), id)
+    launcher.tick()
+    launcher.judge()
+    assert (launcher.hosts, launcher.deploys.changes.view.how) == ("a1 a3 a4", "rollback to 1")
+
+    launcher.file.write_text(TEXT)
+    (tmp_path / "current").symlink_to(tmp_path)
+    assert read_cluster_config(tmp_path / "current", host="a4").spec.digest == launcher.deploys.spec.digest
+    assert [each.name for each in read_cluster_config(tmp_path, host="a1").spec.hosts] == ["a1", "a2", "a3"]

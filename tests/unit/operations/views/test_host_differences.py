@@ -7,7 +7,9 @@ from dataclasses import replace
 import pytest
 
 from quaestor_actors.actors.messages.view import HostView, TreeView
-from quaestor_actors.operations.views.status import CONFIG_MISMATCH_ADVICE, describe_host_differences
+from quaestor_actors.operations.views.status import describe_host_differences
+
+REMEDY = "run `quaestor apply --hosts all --carry` on a host with the right one"
 
 
 def host(name: str, configuration: str = "c1", version: str = "0.1.0", *scaled: str) -> HostView:
@@ -17,7 +19,8 @@ def host(name: str, configuration: str = "c1", version: str = "0.1.0", *scaled: 
         agents=(),
         members=(),
         balancer_address=None,
-        configuration=configuration,
+        configuration=configuration.rpartition("@")[2],
+        release=configuration if "@" in configuration else "",
         version=version,
         scaled=scaled,
     )
@@ -29,19 +32,10 @@ def host(name: str, configuration: str = "c1", version: str = "0.1.0", *scaled: 
     [
         ([], ()),
         ([host("a1"), host("a2"), host("a3")], ()),
-        (
-            [host("a1"), host("a2", "c2"), host("a3")],
-            (f"a2 has another configuration than a1 and a3: {CONFIG_MISMATCH_ADVICE}",),
-        ),
-        (
-            [host("a1", "c2"), host("a2"), host("a3")],
-            (f"a1 has another configuration than a2 and a3: {CONFIG_MISMATCH_ADVICE}",),
-        ),
-        ([host("a1"), host("a2", "c2")], (f"a1 and a2 have different configurations: {CONFIG_MISMATCH_ADVICE}",)),
-        (
-            [host("a1"), host("a2", "c2"), host("a3"), host("a4", "c2"), host("a5")],
-            (f"a2 and a4 have another configuration than a1, a3 and a5: {CONFIG_MISMATCH_ADVICE}",),
-        ),
+        ([host("a1", "c2"), host("a2"), host("a3")], (f"a1 runs another release than a2, a3: c2, not c1; {REMEDY}",)),
+        ([host("a1", "v2@c1"), host("a2", "v1@c1")], (f"a2 runs another release than a1: v1@c1, not v2@c1; {REMEDY}",)),
+        # A host of 0.3.0 does not report its directory.
+        ([host("a1"), host("a2", "v1@c1")], ()),
         (
             [host("a1"), host("a2", "c1", "0.2.0"), host("a3")],
             ("a1 and a3 run quaestor 0.1.0; a2 runs quaestor 0.2.0",),

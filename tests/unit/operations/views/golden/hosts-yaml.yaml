@@ -13,6 +13,7 @@ hosts:
   is_current: true
   answered: '1970-01-12T13:46:40.000+00:00'
   configuration: null
+  release: null
   version: null
   scaled: []
   drained: false
@@ -28,6 +29,7 @@ hosts:
   is_current: true
   answered: '1970-01-12T13:46:40.000+00:00'
   configuration: null
+  release: null
   version: null
   scaled: []
   drained: false
@@ -43,6 +45,7 @@ hosts:
   is_current: false
   answered: '1970-01-12T13:46:26.000+00:00'
   configuration: null
+  release: null
   version: null
   scaled: []
   drained: false
@@ -58,6 +61,7 @@ hosts:
   is_current: false
   answered: null
   configuration: null
+  release: null
   version: null
   scaled: []
   drained: false
@@ -73,6 +77,7 @@ hosts:
   is_current: false
   answered: '1970-01-12T13:45:30.000+00:00'
   configuration: null
+  release: null
   version: null
   scaled: []
   drained: false

@@ -11,6 +11,7 @@ hosts:
   is_current: true
   answered: '1970-01-12T13:46:40.000+00:00'
   configuration: null
+  release: null
   version: null
   scaled: []
   drained: false
@@ -26,6 +27,7 @@ hosts:
   is_current: true
   answered: '1970-01-12T13:46:40.000+00:00'
   configuration: null
+  release: null
   version: null
   scaled: []
   drained: false
@@ -53,6 +55,7 @@ hosts:
   is_current: false
   answered: '1970-01-12T13:46:26.000+00:00'
   configuration: null
+  release: null
   version: null
   scaled: []
   drained: false
@@ -68,6 +71,7 @@ hosts:
   is_current: false
   answered: null
   configuration: null
+  release: null
   version: null
   scaled: []
   drained: false
@@ -83,6 +87,7 @@ hosts:
   is_current: false
   answered: '1970-01-12T13:45:30.000+00:00'
   configuration: null
+  release: null
   version: null
   scaled: []
   drained: false

@@ -1,0 +1,71 @@
+"""Brings a host that has missed a deploy to the cluster's release, or says what it lacks."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+
+from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
+from quaestor_actors.actors.messages.launcher import CatchUp
+from quaestor_actors.core.changes.request import BY_OTHER_HOSTS
+from quaestor_actors.core.states import ConfigurationOutcome
+from quaestor_actors.daemon.launcher.deploys import DeployManager
+from quaestor_actors.daemon.launcher.event_source import EventSource
+from quaestor_actors.util.backoff import grow_delay
+
+LOOK_INTERVAL_S = 5.0
+FIRST_RETRY_DELAY_S, MAX_RETRY_DELAY_S = 30.0, 86_400.0
+"""The seconds between two trials. One may fail because the release is still being copied, but each costs a restart."""
+
+
+class ReleaseCatchUp(EventSource):
+    """Follows each `CatchUp` of the root, until somebody else changes this host."""
+
+    def __init__(self, deploys: DeployManager, print_line: Callable[[str], None]) -> None:
+        self._deploys, self._print_line = deploys, print_line
+        self._wanted = CatchUp()
+        self._look_at: float | None = None
+        self._delay_s = FIRST_RETRY_DELAY_S
+        self._number = 0
+        """The last number of the history when the host learned that it is behind."""
+
+    @property
+    def wake_at(self) -> float | None:
+        """The time of the next look for the release."""
+        return self._look_at
+
+    def handle_message(self, message: object) -> None:
+        """Begin or end the attempts."""
+        if isinstance(message, CatchUp) and message != self._wanted:
+            self._wanted, self._number = message, self._deploys.changes.history.latest_number
+            self._look_at, self._delay_s = time.monotonic() if message.release else None, FIRST_RETRY_DELAY_S
+            self._deploys.report_lack("")
+
+    def tick(self) -> None:
+        """Ask for the plan, if that is due. Unlike a change, it prints nothing when it is refused."""
+        if self._look_at is not None and time.monotonic() >= self._look_at:
+            self._look_at = time.monotonic() + LOOK_INTERVAL_S
+            release, goes_back = self._wanted.release, self._wanted.is_rollback
+            self._ask(ConfigurationRequest(request_id="", release=release, goes_back=goes_back, only_plans=True))
+
+    def _ask(self, request: ConfigurationRequest) -> None:
+        entry = self._deploys.changes.history.entry_in_force
+        if entry is None or request.release != self._wanted.release:
+            return
+        has_it = entry.configuration.release == request.release and entry.result is not ConfigurationOutcome.PAUSED
+        if not has_it and (entry.number <= self._number or entry.by == BY_OTHER_HOSTS):
+            self._deploys.handle_operator_request(replace(request, by=BY_OTHER_HOSTS), partial(self._finish, request))
+
+    def _finish(self, request: ConfigurationRequest, reply: ConfigurationReply) -> None:
+        if request.release != self._wanted.release:
+            return
+        if reply.refusal not in {"", self._deploys.changes.lack}:
+            self._print_line(f"this host cannot catch up with release {request.release}: {reply.refusal}")
+        self._deploys.report_lack(reply.refusal)
+        if reply.number:
+            self._look_at = time.monotonic() + self._delay_s
+            self._delay_s = grow_delay(self._delay_s, max_s=MAX_RETRY_DELAY_S)
+        elif not reply.refusal:
+            self._ask(replace(request, only_plans=False))

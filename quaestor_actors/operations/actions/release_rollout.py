@@ -1,0 +1,193 @@
+"""Makes a rollout to all hosts end on one release: chooses it, and takes the hosts back when a deploy fails."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from quaestor_actors.actors.messages.configuration import ConfigurationRequest
+from quaestor_actors.actors.messages.view import CoordinationView, TreeView
+from quaestor_actors.actors.release_differences import find_release_record
+from quaestor_actors.core.changes import rollback_target
+from quaestor_actors.core.changes.history import ConfigurationHistory
+from quaestor_actors.core.changes.plan import ChangePlan
+from quaestor_actors.core.changes.rollback_target import BY_FAILED_DEPLOY, Histories
+from quaestor_actors.core.configuration import parse_release_name
+from quaestor_actors.core.hosts.rollout_order import plan_host_rollout
+from quaestor_actors.core.states import ConfigurationOutcome
+from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.operations.actions.host_rollout import (
+    CONFIG_READ_TIMEOUT_S,
+    ConfigurationRefusedError,
+    HostRollout,
+    ask_for_plans,
+    fetch_plans,
+    ignore_untouched_members,
+    request_host_config_change,
+)
+from quaestor_actors.operations.actions.trial import prepare_promotion
+from quaestor_actors.operations.advice import format_advised_command
+from quaestor_actors.operations.queries.history import require_history_entry
+from quaestor_actors.operations.queries.history_of_hosts import fetch_history_of_host
+from quaestor_actors.operations.queries.hosts import RunningCluster, explain_unreachable_host
+from quaestor_actors.operations.remarks import emit_remark
+from quaestor_actors.operations.views.problems import collect_current_trees
+from quaestor_actors.operations.waiting.outcome import RequestedChange
+
+_NOTHING_DONE = "nothing was done on any host"
+
+
+def begin_host_rollout(
+    cluster: RunningCluster, host_names: str, request: ConfigurationRequest, *, promotes: bool = False
+) -> HostRollout:
+    """Return a rollout to the hosts that an operator has named.
+
+    Args:
+        cluster: the running cluster.
+        host_names: the hosts with commas between them, or `all`.
+        request: the request for each host. Its `entry` is a number of this host's history.
+        promotes: this host has the release as a canary.
+
+    Raises:
+        ConflictError: there is no such host, or no release for all.
+        OperationError: a named host cannot be reached.
+    """
+    own = cluster.own_host
+    if not own:
+        raise ConflictError(f"the cluster {cluster.name!r} has no other hosts; name none")
+    hosts = cluster.fetch_hosts(timeout_s=CONFIG_READ_TIMEOUT_S)
+    chosen = plan_host_rollout(host_names.split(","), {name: host.is_current for name, host in hosts.items()}, own=own)
+    if chosen.unknown_hosts:
+        raise ConflictError(f"there is no host {chosen.unknown_hosts[0]!r}; the hosts are {', '.join(hosts)}")
+    if chosen.unreachable_hosts:
+        raise OperationError(f"{explain_unreachable_host(hosts[chosen.unreachable_hosts[0]])}; nothing was done")
+    rollout = HostRollout(
+        cluster=cluster,
+        host_order=chosen.ordered_hosts,
+        skipped_hosts={name: explain_unreachable_host(hosts[name]) for name in chosen.skipped_hosts},
+        request=replace(request, by=f"{request.by} on {own}"),
+        promotion=prepare_promotion(cluster) if promotes else None,
+    )
+    trees = collect_current_trees(hosts.values())
+    histories = {host: _fetch_history(cluster, host) for host in rollout.host_order if chosen.is_for_all}
+    if not (request.files or request.entry) and (other := _find_host_with_own_files(histories, own)):
+        emit_remark(f"{other} has never had the same files as {own}, so each host goes by its own")
+        return rollout
+    rollout = replace(rollout, histories=histories)
+    if request.goes_back:
+        return _choose_earlier_release(rollout, trees) if histories else rollout
+    return _choose_own_release(rollout, trees) if histories or request.files else rollout
+
+
+def _find_host_with_own_files(histories: Histories, own: str) -> str:
+    """Return a host whose settings have always differed from this one's, as 0.3.0 has allowed, or an empty string."""
+    digests = {host: {entry.configuration.digest for entry in each.entries} for host, each in histories.items()}
+    if any(parse_release_name(each.release) for each in histories.values()):
+        return ""
+    return next((host for host, each in digests.items() if each and each.isdisjoint(digests[own])), "")
+
+
+def _fetch_history(cluster: RunningCluster, host: str) -> ConfigurationHistory:
+    return fetch_history_of_host(cluster, host, is_brief=True, timeout_s=CONFIG_READ_TIMEOUT_S)
+
+
+def _select_current_hosts(rollout: HostRollout, record: CoordinationView | None) -> Histories:
+    """Return the histories of the hosts that are not behind, or of all if no other answers."""
+    behind = record.behind if record else ()
+    return {host: each for host, each in rollout.histories.items() if host not in behind} or rollout.histories
+
+
+def _ask_for_release(rollout: HostRollout, host: str) -> str:
+    """Return the release to which the request would take one host."""
+    replies = ask_for_plans(replace(rollout, host_order=(host,)))
+    fetch_plans(rollout, replies)
+    return replies[host].release
+
+
+def _choose_own_release(rollout: HostRollout, trees: Mapping[str, TreeView]) -> HostRollout:
+    """Return the rollout of the release that this host's files have."""
+    own, record = rollout.cluster.own_host, find_release_record(trees.values())
+    release, releases = _ask_for_release(rollout, own), record.releases if record else ()
+    if rollout.promotion is not None and release != trees[own].release:
+        raise ConflictError(f"the canary is release {trees[own].release}, but the files now have {release}")
+    name, current = parse_release_name(release), _select_current_hosts(rollout, record)
+    for host, history in current.items():
+        has_left_it = history.find_release(release) and parse_release_name(history.release) != name
+        if has_left_it and not history.has_rolled_back and release == trees[own].release not in releases[-1:]:
+            raise ConflictError(
+                f"{host} has moved on from this host's release {release} to {history.release}; run this there, or "
+                f"run `{format_advised_command('rollback', '--hosts', 'all')}`; {_NOTHING_DONE}"
+            )
+    for host in rollout.host_order:
+        if name and not trees[host].release:
+            _check_link_of_earlier_version(rollout, host, name)
+    base = rollback_target.find_base_release(current, releases) if current and release else ""
+    return replace(rollout, request=replace(rollout.request, release=release), base_release=base)
+
+
+def _check_link_of_earlier_version(rollout: HostRollout, host: str, name: str) -> None:
+    """Refuse unless the link of a host of 0.3.0 leads to the release. Only its plan shows where that has moved."""
+    actions = fetch_plans(replace(rollout, host_order=(host,)))[host].actions
+    moved = next((str(new) for each in actions for key, _, new in each.changes if key == "release"), "")
+    if name not in (moved or parse_release_name(_fetch_history(rollout.cluster, host).release)).split("/"):
+        raise ConfigurationRefusedError(
+            f"{host}: its link does not lead to {name}, and quaestor 0.3.0 moves none; move it\n{_NOTHING_DONE}"
+        )
+
+
+def _choose_earlier_release(rollout: HostRollout, trees: Mapping[str, TreeView]) -> HostRollout:
+    """Return the rollout that takes all hosts back to the same release."""
+    own, record, histories = rollout.cluster.own_host, find_release_record(trees.values()), rollout.histories
+    current = _select_current_hosts(rollout, record)
+    if rollout.request.entry:
+        release = require_history_entry(histories[own], rollout.request.entry).configuration.release
+    elif not (release := rollback_target.choose_rollback_release(current, record.releases if record else ())):
+        raise ConflictError(f"there is no good release before the current one; {_NOTHING_DONE}")
+    entries = {host: _find_entry(each, release) for host, each in histories.items()}
+    if rollout.request.entry:
+        entries[own] = rollout.request.entry
+    elif rollback_target.has_failed_deploy(current):
+        further = format_advised_command("rollback", "NUMBER", "--hosts", "all")
+        emit_remark(f"the last deploy has failed, so this ends on the release before it; `{further}` goes further")
+    elif all(each.release == release for each in current.values()):
+        # Only the secrets have changed.
+        entries |= {host: entry.number for host, each in current.items() if (entry := each.previous_good_entry)}
+    if lacking := [host for host, number in entries.items() if not number and not trees[host].release]:
+        raise ConfigurationRefusedError(f"{lacking[0]}: its history lacks release {release}\n{_NOTHING_DONE}")
+    rollout = replace(rollout, entries=entries)
+    # With the hosts that were added or removed since, the settings differ from those in the history.
+    lead = next((host for host, number in entries.items() if number and trees[host].release), "")
+    release = _ask_for_release(rollout, lead) if lead else release
+    return replace(rollout, request=replace(rollout.request, release=release))
+
+
+def _find_entry(history: ConfigurationHistory, release: str) -> int:
+    entry = history.entry_in_force if history.release == release else history.find_release(release)
+    return 0 if entry is None else entry.number
+
+
+def take_back(rollout: HostRollout) -> Iterator[RequestedChange]:
+    """After a deploy to all hosts has failed, return each host that has it to the release before, the last one first.
+
+    A host that cannot go back yields a change with an error. One with `failedChange: pause` stays paused.
+    """
+    base, failed = rollout.base_release, rollout.request.release
+    request = ConfigurationRequest(request_id="", by=BY_FAILED_DEPLOY + rollout.request.by, goes_back=True)
+    for host in reversed(rollout.host_order if base else ()):
+        try:
+            history = _fetch_history(rollout.cluster, host)
+            entry = history.entry_in_force
+            if entry is None or history.release != failed or entry.result is ConfigurationOutcome.PAUSED:
+                continue
+            if base != failed:
+                back = replace(request, release=base, entry=_find_entry(history, base))
+            elif history.previous_release == base and entry.number > rollout.histories[host].latest_number:
+                # Only the secrets have changed.
+                back = request
+            else:
+                continue
+            one = HostRollout(cluster=rollout.cluster, request=back)
+            change = request_host_config_change(one, host, ChangePlan(), "rollback", is_binding=False)
+        except ConflictError as error:
+            change = RequestedChange(display_name=f"rollback on {host}", reconfigured_host=host, error=str(error))
+        yield ignore_untouched_members(change)

@@ -1,0 +1,207 @@
+"""Three hosts with real files, launchers' parts and commands, in one process. Trials and etcd take no time."""
+
+import json
+import os
+from dataclasses import replace
+from types import SimpleNamespace
+
+from support.listings import host as build_host_view
+from unit.daemon.launcher.test_changes import build_tracker
+
+from quaestor_actors.actors.messages.configuration import ConfigurationRequest, RecordDeployRequest
+from quaestor_actors.actors.messages.history import HistoryRequest
+from quaestor_actors.actors.messages.hosts import ForwardedRequest
+from quaestor_actors.actors.messages.launcher import CatchUp, ConfigurationTrialEnded
+from quaestor_actors.actors.messages.view import CoordinationView, TreeView
+from quaestor_actors.actors.release_differences import find_release_differences
+from quaestor_actors.cli.commands.host_by_host import ChangeOptions, run_rollout
+from quaestor_actors.config import load_cluster
+from quaestor_actors.core.changes.verdict import ChangeVerdict
+from quaestor_actors.core.configuration import CLUSTER_FILE, parse_release_name
+from quaestor_actors.core.hosts.grants import HostRelease
+from quaestor_actors.core.hosts.releases import ReleaseRecord, declare_release
+from quaestor_actors.daemon.launcher.catch_up import ReleaseCatchUp
+from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
+from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
+from quaestor_actors.daemon.launcher.history_replies import build_history_reply
+from quaestor_actors.operations.actions.release_rollout import begin_host_rollout
+
+
+class Killed(BaseException):
+    """The command has got SIGKILL."""
+
+
+class Host:
+    def __init__(self, folder, readable):
+        self.folder, self.link, self._readable = folder, folder / "current", readable
+        self.broken, self.deploy, self.deploys = set(), None, None
+        self.copy("v1")
+        self.point("v1")
+        self.boot()
+
+    def copy(self, name, **settings):
+        (self.folder / name).mkdir(parents=True, exist_ok=True)
+        content = {"clusterConfig": {"name": "shop", "applyChanges": "manual", **settings}, "agents": []}
+        (self.folder / name / CLUSTER_FILE).write_text(json.dumps(content))
+
+    def point(self, name):
+        self.link.unlink(missing_ok=True)
+        self.link.symlink_to(name)
+
+    def _load(self, previous):
+        loaded = load_cluster(self.link, environ={}, previous=previous)
+        return replace(loaded.spec, origin=loaded.configuration)
+
+    def _begin_reading(self, previous):
+        return SimpleNamespace(fileno=lambda: self._readable, wait_for_result=lambda: self._load(previous), warnings=())
+
+    def boot(self):
+        callbacks = DeployManagerCallbacks(**dict.fromkeys(DeployManagerCallbacks.__slots__, lambda *_: None))
+        source = ConfigurationSource(files=(self.link / CLUSTER_FILE,), begin_reading=self._begin_reading)
+        self.deploys = DeployManager(self._load(None), source, build_tracker(self.folder / "log"), callbacks)
+        self.deploys.choose_start_spec(())
+
+    def halt(self):
+        if self.deploys is not None:
+            self.deploys.source.writers.close()
+        self.deploys = self.deploy = None
+
+    @property
+    def release(self):
+        return self.deploys.spec.origin.release
+
+    def answer(self, request):
+        if isinstance(request, HistoryRequest):
+            return build_history_reply(request, self.deploys.changes.store.read())
+        replies = []
+        self.deploys.handle_operator_request(request, replies.append)
+        self.deploys.queue.tick()
+        return replies[0]
+
+    def end_trial(self):
+        if (change := self.deploys.changes.change) is not None:
+            error = "Web/1 has ended" if parse_release_name(self.release) in self.broken else ""
+            verdict = ChangeVerdict(number=change.number, error=error, is_canary=change.canary is not None)
+            self.deploys.handle_message(ConfigurationTrialEnded(verdict=verdict))
+
+
+class World:
+    """Also stands for the `RunningCluster` of a command."""
+
+    name, own_host = "shop", "a1"
+
+    def __init__(self, directory, *, has_etcd):
+        self.directory, self._readable = directory, os.open(os.devnull, os.O_RDONLY)
+        self.hosts = {name: Host(directory / name, self._readable) for name in ("a1", "a2", "a3")}
+        self.etcd = ReleaseRecord() if has_etcd else None
+        self._changes_left = None
+        self.rest()
+
+    def close(self):
+        for each in self.hosts.values():
+            each.halt()
+        os.close(self._readable)
+
+    @property
+    def up(self):
+        return {name: each for name, each in self.hosts.items() if each.deploys is not None}
+
+    @property
+    def running(self):
+        return [parse_release_name(each.release) for each in self.up.values()]
+
+    @property
+    def differences(self):
+        return find_release_differences({name: self._build_tree(name) for name in self.up})
+
+    def ship(self, name, to="a1 a2 a3"):
+        for each in to.split():
+            self.hosts[each].copy(name)
+        self.hosts[self.own_host].point(name)
+
+    def run(self, command, *, hosts="all", killed_after=None, **more):
+        """Run a command, which is killed when it has begun so many changes."""
+        self._changes_left = killed_after
+        request = ConfigurationRequest(request_id="", by="ann", goes_back=command == "rollback", **more)
+        rollout = begin_host_rollout(self, hosts, request, promotes=command == "promote")
+        run_rollout(rollout, ChangeOptions(command_name=command, skips_confirmation=True, timeout_s=5))
+
+    def rest(self):
+        """End all trials, and let each host that is behind try to catch up."""
+        self._advance()
+        for name in self.etcd.behind & self.up.keys() if self.etcd else ():
+            catch_up = ReleaseCatchUp(self.hosts[name].deploys, str)
+            catch_up.handle_message(CatchUp(release=self.etcd.wanted, is_rollback=self.etcd.is_rollback))
+            catch_up.tick()
+            self.hosts[name].deploys.queue.tick()
+        self._advance()
+
+    def _advance(self):
+        self._declare()
+        for each in self.up.values():
+            each.end_trial()
+        self._declare()
+
+    def _declare(self):
+        before = None
+        while before != self.etcd:
+            before = self.etcd
+            for name, each in self.up.items():
+                changes = each.deploys.changes
+                own = HostRelease(
+                    release=each.release,
+                    is_on_trial=bool(changes.change and changes.change.previous_spec),
+                    is_rollback=changes.history.has_rolled_back,
+                    deploy=each.deploy,
+                )
+                self.etcd = declare_release(self.etcd, name, own, listed={*self.hosts}, online={*self.up})
+
+    def _build_tree(self, name):
+        record, deploys = self.etcd, self.hosts[name].deploys
+        view = record and CoordinationView(
+            host=name,
+            coordinator="",
+            hosts=(),
+            places=(),
+            since=0.0,
+            trouble="",
+            release_number=record.number,
+            releases=record.releases,
+            behind=tuple(record.behind),
+        )
+        tree = TreeView(cluster="shop", actors=(), agents=(), members=(), balancer_address=None, coordination=view)
+        release = self.hosts[name].release
+        return replace(tree, change=deploys.changes.view, configuration=deploys.spec.digest, release=release)
+
+    # What commands call
+
+    def find_again(self):
+        return self
+
+    require_launcher = find_again
+
+    def fetch_tree(self):
+        return self._build_tree(self.own_host)
+
+    def fetch_hosts(self, *, only_here=False, **_):
+        self._advance()
+        views = {name: build_host_view(name, "lost", is_current=False) for name in self.hosts}
+        views |= {
+            name: build_host_view(name, "joined", tree=self._build_tree(name), is_current=True) for name in self.up
+        }
+        return {"": views[self.own_host]} if only_here else views
+
+    def ask_hosts(self, requests, **_):
+        answers = {name: self.hosts[name].answer(each) for name, each in requests.items()}
+        self._declare()
+        if self._changes_left and any(getattr(each, "number", 0) for each in answers.values()):
+            self._changes_left -= 1
+            if not self._changes_left:
+                raise Killed
+        return {}, answers
+
+    def ask(self, request, _reply_type, **_):
+        if isinstance(request, RecordDeployRequest):
+            self.hosts[self.own_host].deploy = request.deploy
+        else:
+            self.hosts[self.own_host].deploys.handle_message(ForwardedRequest(request=request, reply_to=None))

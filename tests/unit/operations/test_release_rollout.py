@@ -1,0 +1,184 @@
+"""Deploys, rollbacks, killed commands and absent hosts: all hosts end on one release, or the difference is reported."""
+
+import shutil
+from contextlib import closing, suppress
+from random import Random
+
+import pytest
+from unit.operations.release_world import Killed, World
+
+from quaestor_actors.actors.messages.configuration import ConfigurationRequest
+from quaestor_actors.core.configuration import CLUSTER_FILE, parse_release_name
+from quaestor_actors.errors import ConflictError, OperationError
+
+with_etcd = pytest.mark.parametrize("world", [True], indirect=True)
+
+
+@pytest.fixture(params=[True, False], ids=["etcd", "no etcd"])
+def world(request, tmp_path):
+    """Yield hosts that have gone from v1 to v2."""
+    with closing(World(tmp_path, has_etcd=request.param)) as world:
+        world.ship("v2")
+        world.run("apply")
+        yield world
+
+
+def list_links(world):
+    return [str(each.link.readlink()) for each in world.hosts.values()]
+
+
+def deploy_without_a3(world, name):
+    world.hosts["a3"].halt()
+    world.ship(name, "a1 a2")
+    with pytest.raises(OperationError, match="catch up" if world.etcd else "repeat this"):
+        world.run("apply")
+
+
+@pytest.mark.parametrize("carries", [False, True])
+def test__host_lacks_the_release__nothing_changes(world, carries):
+    world.ship("v3", "a1 a2")
+    world.hosts["a1"].copy("v3", logLevel="debug")
+    files = ((CLUSTER_FILE, (world.hosts["a1"].link / CLUSTER_FILE).read_bytes()),) if carries else ()
+    with pytest.raises(ConflictError, match=r"a3: it lacks the directory \S+/a3/v3") as refused:
+        world.run("apply", files=files)
+    assert ("a2: its files in" in str(refused.value)) != carries
+    assert (world.running, list_links(world)) == (["v2"] * 3, ["v3", "v2", "v2"])
+
+
+def test__carried_files__go_only_into_the_new_release(world):
+    world.ship("v3")
+    world.hosts["a1"].copy("v3", logLevel="debug")
+    world.run("apply", files=((CLUSTER_FILE, (world.hosts["a1"].link / CLUSTER_FILE).read_bytes()),))
+    written = [file.parent.name for file in world.directory.glob(f"*/v*/{CLUSTER_FILE}") if "debug" in file.read_text()]
+    assert world.running == list_links(world) == written == ["v3"] * 3
+
+
+@pytest.mark.parametrize("failing", ["a1", "a2", "a3"])
+def test__deploy_fails__all_go_back__and_only_a_number_goes_further(world, failing):
+    world.ship("v3")
+    world.hosts[failing].broken.add("v3")
+    with pytest.raises(OperationError, match=f"apply on {failing} has failed"):
+        world.run("apply")
+    assert world.running == ["v2"] * 3
+    world.run("rollback")
+    assert world.running == ["v2"] * 3
+    world.run("rollback", entry=1)
+    assert (world.running, world.differences) == (["v1"] * 3, {})
+
+
+@pytest.mark.parametrize("after", [1, 2])
+@pytest.mark.parametrize(
+    ("first", "second", "end"), [("apply", "apply", "v3"), ("apply", "rollback", "v2"), ("rollback", "rollback", "v1")]
+)
+def test__command_is_killed__the_next_one_ends_it(world, after, first, second, end, capsys):
+    world.ship("v3")
+    with pytest.raises(Killed):
+        world.run(first, killed_after=after)
+    assert not world.differences
+    world.rest()
+    assert world.differences
+    capsys.readouterr()
+    world.run(second)
+    assert (world.running, world.differences) == ([end] * 3, {})
+    assert f"all hosts get release {end}@" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("broken", "end"), [(set(), "v3"), ({"v3"}, "v2")])
+def test__canary__is_promoted_to_all_or_taken_back(world, broken, end):
+    world.ship("v3")
+    world.hosts["a3"].broken = broken
+    world.hosts["a1"].answer(ConfigurationRequest(request_id="", canary="1"))
+    world.rest()
+    assert (world.running, world.differences) == (["v3", "v2", "v2"], {})
+    with suppress(OperationError):
+        world.run("promote")
+    assert world.running == [end] * 3
+
+
+def test__earlier_release_is_gone_on_one_host__no_host_goes_back(world):
+    shutil.rmtree(world.hosts["a3"].folder / "v1")
+    with pytest.raises(ConflictError, match=r"a3: \S+/v1, the release of configuration 1, is gone"):
+        world.run("rollback")
+    assert world.running == ["v2"] * 3
+
+
+def test__host_that_was_away__cannot_deploy_its_old_release(world):
+    deploy_without_a3(world, "v3")
+    world.hosts["a3"].boot()
+    world.own_host = "a3"
+    with pytest.raises(ConflictError, match="a1 has moved on"):
+        world.run("apply")
+    assert list(world.differences) == ["a3"]
+
+
+def test__host_has_missed_two_releases__goes_back_to_one_that_it_has_never_run(world):
+    deploy_without_a3(world, "v3")
+    deploy_without_a3(world, "v4")
+    world.hosts["a3"].copy("v3")
+    world.hosts["a3"].boot()
+    world.run("rollback")
+    assert world.running == ["v3"] * 3
+
+
+@with_etcd
+def test__wanted_release_fails_on_a_returning_host__the_others_keep_it(world):
+    deploy_without_a3(world, "v3")
+    world.hosts["a3"].boot()
+    world.rest()
+    assert "it lacks the directory" in world.differences["a3"]
+    world.ship("v3")
+    world.hosts["a3"].broken.add("v3")
+    with pytest.raises(OperationError, match="a3 has failed"):
+        world.run("apply")
+    assert world.running == ["v3", "v3", "v2"]
+
+
+@with_etcd
+def test__host_that_was_changed_on_purpose__stays_so_even_if_it_is_alone(world):
+    world.run("rollback", hosts="a1")
+    for each in world.hosts.values():
+        each.halt()
+    world.hosts["a1"].boot()
+    world.rest()
+    assert (world.running, list(world.differences)) == (["v1"], ["a1"])
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test__any_history__ends_on_one_release_or_is_reported(world, seed):
+    random, names = Random(seed), ["v1", "v2"]
+    for _ in range(12):
+        world.own_host, other = random.choice([*world.up]), random.choice([*world.hosts.values()])
+        before, command = world.running, random.choice(["apply", "apply", "rollback"])
+        was_at_one = len({*before}) == 1 and not world.differences
+        if command == "apply" and random.random() < 0.8:
+            names.append(f"v{len(names) + 1}")
+            world.ship(
+                names[-1], " ".join(each for each in world.hosts if each == world.own_host or random.random() < 0.9)
+            )
+            other.broken.update(names[-1:] if random.random() < 0.3 else ())
+        try:
+            world.run(command, killed_after=random.choice([None, None, None, 1, 2, 3]))
+            assert len({*world.running}) == 1
+        except ConflictError:
+            assert world.running == before
+        except OperationError as error:
+            if "not all hosts" in str(error):
+                assert len({*world.running}) == 1
+            elif command == "apply" and was_at_one:
+                assert world.running == before
+        except Killed:
+            pass
+        if other.deploys is None:
+            other.boot()
+        elif len(world.up) > 1 and random.random() < 0.4:
+            other.halt()
+        world.rest()
+        check_at_rest(world)
+
+
+def check_at_rest(world):
+    unreported = {each.release for name, each in world.up.items() if name not in world.differences}
+    assert unreported <= {world.etcd.wanted} if world.etcd else len(unreported) == 1
+    for name in world.etcd.behind & world.up.keys() if world.etcd else ():
+        wanted = parse_release_name(world.etcd.wanted)
+        assert wanted in world.hosts[name].broken or "it lacks the directory" in world.differences[name]
