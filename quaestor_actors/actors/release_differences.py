@@ -8,8 +8,6 @@ from quaestor_actors.actors.messages.view import CoordinationView, TreeView
 from quaestor_actors.core.configuration import join_release, parse_release_name
 from quaestor_actors.core.states import ConfigurationOutcome
 
-_REMEDY = "run `quaestor apply --hosts all --carry` on a host with the right one"
-
 
 def find_release_record(trees: Iterable[TreeView]) -> CoordinationView | None:
     """Return the latest report of a host that reads the releases from etcd now, if there is one."""
@@ -33,10 +31,19 @@ def find_release_differences(trees: Mapping[str, TreeView]) -> dict[str, str]:
     tried = {releases[host] for host, tree in trees.items() if is_on_trial(tree)}
     settled = {host: each for host, each in releases.items() if trees[host].configuration and each not in tried}
     wanted = max(recorded or settled.values(), key=list(settled.values()).count, default="")
-    whose = "the cluster" if recorded else ", ".join(host for host, each in settled.items() if each == wanted)
+    right = {host: trees[host] for host, each in settled.items() if each == wanted}
+    whose, remedy = "the cluster" if recorded else ", ".join(right), _advise(right)
     lacks = {host: tree.change.lack for host, tree in trees.items() if tree.change and tree.change.lack}
     return {
-        host: f"{host} runs another release than {whose}: {each}, not {wanted}; {lacks.get(host, _REMEDY)}"
+        host: f"{host} runs another release than {whose}: {each}, not {wanted}; {lacks.get(host, remedy)}"
         for host, each in settled.items()
         if each != wanted
     }
+
+
+def _advise(right: Mapping[str, TreeView]) -> str:
+    """Return how all hosts get the release of these. After a rollback, their files still have another one."""
+    host = max(right, key=lambda name: bool(right[name].release), default="")
+    if host and (change := right[host].change) and change.differs and change.former:
+        return f"run `quaestor rollback {change.former} --hosts all` on {host}"
+    return f"run `quaestor apply --hosts all --carry` on {host or 'a host with the right one'}"

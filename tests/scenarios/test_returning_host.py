@@ -72,10 +72,19 @@ def test__host_lacks_the_release__serves_the_old_one_until_it_is_there(cluster, 
     assert (observe(cluster), cluster.status()["differences"]) == ((2, "2", False), [])
 
 
-def test__cluster_has_gone_back_to_the_release__no_migration_runs(cluster, second):
+def test__cluster_has_gone_back_to_the_release__no_migration_runs__and_its_failure_blocks_no_later_start(
+    cluster, second
+):
     miss_deploy(cluster, second, is_rollback=True)
     cluster.advance(60)
     assert observe(cluster) == (1, "2", False)
+    cluster.kill("machine")
+    (cluster.logs / "Migrate.succeeded").unlink()  # as after an upgrade from 0.3.0
+    cluster.launch()
+    cluster.advance(2)
+    cluster.exit("Migrate/1", 1)
+    cluster.advance(15)
+    assert observe(cluster) == (2, "2", False)
 
 
 def test__trial_fails__is_repeated_later_without_the_old_migration(cluster, second):
@@ -123,5 +132,5 @@ def test__host_stays_on_another_release__is_an_incident_until_it_has_caught_up(c
     cluster.advance(6)
     finish_step(cluster)
     cluster.advance(60)
-    assert cluster.receivers.heard[0] == "trigger: the deploy to a1 has failed"
+    assert cluster.receivers.heard[0] == "trigger: the check of the release on a1 has failed"
     assert cluster.receivers.actions == ["trigger", "resolve"]

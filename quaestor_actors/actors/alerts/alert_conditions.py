@@ -542,7 +542,7 @@ def find_release_conditions(hosts: Mapping[str, HostView], *, own: str, at: floa
     reporters = [host for host in _list_earlier_hosts(own, hosts) if host.tree is not None and host.tree.release]
     reasons = find_release_differences(trees)
     for name in hosts:
-        subject = f"the deploy to {name}"
+        subject = f"the check of the release on {name}"
         if name in reasons:
             condition = AlertCondition(
                 subject=subject,

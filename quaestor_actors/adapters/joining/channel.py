@@ -50,6 +50,8 @@ class JoinAnswerJson(TypedDict, total=False):
     external_files: list[str]
     """The included files that are not in that directory, and are not sent."""
     digest: str
+    release: str
+    """Version 0.3.0 leaves this out."""
     cookie: str
     retired: list[str]
     """The digests of earlier cookies, which a release may still have. Version 0.3.0 leaves this out."""

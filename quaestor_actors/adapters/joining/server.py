@@ -75,6 +75,7 @@ def _build_answer(
         "files": {name: spec.origin.files[path].hex() for name, path in paths.items() if name != path},
         "external_files": [path for name, path in paths.items() if name == path],
         "digest": spec.digest,
+        "release": spec.origin.release,
         "cookie": keyring.cookies[0].hex(),
         "retired": list(keyring.retired),
         "port_errors": port_errors,

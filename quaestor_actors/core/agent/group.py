@@ -973,7 +973,7 @@ class _AgentStateTransition:
 
     def _judge_one_off_runs(self) -> None:
         """Remember the runs that have succeeded, and excuse the failures of such runs."""
-        if new := one_off.list_successful_runs(self._build_state()) - self._successful_runs:
+        if new := one_off.list_successful_runs(self._build_state(), self._rules) - self._successful_runs:
             self._successful_runs |= new
         group = self._build_state()
         for member in group.members.values():

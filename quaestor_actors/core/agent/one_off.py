@@ -21,6 +21,7 @@ from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.agent.trial import Trial, TrialStage
 from quaestor_actors.core.member.state import (
     LIVE_STATES,
+    CompletedOnOtherHost,
     MemberRules,
     SpawnFailed,
     SpawnProcess,
@@ -34,27 +35,29 @@ from quaestor_actors.util.data_classes import dataclass
 
 DEFAULT_ONE_OFF_TIMEOUT_S = MemberRules().max_run_s
 
+_HeldStart = StartDeferred | SpawnFailed | CompletedOnOtherHost
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepHold:
     """Keeps a one-off step from running, because the host's release is outdated, or may be."""
 
     reason: str
-    waits: bool = False
-    """Whether the start waits. Otherwise it fails, which blocks nothing if the step has succeeded before."""
+    outcome: type[_HeldStart] = SpawnFailed
+    """What becomes of a start. A failure blocks nothing if the step has succeeded before."""
     spares_configured: bool = False
     """Whether only the settings from before the current change are outdated."""
     spares_first_run: bool = False
     """Whether settings that have never succeeded may run."""
 
-    def check_start(self, start: SpawnProcess, group: AgentState) -> StartDeferred | SpawnFailed | None:
+    def check_start(self, start: SpawnProcess, group: AgentState) -> _HeldStart | None:
         """Return what happens instead of a start, if anything."""
         member = group.find_process(start.member_id)
         if member is None or (self.spares_configured and member.fingerprint in group.configured_fingerprints.values()):
             return None
         if self.spares_first_run and identify_run(member, group) not in group.successful_runs:
             return None
-        return (StartDeferred if self.waits else SpawnFailed)(incarnation=start.incarnation, reason=self.reason)
+        return self.outcome(incarnation=start.incarnation, reason=self.reason)
 
 
 def list_members_due_to_run(change: Trial, members: Mapping[str, SupervisedMember]) -> list[str]:
@@ -142,8 +145,11 @@ def identify_run(member: SupervisedMember, group: AgentState) -> str:
     return f"{MemberName.parse(member.member_id).number_text}:{settings}"
 
 
-def list_successful_runs(group: AgentState) -> set[str]:
-    """Return the runs of the members whose last process has succeeded."""
+def list_successful_runs(group: AgentState, rules: MemberRules) -> set[str]:
+    """Return the runs of the members whose last process has succeeded, or the configured ones after a rollback."""
+    if rules.is_rolled_back:
+        known = ((group.members.get(name), each) for name, each in group.configured_fingerprints.items())
+        return {identify_run(replace(member, fingerprint=each), group) for member, each in known if member is not None}
     return {identify_run(each, group) for each in group.members.values() if each.completed and each.failed_at is None}
 
 

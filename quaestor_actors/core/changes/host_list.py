@@ -25,7 +25,7 @@ def describe_tree_move(old: ClusterSpec, new: ClusterSpec) -> str:
 
 def have_same_hosts(old: ClusterSpec, new: ClusterSpec) -> bool:
     """Return whether two specifications have the same hosts at the same addresses, and allow the same networks."""
-    before, after = ([replace(host, capabilities=()) for host in spec.hosts] for spec in (old, new))
+    before, after = ({replace(host, capabilities=()) for host in spec.hosts} for spec in (old, new))
     return (before, old.allowed_networks) == (after, new.allowed_networks)
 
 

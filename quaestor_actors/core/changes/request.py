@@ -8,7 +8,7 @@ from quaestor_actors.core.changes.verdict import Canary
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.util.data_classes import dataclass
 
-BY_OTHER_HOSTS = "the other hosts"
+BY_CLUSTER = "the cluster"
 """How the history names the user when a host catches up."""
 
 

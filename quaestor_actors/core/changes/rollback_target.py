@@ -9,9 +9,6 @@ from quaestor_actors.core.changes.history import ConfigurationHistory
 from quaestor_actors.core.changes.request import ChangeOrigin
 from quaestor_actors.core.states import ConfigurationOutcome
 
-BY_FAILED_DEPLOY = "the failed deploy of "
-"""How the history names the user when a deploy takes back its own change."""
-
 Histories = Mapping[str, ConfigurationHistory]
 
 
@@ -33,7 +30,7 @@ def find_base_release(histories: Histories, releases: Sequence[str]) -> str:
 def choose_rollback_release(histories: Histories, releases: Sequence[str]) -> str:
     """Return the release for `rollback --hosts all`, or an empty string if there is no earlier one.
 
-    After a deploy that has failed or is unfinished, that is the release before this deploy, even if all hosts run it.
+    After an unfinished deploy, that is the release before it.
 
     Args:
         histories: those of the hosts that answer, and are not behind.
@@ -42,20 +39,24 @@ def choose_rollback_release(histories: Histories, releases: Sequence[str]) -> st
     base = find_base_release(histories, releases)
     # Without etcd, a host that has missed several deploys is no sign of an unfinished one.
     current = [each for each in histories.values() if releases or base in {each.release, each.previous_release}]
-    if has_failed_deploy(histories) or any(each.release != base for each in current):
+    if any(each.release != base for each in current):
         return base
     previous = [each.previous_release for each in current]
-    # New secrets make no other release. They are taken back only if they were the last change of all hosts.
-    previous = [each for each in previous if each != base] or previous
+    # New secrets make no other release. They are taken back if they were the last change of most hosts.
+    if 2 * previous.count(base) >= len(previous):
+        return base
+    previous = [each for each in previous if each != base]
     # A host that has caught up has skipped some releases.
     return next((each for each in reversed(releases) if each in previous), "") or _find_most_common(previous)
 
 
-def has_failed_deploy(histories: Histories) -> bool:
-    """Return whether the last change of some host has failed, or has taken back one that failed elsewhere."""
+def has_gone_back(histories: Histories) -> bool:
+    """Return whether the last change of a host is a rollback, or a deploy that has failed.
+
+    A rollback then ends on the base release. So a killed one can be repeated, and brings no bad release back.
+    """
     latest = filter(None, (each.latest_entry for each in histories.values()))
     return any(
-        each.by.startswith(BY_FAILED_DEPLOY)
-        or (each.result is ConfigurationOutcome.ROLLED_BACK and not each.how.startswith(ChangeOrigin.ROLLBACK))
+        each.how.startswith(ChangeOrigin.ROLLBACK) != (each.result is ConfigurationOutcome.ROLLED_BACK)
         for each in latest
     )

@@ -59,7 +59,7 @@ def record_command(versions: HostVersions, edit: HostListEdit) -> HostVersions:
 
 def collect_commands(versions: HostVersions) -> HostListEdit:
     """Return all that commands have done to the list. It belongs to the machine, so each release gets it."""
-    edited = [versions[name] for name in sorted(versions) if versions[name].is_for_all_hosts]
+    edited = [each for each in versions.values() if each.is_for_all_hosts]
     added = tuple(each.host for each in edited if each.host is not None)
     removed = tuple(each.name for each in edited if each.host is None)
     return HostListEdit(added=added, removed=removed, cookie_file=COOKIE_FILE if added else "")

@@ -47,14 +47,20 @@ class ReleaseRecord:
 
 
 def declare_release(
-    record: ReleaseRecord, host: str, own: HostRelease, *, listed: AbstractSet[str], online: AbstractSet[str]
+    record: ReleaseRecord,
+    host: str,
+    own: HostRelease,
+    *,
+    listed: AbstractSet[str],
+    online: AbstractSet[str],
+    unseen: AbstractSet[str] = frozenset(),
 ) -> ReleaseRecord:
-    """Return the record with what one host knows."""
+    """Return the record with what one host knows. `unseen` are the listed hosts that have never reached etcd."""
     if not own.release or host not in listed:
         return record
     running = {name: each for name, each in record.running.items() if name in listed}
     running[host] = _ON_TRIAL if own.is_on_trial else own.release
-    voters = listed - record.behind
+    voters = listed - record.behind - (unseen if record.wanted else set())
     agreeing = {name for name in voters if running.get(name) == own.release}
     has_spread = host in agreeing and 2 * len(agreeing) > len(voters) and voters & online & running.keys() <= agreeing
     if own.deploy is not None and own.deploy.number == record.number:
@@ -62,15 +68,15 @@ def declare_release(
     elif has_spread and own.release != record.wanted:
         # A host that has always had files of its own has missed nothing.
         missed = {name for name, each in running.items() if record.wanted and each in {record.wanted, _ON_TRIAL}}
-        record = _want(record, own.release, missed, is_rollback=own.is_rollback)
+        record = _want(record, own.release, record.behind | missed, is_rollback=own.is_rollback)
     behind = frozenset(name for name in record.behind & listed if running.get(name) != record.wanted)
     return replace(record, running=running, behind=behind)
 
 
-def _want(record: ReleaseRecord, release: str, missed: AbstractSet[str], *, is_rollback: bool) -> ReleaseRecord:
+def _want(record: ReleaseRecord, release: str, behind: frozenset[str], *, is_rollback: bool) -> ReleaseRecord:
     if release != record.wanted:
-        record = replace(record, releases=(*record.releases, release)[-MAX_KEPT_RELEASES:], is_rollback=is_rollback)
-    return replace(record, number=record.number + 1, behind=record.behind | missed)
+        record = replace(record, releases=(*record.releases, release)[-MAX_KEPT_RELEASES:], is_rollback=False)
+    return replace(record, number=record.number + 1, behind=behind, is_rollback=record.is_rollback or is_rollback)
 
 
 @lru_cache(maxsize=2)

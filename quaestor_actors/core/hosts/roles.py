@@ -110,7 +110,9 @@ class PlacementPlanner:
         is_old = self.release.release in record.releases if is_known else None
         after = merge_host_config_into_agreement(before, self.host, own, online, is_old=is_old)
         operations: list[Operation] = []
-        if (declared := declare_release(record, self.host, self.release, listed=after.hosts, online=online)) != record:
+        unseen = after.hosts - after.record_by_host.keys()
+        declared = declare_release(record, self.host, self.release, listed=after.hosts, online=online, unseen=unseen)
+        if declared != record:
             operations.append(Put(key=cluster_keys.build_release_key(self.cluster), value=records.dumps(declared)))
         if key not in self.entries and self.host in after.hosts and not self.is_drained:
             operations.append(Put(key=key, value=self.host, lease=lease))

@@ -97,6 +97,8 @@ class MemberRules:
 
     See `core.agent.one_off`.
     """
+    is_rolled_back: bool = False
+    """Whether a rollback has restored a step's settings. They have succeeded then, if only on another host."""
     max_run_s: float = 3600.0
     """The maximum seconds for which a one-off step may run during a configuration change."""
     port_range: range = range(0)

@@ -9,7 +9,7 @@ from functools import partial
 
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
 from quaestor_actors.actors.messages.launcher import CatchUp
-from quaestor_actors.core.changes.request import BY_OTHER_HOSTS
+from quaestor_actors.core.changes.request import BY_CLUSTER
 from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.daemon.launcher.deploys import DeployManager
 from quaestor_actors.daemon.launcher.event_source import EventSource
@@ -55,8 +55,8 @@ class ReleaseCatchUp(EventSource):
         if entry is None or request.release != self._wanted.release:
             return
         has_it = entry.configuration.release == request.release and entry.result is not ConfigurationOutcome.PAUSED
-        if not has_it and (entry.number <= self._number or entry.by == BY_OTHER_HOSTS):
-            self._deploys.handle_operator_request(replace(request, by=BY_OTHER_HOSTS), partial(self._finish, request))
+        if not has_it and (entry.number <= self._number or entry.by == BY_CLUSTER):
+            self._deploys.handle_operator_request(replace(request, by=BY_CLUSTER), partial(self._finish, request))
 
     def _finish(self, request: ConfigurationRequest, reply: ConfigurationReply) -> None:
         if request.release != self._wanted.release:

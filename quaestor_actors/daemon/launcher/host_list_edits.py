@@ -24,6 +24,7 @@ from quaestor_actors.daemon.launcher.deploys import DeployManager
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.directory_names import find_retargeted_links, replace_symlinks_with_targets
 
 OTHER_CHANGE_TIMEOUT_S = 15.0
 """The seconds that an edit waits for the verdict of another change, before it is refused."""
@@ -128,8 +129,12 @@ class HostListEditor(EventSource):
         spec, planned = self._deploys.plan_host_list(spec)
         if planned.plan.refusal is not None:
             raise OperationError(planned.plan.refusal)
-        on_disk = bounded.read_with_timeout(base.folder, _read_files, tuple(base.files))
-        on_disk |= {name: base.files[name] for name, each in base.unedited_files.items() if on_disk[name] == each}
+        # The link may lead to a release that is not in force, which gets the edit when it is read.
+        moved = find_retargeted_links(base.links.items())
+        names = [replace_symlinks_with_targets(name, moved) for name in base.files]
+        on_disk: Mapping[str, bytes] = bounded.read_with_timeout(base.folder, _read_files, names)
+        if base.release_link:
+            on_disk = self._deploys.keep_host_list(replace(base, files=on_disk)).files
         files = {Path(path): content for path, content in _edit_files(on_disk, request).items()}
         bounded.read_with_timeout(base.folder, require_replaceable, tuple(files))
         reply = HostListReply(request_id=request.request_id, written=tuple(map(str, files)), plan=planned.plan)

@@ -30,7 +30,7 @@ from quaestor_actors.adapters.records.host_versions_file import (
     load_host_versions,
     save_host_versions,
 )
-from quaestor_actors.core.changes.request import BY_OTHER_HOSTS
+from quaestor_actors.core.changes.request import BY_CLUSTER
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.hosts import list_versions
 from quaestor_actors.core.hosts.list_edit import HostListEdit
@@ -118,7 +118,7 @@ class HostListSync(EventSource):
         edit = list_versions.find_missed_edit(versions, others, own=reply.own)
         if edit != HostListEdit():
             self._compare_at = None
-            request = HostListRequest(request_id="", edit=edit, by=BY_OTHER_HOSTS)
+            request = HostListRequest(request_id="", edit=edit, by=BY_CLUSTER)
             self._editor.begin_edit(request, partial(self._finish_missed_edit, edit))
 
     def _finish_missed_edit(self, edit: HostListEdit, result: HostListReply) -> None:
@@ -154,7 +154,9 @@ class HostListSync(EventSource):
 
     def _save(self, versions: HostVersions) -> HostVersions:
         if versions and versions != self._versions:
-            self._versions = versions
+            # A release that lacks the hosts gets them in this order.
+            places = {host.name: at for at, host in enumerate(self._deploys.spec.hosts)}
+            self._versions = versions = dict(sorted(versions.items(), key=lambda each: places.get(each[0], -1)))
             try:
                 save_host_versions(self._path, versions)
             except OSError as error:

@@ -285,11 +285,14 @@ class ChildActorPlanner:
 
     def _build_agent_plan_from_spec(self, agent: AgentSpec) -> AgentPlan:
         rules = build_member_rules(agent, self.spec, cpu_count=os.cpu_count() or 1)
+        if self._is_one_off(agent):
+            is_rolled_back = self.release.is_rollback and self.changes.change is None
+            rules = replace(rules, is_one_off=True, is_rolled_back=is_rolled_back)
         grant = 0 if agent.floating is None else self.grant_number
         is_moving_job = agent.job is not None and Slot(agent.agent_type, 1) in self.moves
         plan = AgentPlan(
             spec=agent,
-            member_rules=replace(rules, is_one_off=True) if self._is_one_off(agent) else rules,
+            member_rules=rules,
             heartbeat_interval_s=self.spec.heartbeat_interval_s,
             grant_number=grant,
             xds_control_plane=self._control_plane,

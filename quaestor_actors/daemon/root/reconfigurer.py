@@ -63,8 +63,9 @@ class Reconfigurer:
             if found.refusal is not None:
                 return
             if not found.actions:
-                self._releases.is_confirmed = True
                 retry_awaited_steps(self._root)
+                if message.spec.release == self._root.changes.desired_spec.release:
+                    self._releases.confirm()
         apply_spec(self._root, message.spec, message.change)
 
     def reload_from_difference(self, message: ApplySpecDifference) -> None:

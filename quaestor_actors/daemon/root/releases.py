@@ -7,7 +7,9 @@ from quaestor_actors.actors.messages.launcher import CatchUp
 from quaestor_actors.actors.messages.view import CoordinationView
 from quaestor_actors.core.agent.one_off import StepHold
 from quaestor_actors.core.changes.host_list import have_same_hosts
+from quaestor_actors.core.changes.request import ChangeOrigin
 from quaestor_actors.core.hosts.grants import HostRelease
+from quaestor_actors.core.member.state import CompletedOnOtherHost, StartDeferred
 from quaestor_actors.daemon.root.child_plans import format_supervisor_name
 from quaestor_actors.daemon.root.context import RootContext
 
@@ -23,15 +25,21 @@ class ReleaseFollower:
         self._root = root
         self._catch_up: CatchUp | None = None
         """The last message to the launcher, or None until etcd has answered."""
-        self.is_confirmed = False
-        """Whether the configuration in force was applied again, so that nothing waits for etcd any more."""
-        self._is_overdue = False
+        self._is_confirmed = self._is_overdue = False
+        self._missed_rollback: str | None = None
+        """The release to which the cluster has gone back while this host was away."""
+        last = root.start.configuration
+        root.plans.release = HostRelease(is_rollback=last is not None and last.how.startswith(ChangeOrigin.ROLLBACK))
         self._update_release()
         root.plans.step_hold = self._choose_hold()
         # A cluster that gets etcd later has no record that it could have missed.
-        self.is_confirmed = root.plans.step_hold is None
-        if not self.is_confirmed:
+        self._is_confirmed = root.plans.step_hold is None
+        if not self._is_confirmed:
             root.call_in(self._stop_waiting, RECORD_TIMEOUT_S)
+
+    def confirm(self) -> None:
+        """Let the steps run unless this host is known to be behind, because its files were applied again."""
+        self._is_confirmed, self._missed_rollback = True, None
 
     def on_spec_changed(self) -> None:
         """Take over a configuration of the launcher."""
@@ -46,6 +54,7 @@ class ReleaseFollower:
         catch_up = CatchUp(release=view.releases[-1], is_rollback=view.is_rollback) if is_behind else CatchUp()
         if catch_up != self._catch_up:
             self._catch_up = catch_up
+            self._missed_rollback = catch_up.release if catch_up.is_rollback else self._missed_rollback
             self._root.launcher.send(catch_up)
         self._send_hold()
 
@@ -71,15 +80,19 @@ class ReleaseFollower:
 
     def _choose_hold(self) -> StepHold | None:
         spec = self._root.changes.desired_spec
+        if spec.release == self._missed_rollback:
+            return StepHold(
+                reason=f"{_NOT_RUN} the cluster has gone back to this release", outcome=CompletedOnOtherHost
+            )
         if self._catch_up is not None and (wanted := self._catch_up.release):
-            reason = f"{_NOT_RUN} the cluster has moved on to release {wanted}"
+            reason = f"{_NOT_RUN} the cluster wants release {wanted}"
             return StepHold(reason=reason, spares_configured=spec.release == wanted or self._is_deploying)
-        if self._catch_up is not None or self.is_confirmed or not (spec.release and spec.stores and spec.hosts[1:]):
+        if self._catch_up is not None or self._is_confirmed or not (spec.release and spec.stores and spec.hosts[1:]):
             return None
         if self._is_overdue or self._is_deploying:
             reason = f"{_NOT_RUN} etcd has not named the cluster's release"
             return StepHold(reason=reason, spares_configured=self._is_deploying, spares_first_run=True)
-        return StepHold(reason="waits for etcd to name the cluster's release", waits=True)
+        return StepHold(reason="waits for etcd to name the cluster's release", outcome=StartDeferred)
 
     def _send_hold(self) -> None:
         root, plans = self._root, self._root.plans
@@ -87,7 +100,8 @@ class ReleaseFollower:
         if before == plans.step_hold:
             return
         root.send_agent_plans(steps := plans.spec.one_off_steps)
-        for agent in steps if plans.step_hold is None and not plans.release.is_on_trial else ():
+        is_over = plans.step_hold.outcome is CompletedOnOtherHost if plans.step_hold else not plans.release.is_on_trial
+        for agent in steps if is_over else ():
             members = root.members.get_agent_members(agent).values()
             if held := tuple(each.member for each in members if _NOT_RUN in each.reason and not each.completed):
                 start = MemberCommandMessage(command=MemberCommand.START, members=held, requested_by="the release")

@@ -151,13 +151,14 @@ def finish_rollout(rollout: HostRollout) -> None:
     Raises:
         OperationError: a host was left out.
     """
-    is_recorded = rollout.release and _record_release(rollout)
+    will_catch_up = rollout.release and _record_release(rollout)
     if rollout.skipped_hosts:
-        remedy = "the skipped hosts catch up if they have the release" if is_recorded else "repeat this"
+        remedy = "the skipped hosts catch up if they have the release" if will_catch_up else "repeat this"
         raise OperationError(f"not all hosts have the configuration; {remedy} when they are back")
 
 
 def _record_release(rollout: HostRollout) -> bool:
+    """Return whether etcd knows that the skipped hosts are behind. They are not if only secrets have changed."""
     absent, deploy = frozenset(rollout.skipped_hosts), None
     for look in watch_hosts(lambda: rollout.cluster, time.monotonic() + RECORD_TIMEOUT_S, only_here=True):
         if not look.hosts or (tree := look.hosts[LOCAL_HOST_PLACEHOLDER].tree) is None:
@@ -166,8 +167,8 @@ def _record_release(rollout: HostRollout) -> bool:
             return False
         if (number := view.release_number) is None or (deploy is not None and deploy.number == number):
             continue
-        if rollout.release in view.releases[-1:] and (deploy is not None or not absent):
-            return True
+        if rollout.release in view.releases[-1:] and (deploy is not None or absent == {*view.behind}):
+            return absent <= {*view.behind}
         deploy = FinishedDeploy(
             number=number, release=rollout.release, is_rollback=rollout.request.goes_back, absent_hosts=absent
         )

@@ -21,11 +21,12 @@ from quaestor_actors.config.locate import select_main_config_file
 from quaestor_actors.config.yaml.document import parse_document
 from quaestor_actors.config.yaml.nodes import find_value
 from quaestor_actors.config.yaml.report import ConfigReport
-from quaestor_actors.core.configuration import CLUSTER_FILE
+from quaestor_actors.core.configuration import CLUSTER_FILE, Configuration, parse_release_name
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.errors import ConfigError, ConflictError, OperationError
 from quaestor_actors.util.atomic_file import sync_directory, write_atomically
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.directory_names import read_symlinks
 from quaestor_actors.util.paths import make_absolute
 
 _RECORD_FILE_NAME: Final = ".quaestor-join"
@@ -70,6 +71,7 @@ def write_fetched_files(
         OperationError: the answer names a file in another directory.
         OSError: a file cannot be read or written.
     """
+    _check_release(directory, answer, report)
     for path in answer["files"]:
         if {"", ".", ".."} & {*path.split("/")}:
             raise OperationError(f"{answer['admitting_host']} has sent {path!r}, which is not in {directory}")
@@ -103,6 +105,14 @@ def write_fetched_files(
         write_atomically(file.resolve(), new, is_synced=True)
         sync_directory(file.resolve().parent)
         report(f"wrote {file}{remark}")
+
+
+def _check_release(directory: Path, answer: JoinAnswerJson, report: Callable[[str], None]) -> None:
+    here = Configuration(files={}, folder=str(directory), links=read_symlinks(directory))
+    if (release := parse_release_name(answer.get("release", ""))) not in {"", parse_release_name(here.release)}:
+        if here.release_link:
+            raise ConflictError(f"{answer['admitting_host']} runs {release}; point {here.release_link} at that release")
+        report(f"{answer['admitting_host']} runs {release} behind a link; `apply --hosts all` needs one here, too")
 
 
 def choose_unused_path(path: Path) -> Path:

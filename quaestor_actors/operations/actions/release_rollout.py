@@ -11,7 +11,7 @@ from quaestor_actors.actors.release_differences import find_release_record
 from quaestor_actors.core.changes import rollback_target
 from quaestor_actors.core.changes.history import ConfigurationHistory
 from quaestor_actors.core.changes.plan import ChangePlan
-from quaestor_actors.core.changes.rollback_target import BY_FAILED_DEPLOY, Histories
+from quaestor_actors.core.changes.rollback_target import Histories
 from quaestor_actors.core.configuration import parse_release_name
 from quaestor_actors.core.hosts.rollout_order import plan_host_rollout
 from quaestor_actors.core.states import ConfigurationOutcome
@@ -138,20 +138,21 @@ def _check_link_of_earlier_version(rollout: HostRollout, host: str, name: str) -
 def _choose_earlier_release(rollout: HostRollout, trees: Mapping[str, TreeView]) -> HostRollout:
     """Return the rollout that takes all hosts back to the same release."""
     own, record, histories = rollout.cluster.own_host, find_release_record(trees.values()), rollout.histories
-    current = _select_current_hosts(rollout, record)
-    if rollout.request.entry:
-        release = require_history_entry(histories[own], rollout.request.entry).configuration.release
-    elif not (release := rollback_target.choose_rollback_release(current, record.releases if record else ())):
+    current, releases = _select_current_hosts(rollout, record), record.releases if record else ()
+    chosen = {}
+    if number := rollout.request.entry:
+        release, chosen = require_history_entry(histories[own], number).configuration.release, {own: number}
+    elif rollback_target.has_gone_back(current):
+        other = format_advised_command("rollback", "NUMBER", "--hosts", "all")
+        emit_remark(f"the last deploy was rolled back already, so this goes no further; `{other}` does")
+        release = rollback_target.find_base_release(current, releases)
+    elif not (release := rollback_target.choose_rollback_release(current, releases)):
         raise ConflictError(f"there is no good release before the current one; {_NOTHING_DONE}")
-    entries = {host: _find_entry(each, release) for host, each in histories.items()}
-    if rollout.request.entry:
-        entries[own] = rollout.request.entry
-    elif rollback_target.has_failed_deploy(current):
-        further = format_advised_command("rollback", "NUMBER", "--hosts", "all")
-        emit_remark(f"the last deploy has failed, so this ends on the release before it; `{further}` goes further")
     elif all(each.release == release for each in current.values()):
         # Only the secrets have changed.
-        entries |= {host: entry.number for host, each in current.items() if (entry := each.previous_good_entry)}
+        earlier = {host: each.previous_good_entry for host, each in current.items() if each.previous_release == release}
+        chosen = {host: entry.number for host, entry in earlier.items() if entry is not None}
+    entries = {host: _find_entry(each, release) for host, each in histories.items()} | chosen
     if lacking := [host for host, number in entries.items() if not number and not trees[host].release]:
         raise ConfigurationRefusedError(f"{lacking[0]}: its history lacks release {release}\n{_NOTHING_DONE}")
     rollout = replace(rollout, entries=entries)
@@ -172,7 +173,7 @@ def take_back(rollout: HostRollout) -> Iterator[RequestedChange]:
     A host that cannot go back yields a change with an error. One with `failedChange: pause` stays paused.
     """
     base, failed = rollout.base_release, rollout.request.release
-    request = ConfigurationRequest(request_id="", by=BY_FAILED_DEPLOY + rollout.request.by, goes_back=True)
+    request = ConfigurationRequest(request_id="", by=f"the failed deploy of {rollout.request.by}", goes_back=True)
     for host in reversed(rollout.host_order if base else ()):
         try:
             history = _fetch_history(rollout.cluster, host)

@@ -45,7 +45,8 @@ def format_config_change_lines(
     if change is not None and change.result == ConfigurationOutcome.PAUSED:
         back = f"{there}`{format_advised_command('abort')}` brings back {change.former}"
         return [f"{change.differs}; correct the files, or {back}", *format_config_error_lines(config_errors)]
-    if config_errors or change is None or not change.differs:
+    # The files of a host that lacks the cluster's release are the wrong ones to deploy.
+    if config_errors or change is None or not change.differs or change.lack:
         return [*trial, *format_config_error_lines(config_errors)]
     return [*trial, f"{change.differs}; {there}`{format_advised_command('apply')}` deploys the current files"]
 

@@ -46,7 +46,7 @@ class DiscoverCommandDocument(SchemaVersionField):
 
 _DOCTOR_CHECKS = (
     *("alerts", "answer", "certificates", "clock", "configuration", "cookie", "descriptors", "etcd", "launcher"),
-    *("members", "orphans", "ports", "secrets", "stale", "suspended", "versions"),
+    *("members", "orphans", "ports", "release", "secrets", "stale", "suspended", "versions"),
 )
 
 

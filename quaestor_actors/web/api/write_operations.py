@@ -131,6 +131,8 @@ async def _wait_for_changes(
                 deadline = time.monotonic() + api_request.values["wait"]
                 last, _ = deque(follow_change(lambda: api_request.cluster, back, deadline), maxlen=1)[0]
                 emit_remark(last.error or f"{back.display_name}: {last.progress.value}")
+                if last.progress is GoalProgress.REACHED and back.reconfigured_host != change.reconfigured_host:
+                    yield last
             if outcome.progress is not GoalProgress.REACHED:
                 return
 

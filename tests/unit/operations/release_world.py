@@ -35,13 +35,17 @@ class Host:
     def __init__(self, folder, readable):
         self.folder, self.link, self._readable = folder, folder / "current", readable
         self.broken, self.deploy, self.deploys = set(), None, None
+        self.environ = {"LEVEL": "info"}
         self.copy("v1")
         self.point("v1")
         self.boot()
 
     def copy(self, name, **settings):
         (self.folder / name).mkdir(parents=True, exist_ok=True)
-        content = {"clusterConfig": {"name": "shop", "applyChanges": "manual", **settings}, "agents": []}
+        content = {
+            "clusterConfig": {"name": "shop", "applyChanges": "manual", "logLevel": "{env:LEVEL}", **settings},
+            "agents": [],
+        }
         (self.folder / name / CLUSTER_FILE).write_text(json.dumps(content))
 
     def point(self, name):
@@ -49,7 +53,7 @@ class Host:
         self.link.symlink_to(name)
 
     def _load(self, previous):
-        loaded = load_cluster(self.link, environ={}, previous=previous)
+        loaded = load_cluster(self.link, environ=self.environ, previous=previous)
         return replace(loaded.spec, origin=loaded.configuration)
 
     def _begin_reading(self, previous):

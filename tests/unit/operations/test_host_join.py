@@ -239,3 +239,11 @@ def test__removal_of_a__needs_a_majority_before_and_after(members: str, drained:
     voters = [EtcdVoter(host=each.lower(), member_id=each, is_serving=each.isupper()) for each in members]
     found = explain_refused_removal(voters, "a", drained=list(drained))
     assert refusal in found if refusal else not found
+
+
+def test__link_leads_to_another_release__nothing_is_written(host: AdmittingHost) -> None:
+    link_copy_of_release(host)
+    host.spec = replace(host.spec, origin=replace(host.spec.origin, links={"/srv/current": "/srv/2"}))
+    with pytest.raises(ConflictError, match=r"a1 runs 2; point \S+/current at that release"):
+        host.join()
+    assert not (host.target / "cookie").exists()

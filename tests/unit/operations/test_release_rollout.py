@@ -80,6 +80,8 @@ def test__command_is_killed__the_next_one_ends_it(world, after, first, second, e
     capsys.readouterr()
     world.run(second)
     assert (world.running, world.differences) == ([end] * 3, {})
+    world.run(second)
+    assert world.running == [end] * 3
     assert f"all hosts get release {end}@" in capsys.readouterr().err
 
 
@@ -118,6 +120,29 @@ def test__host_has_missed_two_releases__goes_back_to_one_that_it_has_never_run(w
     world.hosts["a3"].boot()
     world.run("rollback")
     assert world.running == ["v3"] * 3
+
+
+def test__rollback_has_missed_a_host__neither_its_repetition_nor_the_remedy_undoes_it(world):
+    world.hosts["a3"].halt()
+    for _ in range(2):
+        with pytest.raises(OperationError, match="not all hosts"):
+            world.run("rollback")
+    world.hosts["a3"].boot()
+    assert world.differences["a3"].endswith("run `quaestor rollback 3 --hosts all` on a1")
+    world.run("rollback", entry=3)
+    assert world.running == ["v1"] * 3
+
+
+def test__new_secrets_that_a_host_has_missed__are_rolled_back_without_the_code(world):
+    world.hosts["a3"].halt()
+    for each in world.up.values():
+        each.environ = {"LEVEL": "debug"}
+    with pytest.raises(OperationError, match="repeat this"):
+        world.run("apply")
+    world.hosts["a3"].boot()
+    world.run("rollback")
+    assert world.running == ["v2"] * 3
+    assert {each.deploys.spec.origin.secrets["LEVEL"] for each in world.up.values()} == {b"info"}
 
 
 @with_etcd

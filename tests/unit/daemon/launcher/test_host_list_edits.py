@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -18,6 +19,7 @@ from quaestor_actors.config import load_cluster
 from quaestor_actors.core.agent.adoption import upgrade_etcd_fingerprint
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.agent.state import AgentState
+from quaestor_actors.core.changes.host_list import have_same_hosts
 from quaestor_actors.core.changes.scaling import scale_agent
 from quaestor_actors.core.changes.verdict import ChangeVerdict, try_parse_canary
 from quaestor_actors.core.hosts.list_edit import HostListEdit, ListedHost
@@ -175,3 +177,18 @@ def test__edit_of_a_command__outlives_a_rollback_and_the_next_release(launcher, 
     (tmp_path / "current").symlink_to(tmp_path)
     assert read_cluster_config(tmp_path / "current", host="a4").spec.digest == launcher.deploys.spec.digest
     assert [each.name for each in read_cluster_config(tmp_path, host="a1").spec.hosts] == ["a1", "a2", "a3"]
+
+
+def test__link_leads_to_a_release_that_is_not_in_force__that_is_neither_written_nor_started(tmp_path):
+    (tmp_path / "v1" / "logs").mkdir(parents=True)
+    (link := tmp_path / "current").symlink_to("v1")
+    with (tmp_path / "readable").open("w+") as readable:
+        launcher = Launcher(link, readable)
+        shutil.copytree(link, tmp_path / "v2")
+        link.unlink()
+        link.symlink_to("v2")
+        launcher.edit(ADD)
+    assert [file.parent.name for file in tmp_path.glob("v?/*.yml") if "a4" in file.read_text()] == ["v1"]
+    # A start takes files with other hosts even if they were not applied.
+    spec = launcher.deploys.spec
+    assert have_same_hosts(spec, replace(spec, hosts=spec.hosts[::-1]))

@@ -8,8 +8,9 @@ import pytest
 
 from quaestor_actors.actors.messages.view import HostView, TreeView
 from quaestor_actors.operations.views.status import describe_host_differences
+from quaestor_actors.web.overview import HostStatusSnapshot, build_host_overview, build_overview
 
-REMEDY = "run `quaestor apply --hosts all --carry` on a host with the right one"
+REMEDY = "run `quaestor apply --hosts all --carry` on"
 
 
 def host(name: str, configuration: str = "c1", version: str = "0.1.0", *scaled: str) -> HostView:
@@ -32,8 +33,14 @@ def host(name: str, configuration: str = "c1", version: str = "0.1.0", *scaled: 
     [
         ([], ()),
         ([host("a1"), host("a2"), host("a3")], ()),
-        ([host("a1", "c2"), host("a2"), host("a3")], (f"a1 runs another release than a2, a3: c2, not c1; {REMEDY}",)),
-        ([host("a1", "v2@c1"), host("a2", "v1@c1")], (f"a2 runs another release than a1: v1@c1, not v2@c1; {REMEDY}",)),
+        (
+            [host("a1", "c2"), host("a2"), host("a3")],
+            (f"a1 runs another release than a2, a3: c2, not c1; {REMEDY} a2",),
+        ),
+        (
+            [host("a1", "v2@c1"), host("a2", "v1@c1")],
+            (f"a2 runs another release than a1: v1@c1, not v2@c1; {REMEDY} a1",),
+        ),
         # A host of 0.3.0 does not report its directory.
         ([host("a1"), host("a2", "v1@c1")], ()),
         (
@@ -53,3 +60,10 @@ def host(name: str, configuration: str = "c1", version: str = "0.1.0", *scaled: 
 )
 def test__difference_lines(hosts: list[HostView], lines: tuple[str, ...]) -> None:
     assert describe_host_differences(hosts) == lines
+
+
+def test__another_release__is_an_error_on_the_page() -> None:
+    parts = [build_host_overview(HostStatusSnapshot(view=each), 0.0) for each in (host("a1"), host("a2", "c2"))]
+    assert [(each["severity"], each["cluster_host"]) for each in build_overview(parts, 0.0)["problems"]] == [
+        ("error", "a2")
+    ]
