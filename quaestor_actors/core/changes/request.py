@@ -44,6 +44,11 @@ class ChangeRequest:
         return f"{self.origin} {self.detail}".rstrip()
 
     @property
+    def is_from_history(self) -> bool:
+        """Whether it restores stored files. A rollback to a release that this host has never run reads the disk."""
+        return self.origin is ChangeOrigin.ROLLBACK and bool(self.configuration and self.configuration.files)
+
+    @property
     def is_unattended(self) -> bool:
         """Whether nobody waits for an answer, so that the launcher itself has to report a refusal, or try again."""
         return self.origin in {ChangeOrigin.WATCHER, ChangeOrigin.SIGNAL}

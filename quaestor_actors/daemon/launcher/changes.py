@@ -272,7 +272,7 @@ class ConfigurationTracker(EventSource):
             planned: its plan.
             is_any_serving: whether any member serves.
         """
-        is_rollback = request.origin is ChangeOrigin.ROLLBACK
+        is_rollback = request.is_from_history
         if spec.origin is not None and self.history.is_in_force(spec.origin):
             if not is_rollback:
                 self._accept_files_if_in_force(spec.origin)
@@ -343,7 +343,7 @@ class ConfigurationTracker(EventSource):
             previous_spec=previous,
             canary=request.canary,
             steps=planned.steps,
-            is_rollback=is_rollback,
+            is_rollback=is_rollback or request.origin is ChangeOrigin.ROLLBACK,
         )
 
     def _save_secrets(self, spec: ClusterSpec, *masked: HistoryEntry | None) -> None:

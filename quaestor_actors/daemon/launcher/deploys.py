@@ -302,7 +302,7 @@ class DeployManager(EventSource):
             return replace(reply, plan=planned.plan, warnings=read.warnings, main_file=main_file, release=release)
         if wanted.digest and explain_digest_mismatch(planned.plan, wanted.digest):
             return replace(reply, refusal=OUTDATED_PLAN_REASON, plan=planned.plan, is_outdated=True)
-        if request.origin is ChangeOrigin.APPLY and (new := request.configuration) is not None:
+        if not request.is_from_history and (new := request.configuration) is not None:
             try:
                 bounded.write_with_timeout(new.folder, _install, new)
             except (OperationError, OSError) as error:
@@ -354,7 +354,7 @@ class DeployManager(EventSource):
     def _apply_new_spec(self, spec: ClusterSpec, request: ChangeRequest, planned: PlannedChange | None = None) -> None:
         """Apply a newly read configuration, unless it is refused or must be applied manually."""
         spec = plan.restore_env_variable_order(self.spec, spec)
-        if spec.origin is not None and request.origin is not ChangeOrigin.ROLLBACK:
+        if spec.origin is not None and not request.is_from_history:
             self.watcher.watch_patterns(spec.origin.watched)
         is_saved_again = request.origin is ChangeOrigin.WATCHER and spec == scaling.undo_scaling(self.spec)
         if is_saved_again:

@@ -119,7 +119,8 @@ def test__host_has_missed_two_releases__goes_back_to_one_that_it_has_never_run(w
     world.hosts["a3"].copy("v3")
     world.hosts["a3"].boot()
     world.run("rollback")
-    assert world.running == ["v3"] * 3
+    assert (world.running, list_links(world)) == (["v3"] * 3, ["v4", "v4", "v3"])
+    assert not world.hosts["a3"].deploys.changes.view.differs
 
 
 def test__rollback_has_missed_a_host__neither_its_repetition_nor_the_remedy_undoes_it(world):
