@@ -50,7 +50,7 @@ class ReleaseFollower:
         """Take over what the coordinator has read."""
         if view.release_number is None:
             return
-        is_behind = view.host in view.behind
+        is_behind = view.releases and view.host in view.behind
         catch_up = CatchUp(release=view.releases[-1], is_rollback=view.is_rollback) if is_behind else CatchUp()
         if catch_up != self._catch_up:
             self._catch_up = catch_up

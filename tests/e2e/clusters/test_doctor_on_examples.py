@@ -122,13 +122,18 @@ def run_doctor_on(
             ports = defaultdict(free_port, shared_ports)
             for file_name, document in documents.items():
                 local = localise(document, directory, ports)
-                (directory / file_name).write_text(json.dumps(local))
+                text = json.dumps(local)
+                # All hosts need the same files.
+                for port in ports.keys() - shared_ports.keys() if name else ():
+                    text = text.replace(f'"port": {ports[port]}', f'"port": "{{env:PORT_{port}}}"')
+                (directory / file_name).write_text(text)
             (directory / "cookie").touch(mode=0o600)
             (directory / "cookie").write_bytes(cookie)
             for proto in directory.glob("*.proto"):
                 protoc = ("grpc_tools.protoc", "-I.", "--python_out=.", "--grpc_python_out=.", proto.name)
                 subprocess.run([sys.executable, "-m", *protoc], cwd=directory, check=True)
             variables = {"QUAESTOR_PEERS_DIR": str(home / "peers")}
+            variables |= {f"PORT_{port}": str(own) for port, own in ports.items()}
             host = Cluster(home, worker_ports=(), balancer_port=0, name=cluster["name"], environment_extra=variables)
             stack.callback(host.clean_up)
             hosts.append((host, ("-c", directory, *(("--host", name) if name else ()))))

@@ -94,7 +94,8 @@ def test__release_that_fails__leaves_the_members_in_the_one_before(cluster: Clus
     wait_for_release(cluster, 1)
     assert f"to keep the rollback, point the link {current} at " in answer.stderr
     shutil.rmtree(gone := current.with_name("releases") / "2")
-    assert f"its release {gone} is gone" in cluster.run("rollback", "2", "--yes").stderr
+    answer = cluster.run("rollback", "2", "--yes")
+    assert (answer.returncode, f"{gone}, the release of configuration 2, is gone" in answer.stderr) == (5, True)
 
 
 def test__next_release__is_checked_and_planned_as_if_it_were_linked(cluster: Cluster, current: Path) -> None:

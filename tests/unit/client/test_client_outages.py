@@ -91,7 +91,8 @@ def test__wait_for_ready__tries_without_a_connection_do_not_count(make_field, co
     field.stop_worker(worker)
     wait_until(lambda: channel.try_call() is None, what="the connection to end")
     waiting = channel.start(b"b", wait_for_ready=True)
-    with pytest.raises(NotReadyError, match="failed to connect"):
+    # The reason is that of the last try, which may not have got as far as gRPC.
+    with pytest.raises(NotReadyError, match=r"failed to connect|no connection to"):
         channel.call(timeout=1, wait_for_ready=True)
     successor = field.start_worker(port)
     assert waiting.result() == successor.answer("b")

@@ -93,6 +93,8 @@ class World:
     """Also stands for the `RunningCluster` of a command."""
 
     name, own_host = "shop", "a1"
+    delay_s = 0
+    """How long the hosts take for the next status."""
 
     def __init__(self, directory, *, has_etcd):
         self.directory, self._readable = directory, os.open(os.devnull, os.O_RDONLY)
@@ -187,11 +189,13 @@ class World:
     def fetch_tree(self):
         return self._build_tree(self.own_host)
 
-    def fetch_hosts(self, *, only_here=False, **_):
+    def fetch_hosts(self, *, only_here=False, timeout_s=1, **_):
         self._advance()
+        is_current, self.delay_s = self.delay_s < timeout_s, 0
         views = {name: build_host_view(name, "lost", is_current=False) for name in self.hosts}
         views |= {
-            name: build_host_view(name, "joined", tree=self._build_tree(name), is_current=True) for name in self.up
+            name: build_host_view(name, "joined", tree=self._build_tree(name), is_current=is_current)
+            for name in self.up
         }
         return {"": views[self.own_host]} if only_here else views
 

@@ -97,6 +97,13 @@ def test__canary__is_promoted_to_all_or_taken_back(world, broken, end):
     assert world.running == [end] * 3
 
 
+def test__hosts_are_starved__none_is_left_out(world):
+    world.ship("v3")
+    world.delay_s = 20
+    world.run("apply")
+    assert world.running == ["v3"] * 3
+
+
 def test__earlier_release_is_gone_on_one_host__no_host_goes_back(world):
     shutil.rmtree(world.hosts["a3"].folder / "v1")
     with pytest.raises(ConflictError, match=r"a3: \S+/v1, the release of configuration 1, is gone"):

@@ -6,8 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from quaestor_actors.actors.messages.view import HostView, TreeView
+from quaestor_actors.actors.messages.view import CoordinationView, HostView, TreeView
+from quaestor_actors.core.spec import Slot
 from quaestor_actors.operations.views.status import describe_host_differences
+from quaestor_actors.operations.waiting.host_drain import HostsSnapshot
 from quaestor_actors.web.overview import HostStatusSnapshot, build_host_overview, build_overview
 
 REMEDY = "run `quaestor apply --hosts all --carry` on"
@@ -67,3 +69,13 @@ def test__another_release__is_an_error_on_the_page() -> None:
     assert [(each["severity"], each["cluster_host"]) for each in build_overview(parts, 0.0)["problems"]] == [
         ("error", "a2")
     ]
+
+
+@pytest.mark.parametrize(("online", "eligible"), [(("a1", "a2"), ["a1"]), (("a2",), ["a2"])])
+def test__host_with_another_release__is_the_last_choice_of_drain_and_rebalance(online, eligible) -> None:
+    known = CoordinationView(host="a1", coordinator="a1", hosts=online, places=(), since=0.0, trouble="")
+    views = {
+        each.name: replace(each, tree=replace(each.tree, floating=("Mail/1",), coordination=known))
+        for each in (host("a1"), host("a2", "c2"))
+    }
+    assert HostsSnapshot(host="a1", views=views, agents={}).list_eligible_hosts(Slot("Mail", 1)) == eligible
