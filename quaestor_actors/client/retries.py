@@ -132,7 +132,9 @@ class CallTries:
 
     def may_retry_discovery(self, error: ClientError, now: float) -> bool:
         """Record that no location was found for the call, and return whether to search again after a delay."""
-        self.last_wait_reason = error
+        # The last request before the deadline may have had no time, which says nothing about the balancer.
+        if not (isinstance(error, DiscoveryTimeoutError) and isinstance(self.last_wait_reason, NoLocationError)):
+            self.last_wait_reason = error
         if self.waits_for_ready:
             return True
         self._remaining_tries -= 1
