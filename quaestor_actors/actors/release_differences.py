@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from quaestor_actors.actors.messages.view import CoordinationView, TreeView
 from quaestor_actors.core.configuration import join_release, parse_release_name
-from quaestor_actors.core.states import ConfigurationOutcome
+from quaestor_actors.core.states import CONFIG_OUTCOMES_DURING_TRIAL
 
 
 def find_release_record(trees: Iterable[TreeView]) -> CoordinationView | None:
@@ -18,7 +18,7 @@ def find_release_record(trees: Iterable[TreeView]) -> CoordinationView | None:
 def is_on_trial(tree: TreeView) -> bool:
     """Return whether a change or a canary is under way on a host."""
     change = tree.change
-    return bool(change and change.former and change.result in {ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY})
+    return bool(change and change.former and change.result in CONFIG_OUTCOMES_DURING_TRIAL)
 
 
 def find_release_differences(trees: Mapping[str, TreeView]) -> dict[str, str]:

@@ -97,6 +97,10 @@ class ConfigurationOutcome(StrEnum):
     """An operator has ended the trial, and the last good configuration was restored."""
 
 
+CONFIG_OUTCOMES_DURING_TRIAL = frozenset({ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY})
+"""The results that a configuration has while it is on trial or a canary, when only some members may run it."""
+
+
 class DisplayState(StrEnum):
     """The extra states of a member that the CLI derives for display, and that no supervisor reports."""
 

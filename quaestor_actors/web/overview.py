@@ -15,6 +15,7 @@ from quaestor_actors.actors.messages.view import (
     MemberView,
     TreeView,
     add_error_rates,
+    collect_current_trees,
     map_loads_to_members,
 )
 from quaestor_actors.actors.release_differences import find_release_differences
@@ -35,12 +36,7 @@ from quaestor_actors.operations.views.fields import (
 )
 from quaestor_actors.operations.views.member_documents import OverviewMemberEntry
 from quaestor_actors.operations.views.next_step import describe_next_step
-from quaestor_actors.operations.views.problems import (
-    MemberProblem,
-    collect_current_trees,
-    find_member_problems,
-    find_placement_problems,
-)
+from quaestor_actors.operations.views.problems import MemberProblem, find_member_problems, find_placement_problems
 from quaestor_actors.operations.views.silences import build_silence_documents
 from quaestor_actors.operations.views.status import (
     build_member_row,

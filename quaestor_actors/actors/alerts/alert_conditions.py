@@ -18,6 +18,7 @@ from quaestor_actors.actors.messages.view import (
     SilenceView,
     TreeView,
     add_error_rates,
+    collect_current_trees,
     describe_error_rate,
 )
 from quaestor_actors.actors.problems import (
@@ -538,7 +539,7 @@ def find_lost_host_conditions(
 
 def find_release_conditions(hosts: Mapping[str, HostView], *, own: str, at: float) -> ConditionsOrUncertainSubjects:
     """Yield an alert condition for each host with another release. The first host that knows releases reports it."""
-    trees = {name: host.tree for name, host in hosts.items() if host.is_current and host.tree is not None}
+    trees = collect_current_trees(hosts.values())
     reporters = [host for host in _list_earlier_hosts(own, hosts) if host.tree is not None and host.tree.release]
     reasons = find_release_differences(trees)
     for name in hosts:

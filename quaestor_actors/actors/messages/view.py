@@ -496,6 +496,11 @@ class HostView(WireMessage):
     """Whether the host has answered the current request."""
 
 
+def collect_current_trees(hosts: Iterable[HostView]) -> dict[str, TreeView]:
+    """Return the trees of the hosts that have just answered, by host."""
+    return {host.name: host.tree for host in hosts if host.is_current and host.tree is not None}
+
+
 def build_member_view(
     member: SupervisedMember,
     *,

@@ -14,16 +14,13 @@ import click
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.cli.terminal.progress_line import ProgressReporter
 from quaestor_actors.cli.terminal.screen import ColourChoice, inspect_screen
+from quaestor_actors.core.states import CONFIG_OUTCOMES_DURING_TRIAL
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode, TimedOutError
 from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.retries import POLL_INTERVAL_S
-from quaestor_actors.operations.views.changes import (
-    CONFIG_OUTCOMES_DURING_TRIAL,
-    describe_settle_time,
-    describe_trial_progress,
-)
+from quaestor_actors.operations.views.changes import describe_settle_time, describe_trial_progress
 from quaestor_actors.operations.views.text import escape_unprintable
 from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.operations.waiting.goals import (

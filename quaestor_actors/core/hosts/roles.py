@@ -179,9 +179,9 @@ class PlacementPlanner:
             slot: None if self._has_host_config_removed_member(slot, host) else host for slot, host in places.items()
         }
         # A returning host may find members placed on it, or may have been the only one for a moment.
-        differing = self.releases.differing_hosts
+        behind, differing = self.releases.behind, self.releases.differing_hosts
         for slot, host in places.items():
-            if host in self.releases.behind and having.get(slot, set()) - differing:
+            if host in behind and having.get(slot, set()) - differing:
                 kept[slot] = None
         order = dict.fromkeys((*self.hosts, *sorted(hosts)))
         return [

@@ -133,9 +133,9 @@ class ChildActorPlanner:
         """The agents by the names of their supervisors."""
         self._planned_supervisors: set[str] = set()
         """The supervisors whose last plans still hold."""
-        self._member_count = 0
         self.release = HostRelease()
         self.step_hold: StepHold | None = None
+        self._member_count = 0
         """The number of members on this host, all of which share one carrier, one prober and the CPUs."""
         self._affected_agents: set[str] = set()
         """The agents whose plans may have changed with the specification."""

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
-from quaestor_actors.actors.messages.view import CoordinationView, TreeView
+from quaestor_actors.actors.messages.view import CoordinationView, TreeView, collect_current_trees
 from quaestor_actors.actors.release_differences import find_release_record
 from quaestor_actors.core.changes import rollback_target
 from quaestor_actors.core.changes.history import ConfigurationHistory
@@ -31,7 +31,6 @@ from quaestor_actors.operations.queries.history import require_history_entry
 from quaestor_actors.operations.queries.history_of_hosts import fetch_history_of_host
 from quaestor_actors.operations.queries.hosts import RunningCluster, explain_unreachable_host
 from quaestor_actors.operations.remarks import emit_remark
-from quaestor_actors.operations.views.problems import collect_current_trees
 from quaestor_actors.operations.waiting.outcome import RequestedChange
 
 _NOTHING_DONE = "nothing was done on any host"

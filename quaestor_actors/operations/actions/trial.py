@@ -10,13 +10,13 @@ from quaestor_actors.actors.messages.launcher import ConfigurationAction
 from quaestor_actors.actors.messages.operator import ReloadReply, ReloadRequest
 from quaestor_actors.actors.messages.view import ConfigurationView, MemberView, TreeView
 from quaestor_actors.core.states import (
+    CONFIG_OUTCOMES_DURING_TRIAL,
     ConfigurationOutcome,
     MemberState,
 )
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
-from quaestor_actors.operations.views.changes import CONFIG_OUTCOMES_DURING_TRIAL
 from quaestor_actors.operations.views.status import sort_members
 from quaestor_actors.operations.views.text import format_state
 from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, build_goals

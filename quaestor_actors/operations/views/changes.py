@@ -11,12 +11,10 @@ from math import ceil
 from quaestor_actors.actors.messages.view import AgentView, ConfigurationView
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.states import (
+    CONFIG_OUTCOMES_DURING_TRIAL,
     ConfigurationOutcome,
 )
 from quaestor_actors.operations.advice import format_advised_command
-
-CONFIG_OUTCOMES_DURING_TRIAL = frozenset({ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY})
-"""The results that a configuration has while it is on trial or a canary, when only some members may run it."""
 
 
 def format_config_change_lines(

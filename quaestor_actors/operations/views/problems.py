@@ -9,7 +9,13 @@ import re
 import textwrap
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from quaestor_actors.actors.messages.view import ActorView, AgentView, HostView, MemberView, TreeView
+from quaestor_actors.actors.messages.view import (
+    ActorView,
+    AgentView,
+    HostView,
+    MemberView,
+    collect_current_trees,
+)
 from quaestor_actors.actors.problems import Problem, ProblemKind, find_absent_members, find_problems
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.hosts.selector import MAX_NAMED_MEMBERS, append_host_to_member_name, format_member_list
@@ -87,11 +93,6 @@ def find_member_problems(
 ) -> list[MemberProblem]:
     """Return the problems of a host, grouped by agent and cause. `host` is its name, if the cluster has several."""
     return _group_problems(find_problems(members, agents, actors), {each.agent: each for each in agents}, host)
-
-
-def collect_current_trees(hosts: Iterable[HostView]) -> dict[str, TreeView]:
-    """Return the trees of the hosts that have just answered, by host."""
-    return {host.name: host.tree for host in hosts if host.is_current and host.tree is not None}
 
 
 def find_placement_problems(hosts: Iterable[HostView]) -> list[MemberProblem]:

@@ -25,6 +25,7 @@ from quaestor_actors.actors.messages.view import (
     SilenceView,
     TreeView,
     add_error_rates,
+    collect_current_trees,
     describe_error_rate,
 )
 from quaestor_actors.actors.problems import find_problems
@@ -73,7 +74,6 @@ from quaestor_actors.operations.views.member_documents import HostMemberDocument
 from quaestor_actors.operations.views.next_step import describe_state_reason, has_failed_recently
 from quaestor_actors.operations.views.problems import (
     MemberProblem,
-    collect_current_trees,
     find_member_problems,
     find_placement_problems,
     sort_problems,

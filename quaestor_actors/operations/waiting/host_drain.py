@@ -7,7 +7,14 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from quaestor_actors.actors.messages.host_drain import AgentDrainSettings
-from quaestor_actors.actors.messages.view import CoordinationView, HostView, MemberView, PlaceView, TreeView
+from quaestor_actors.actors.messages.view import (
+    CoordinationView,
+    HostView,
+    MemberView,
+    PlaceView,
+    TreeView,
+    collect_current_trees,
+)
 from quaestor_actors.actors.release_differences import find_release_differences
 from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.core.hosts.placement import place_members, plan_rebalance
@@ -33,7 +40,11 @@ class HostsSnapshot:
     @cached_property
     def trees(self) -> dict[str, TreeView]:
         """The trees of the hosts that have answered."""
-        return {name: each.tree for name, each in self.views.items() if each.is_current and each.tree is not None}
+        return collect_current_trees(self.views.values())
+
+    @cached_property
+    def _differing_hosts(self) -> set[str]:
+        return set(find_release_differences(self.trees))
 
     @property
     def tree(self) -> TreeView:
@@ -72,8 +83,7 @@ class HostsSnapshot:
             for name, tree in self.trees.items()
             if name in online and tree.drain is None and slot.member_name in tree.floating
         ]
-        differing = find_release_differences(self.trees)
-        return [name for name in able if name not in differing] or able
+        return [name for name in able if name not in self._differing_hosts] or able
 
     def list_floating_agents(self) -> list[Floating]:
         """Return the agents that have placed members, with `spread` and `prefer` from `host` if it has them."""
