@@ -7,7 +7,6 @@ takes no arguments and raises an exception on failure, so pytest, unittest and o
 docs/reference/testing.md has an example.
 """
 # ruff: noqa: S101 - the contract uses assertions; `pytest.register_assert_rewrite` makes them show values.
-# ruff: noqa: D102 - the name of each test describes it.
 
 from __future__ import annotations
 

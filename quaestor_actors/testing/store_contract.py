@@ -4,7 +4,7 @@ Each method that begins with `test` checks one promise. It takes no arguments an
 unittest and other runners can call it. docs/reference/testing.md has an example.
 """
 # ruff: noqa: S101 - assertions are how the contract tells; `pytest.register_assert_rewrite` makes them talk.
-# ruff: noqa: D102, PLR2004 - the name of a case says what it shows, and its numbers are the expectation itself.
+# ruff: noqa: PLR2004 - the name of a case says what it shows, and its numbers are the expectation itself.
 
 from __future__ import annotations
 

@@ -1,7 +1,5 @@
 """Call objects of the asyncio balanced channel that have the same interface as gRPC's own."""
 
-# ruff: noqa: D102 - the methods are those of gRPC's calls
-
 from __future__ import annotations
 
 import weakref
