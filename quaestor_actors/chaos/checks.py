@@ -16,8 +16,7 @@ from dataclasses import dataclass
 from quaestor_actors.actors.messages.view import ActorView, TreeView
 from quaestor_actors.chaos.plan import FaultTargetRole
 from quaestor_actors.chaos.processes import ProcessSnapshot
-from quaestor_actors.core.agent.group import list_member_names
-from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.member_name import MemberName, list_member_names
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.states import (
     ActorState,

@@ -37,3 +37,7 @@ class MemberName(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.agent}/{self.number_text}"
+
+
+def list_member_names(agent_type: str, count: int) -> list[str]:
+    return [str(MemberName.build(agent_type, number)) for number in range(1, count + 1)]

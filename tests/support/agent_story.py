@@ -7,28 +7,29 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Self
 
-from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.member_map import MemberMap
 from quaestor_actors.core.agent.state import (
     AgentStartRequested,
     AgentState,
     DeadlineCheckDue,
     Event,
-    MemberEventReported,
+    ToMember,
 )
+from quaestor_actors.core.agent.supervision import decide_agent
 from quaestor_actors.core.agent.trial import Trial
 from quaestor_actors.core.member.state import (
     Effect,
     Health,
     HealthReported,
+    Member,
     MemberEvent,
     MemberRules,
     MemoryMeasured,
     ProcessBecameIdle,
     ProcessExited,
     ProcessSpawned,
-    SupervisedMember,
 )
+from quaestor_actors.core.member_name import list_member_names
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import Backoff
 from quaestor_actors.core.states import MemberState
@@ -56,13 +57,13 @@ class AgentStory:
 
     def feed(self, *events: Event, after_s: float = 0.0) -> Self:
         self.now += after_s
-        self.group, self.effects = group.apply_agent_events(self.group, events, self.now, self.rules, self.draw)
+        self.group, self.effects = decide_agent(self.group, events, self.now, self.rules, self.draw)
         return self
 
     def fact(self, number: int, fact: MemberEvent, *, after_s: float = 0.0) -> Self:
-        return self.feed(MemberEventReported(member_id=f"W/{number}", fact=fact), after_s=after_s)
+        return self.feed(ToMember(f"W/{number}", fact), after_s=after_s)
 
-    def member(self, number: int = 1) -> SupervisedMember:
+    def member(self, number: int = 1) -> Member:
         return self.group.members[f"W/{number}"]
 
     def spawned(self, *numbers: int) -> Self:
@@ -119,11 +120,11 @@ class Story(AgentStory):
 
 def by_name(fingerprint: str, members: int) -> dict[str, str]:
     """Return so many members with the same fingerprint."""
-    return dict.fromkeys(group.list_member_names("W", members), fingerprint)
+    return dict.fromkeys(list_member_names("W", members), fingerprint)
 
 
 def create_agent_state(configured_members: Mapping[str, str]) -> AgentState:
     """Create the initial state of an agent with the given members, none of which is started yet."""
-    members = {name: SupervisedMember(member_id=name, reason="cluster start") for name in configured_members}
+    members = {name: Member(member_id=name, reason="cluster start") for name in configured_members}
     goal = MappingProxyType(dict(configured_members))
-    return AgentState(members=MemberMap(members), configured_fingerprints=goal, trial=Trial(new_fingerprints=goal))
+    return AgentState(members=MemberMap(members), configured=goal, trial=Trial(new=goal))

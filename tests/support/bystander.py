@@ -12,9 +12,9 @@ from typing import Any
 from quaestor_actors.actors.messages.prober import HealthUpdate
 from quaestor_actors.actors.messages.registry import AnnounceRegistrations, DeregisterLocations, RegisterLocations
 from quaestor_actors.actors.messages.supervision import ActorCrashed
-from quaestor_actors.core.agent.group import list_member_names
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.member.state import Health
+from quaestor_actors.core.member_name import list_member_names
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec, Condition
 from quaestor_actors.core.states import MemberState
@@ -100,9 +100,7 @@ class Bystander:
         """Remember the recorded incarnations: no later process may have one of these numbers."""
         numbers = self._last_numbers.setdefault(path, {})
         for name, each in group.members.items():
-            waits_for_port = (
-                each.state is MemberState.STARTING and each.process is None and not each.has_foreign_process
-            )
+            waits_for_port = each.state is MemberState.STARTING and each.process is None and not each.foreign
             numbers[name] = max(numbers.get(name, 0), each.incarnation - waits_for_port)
 
     def sees_loss_of_notes(self, path: str) -> None:

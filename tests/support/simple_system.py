@@ -342,7 +342,7 @@ class SimpleSystem:
             case Carrier():
                 for each in actor.carried_actors.values():
                     if isinstance(each, AgentSupervisor) and hasattr(each, "processes"):
-                        self.processes.disown(f"{each.tag} ")
+                        self.processes.disown(f"{each.state_path} ")
             case RegistryActor() | CoordinatorActor() if hasattr(actor, "_link"):
                 actor._link.stop()
             case ProberActor() if hasattr(actor, "_idleness_watch"):

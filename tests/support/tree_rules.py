@@ -20,9 +20,8 @@ from quaestor_actors.actors.messages.agent import AgentChanged, MemberCommand
 from quaestor_actors.actors.messages.prober import HealthUpdate
 from quaestor_actors.actors.messages.registry import AnnounceRegistrations, DeregisterLocations, RegisterLocations
 from quaestor_actors.actors.messages.view import TreeView
-from quaestor_actors.core.agent.group import list_member_names
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.member_name import MemberName, list_member_names
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Condition, ShutdownAction
 from quaestor_actors.core.states import ActorState, AgentPhase, MemberState

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.core.agent.launch import build_launch_spec
-from quaestor_actors.core.agent.state import AgentState, Event
+from quaestor_actors.core.agent.state import Event
 from quaestor_actors.core.hosts import floating_step
 from quaestor_actors.core.member.state import MemberEvent, SpawnProcess
 from quaestor_actors.core.member_name import MemberName
@@ -21,10 +21,10 @@ class FloatingStep:
         self._agent, self._member = agent, str(MemberName.build(agent.plan.spec.agent_type, 1))
         self.state = floating_step.FloatingOneOffStepState()
 
-    def decide_start(self, effect: SpawnProcess, spec: AgentSpec) -> tuple[MemberEvent | None, AgentSpec]:
+    def check_start(self, effect: SpawnProcess, spec: AgentSpec) -> tuple[MemberEvent | None, AgentSpec]:
         """Return what happens instead of a start, if anything, and the specification with the claim's token."""
         plan = self._agent.plan
-        self.state, fact = floating_step.decide_one_off_step_start(
+        self.state, result = floating_step.decide_one_off_step_start(
             self.state,
             plan.one_off_step_permission,
             incarnation=effect.incarnation,
@@ -32,18 +32,16 @@ class FloatingStep:
             digest=spec.step_digest or build_launch_spec(spec, 1).fingerprint,
             previous_digest="" if plan.previous_spec is None else plan.previous_spec.step_digest,
         )
-        return fact, spec if self.state.token is None else replace(spec, numbers=(1,), tokens=(self.state.token,))
+        return result, spec if self.state.token is None else replace(spec, numbers=(1,), tokens=(self.state.token,))
 
-    def apply_events(self, group: AgentState, events: Iterable[Event], now: float) -> None:
-        """Note the result of a run. Call this before the agent's state machine gets the same events."""
-        plan = self._agent.plan
-        is_step = plan.spec.step_digest or self.state.token is not None
-        if is_step and (member := group.members.get(self._member)) is not None:
-            self.state = floating_step.apply_agent_events_to_one_off_step(
-                self.state, member, events, now, plan.member_rules
-            )
+    def note_results(self, events: Iterable[Event], now: float) -> None:
+        """Call this before the agent's state machine gets the same events."""
+        agent = self._agent
+        is_step = agent.plan.spec.step_digest or self.state.token is not None
+        if is_step and (member := agent.state.members.get(self._member)) is not None:
+            self.state = floating_step.apply_agent_events_to_one_off_step(self.state, member, events, now, agent.rules)
 
-    def drop_unneeded_claim(self, group: AgentState) -> None:
-        """Give up a request or a claim that the member no longer needs. Call this after all starts are decided."""
-        permission, member = self._agent.plan.one_off_step_permission, group.members.get(self._member)
+    def drop_unneeded_claim(self) -> None:
+        """Or the request for one. Call this after all starts are decided."""
+        permission, member = self._agent.plan.one_off_step_permission, self._agent.state.members.get(self._member)
         self.state = floating_step.drop_unneeded_run_request_or_claim(self.state, permission, member)

@@ -1,40 +1,38 @@
-"""Watches files and directories on behalf of all agent supervisors in a process.
+"""Keeps track of what all supervisors of a carrier share on their host: files, stray children, and ports.
 
 The supervisors then need not poll, so idle agents cost no CPU time, however many there are. The kernel reports the next
-write to an idle log file. Directories and other state that all agents share are polled here, and a supervisor is woken
-only by a change.
+write to an idle log. Directories are polled here, and a supervisor is woken only by a change.
 """
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Callable
 from dataclasses import field
 from functools import partial
+from itertools import chain
 from pathlib import Path
 
 from quaestor_actors.actors.carrier import CarriedActor, Carrier
 from quaestor_actors.adapters.members.member_groups import MemberCgroups
 from quaestor_actors.adapters.members.memory_kills import OomKillDetector
+from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
+from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util import bounded, mounts, paths
 from quaestor_actors.util.data_classes import dataclass
 
 POLL_INTERVAL_S = 5.0
-CHECK_FILE_SIZES_EVERY_N_POLLS = 12
-"""The number of polls (a minute's worth) between two checks of the sizes of idle log files.
-
-Only file systems that may not report a write need them.
-"""
+POLLS_PER_SIZE_CHECK = 12
+"""For idle logs on file systems that may not report a write."""
 
 FileState = tuple[int, int]
-"""The inode and size of a file."""
+"""Inode and size."""
 
 
 @dataclass(frozen=True, slots=True)
-class _WatchedFile:
-    """A file whose next change a supervisor waits for."""
-
+class _File:
     path: Path
     state: FileState
     actor: CarriedActor
@@ -42,132 +40,154 @@ class _WatchedFile:
 
 
 @dataclass(slots=True)
-class _WatchedDirectory:
-    """A directory that supervisors depend on."""
-
+class _Directory:
     state: tuple[int, ...]
-    """The directory's device, inode and optionally modification time, or empty if it does not exist."""
+    """Device, inode and perhaps the time of modification. Empty if it does not exist."""
     followers: dict[CarriedActor, tuple[str | None, Callable[[], None]]] = field(default_factory=dict)
-    """For each supervisor, the name of its file in the directory, if any, and its callback."""
+    """Each with the name of its file in the directory, if any."""
     inodes: dict[str, int] = field(default_factory=dict)
-    """The inodes of the directory's files at its last change, by name."""
+    """Of its files, at its last change."""
 
 
-class SharedHostMonitor:
-    """Watches files and directories for all supervisors in a carrier.
-
-    `CarriedActor.get_shared_part` returns it. Each entry is held by its supervisor, and ends with it.
-    """
+class HostWatch:
+    """Each entry is held by its supervisor, and ends with it."""
 
     def __init__(self, carrier: Carrier) -> None:
-        """Begin with nothing to watch."""
-        self.oom_kill_detector = OomKillDetector()
-        """The reader of the kernel's count of out-of-memory kills, which all members share."""
+        self.memory_kills = OomKillDetector()
         self._carrier = carrier
-        self._file_watch = carrier.env.create_adapter(OneShotFileWatch)
-        self._watched_files: dict[int, _WatchedFile] = {}
-        """The files whose next change a supervisor waits for, by watch descriptor."""
-        self._directories: dict[tuple[Path, bool], _WatchedDirectory] = {}
-        self._control_groups: dict[Path, MemberCgroups] = {}
+        self._inotify = carrier.env.create_adapter(OneShotFileWatch)
+        self._files: dict[int, _File] = {}
+        self._directories: dict[tuple[Path, bool], _Directory] = {}
+        self._cgroups: dict[Path, MemberCgroups] = {}
         self._poll_count = 0
-        if self._file_watch.fd is not None:
-            carrier.watch(self._file_watch.fd, self._report_changed_files)
-        self._schedule_poll()
+        if self._inotify.fd is not None:
+            carrier.watch(self._inotify.fd, self._on_files_changed)
+        carrier.call_in(self._poll, POLL_INTERVAL_S)
 
-    def get_control_groups(self, agents_directory: Path) -> MemberCgroups:
-        """Return the manager of the cgroups of a cluster's members.
+    def get_cgroups(self, agents_directory: Path) -> MemberCgroups:
+        """From now on, each poll removes the empty ones."""
+        return self._cgroups.setdefault(agents_directory, MemberCgroups(agents_directory))
 
-        From now on, each poll removes the empty cgroups.
-        """
-        return self._control_groups.setdefault(agents_directory, MemberCgroups(agents_directory))
-
-    def notify_on_file_change(
-        self, actor: CarriedActor, path: Path, state: FileState, on_change: Callable[[], None]
-    ) -> bool:
-        """Arrange to notify a supervisor of a file's next change, and return whether that succeeded.
-
-        Args:
-            actor: the supervisor.
-            path: the file.
-            state: the state that the supervisor has seen. If the file has changed since then, it must check the file
-                again.
-            on_change: called once.
-        """
-        self.stop_watching_file(actor, path)
-        if (number := self._file_watch.watch_file(path)) is None:
+    def watch_file(self, actor: CarriedActor, path: Path, seen: FileState, on_change: Callable[[], None]) -> bool:
+        """Report the next change once. Return False if the file cannot be watched, or has changed already."""
+        self.unwatch_file(actor, path)
+        if (number := self._inotify.watch_file(path)) is None:
             return False
-        self._watched_files[number] = _WatchedFile(path, state, actor, on_change)
-        actor.hold((_WatchedFile, path), partial(self._remove_file_watch, number))
-        if _read_file_state(path) != state:
-            self.stop_watching_file(actor, path)
+        self._files[number] = _File(path, seen, actor, on_change)
+        actor.hold((_File, path), partial(self._remove_file, number))
+        if _read_file_state(path) != seen:
+            self.unwatch_file(actor, path)
             return False
         return True
 
-    def stop_watching_file(self, actor: CarriedActor, path: Path) -> None:
-        """Cancel a supervisor's `notify_on_file_change`, if it is still pending."""
-        actor.release((_WatchedFile, path))
+    def unwatch_file(self, actor: CarriedActor, path: Path) -> None:
+        actor.release((_File, path))
 
-    def _remove_file_watch(self, number: int) -> None:
-        if self._watched_files.pop(number, None) is not None:
-            self._file_watch.remove_watch(number)
+    def _remove_file(self, number: int) -> None:
+        if self._files.pop(number, None) is not None:
+            self._inotify.remove_watch(number)
 
     def follow_directory(
         self, actor: CarriedActor, path: Path, on_change: Callable[[], None], *, file_name: str | None = None
     ) -> None:
-        """Notify a supervisor when a directory is missing or has been replaced.
-
-        With `file_name` it is also notified when that file in the directory is missing or has been replaced.
-        """
+        """Report whenever the directory, or that file in it, is missing or has been replaced."""
         key = path, file_name is not None
         if key not in self._directories:
-            self._directories[key] = _WatchedDirectory(_read_directory_state(*key))
+            self._directories[key] = _Directory(_read_directory_state(*key))
         self._directories[key].followers[actor] = file_name, on_change
-        actor.hold((_WatchedDirectory, key), partial(self._stop_following_directory, actor, key))
+        actor.hold((_Directory, key), partial(self._unfollow, actor, key))
 
-    def _stop_following_directory(self, actor: CarriedActor, key: tuple[Path, bool]) -> None:
+    def _unfollow(self, actor: CarriedActor, key: tuple[Path, bool]) -> None:
         followers = self._directories[key].followers
         del followers[actor]
         if not followers:
             del self._directories[key]
 
-    def _report_changed_files(self) -> None:
-        changed, is_incomplete = self._file_watch.read_triggered_watches()
-        for number in list(self._watched_files) if is_incomplete else changed:
-            self._report_file_change(number)
+    def _on_files_changed(self) -> None:
+        changed, is_incomplete = self._inotify.read_triggered_watches()
+        for number in list(self._files) if is_incomplete else changed:
+            self._report_file(number)
 
-    def _report_file_change(self, number: int) -> None:
-        if (file := self._watched_files.get(number)) is not None:
-            self.stop_watching_file(file.actor, file.path)
+    def _report_file(self, number: int) -> None:
+        if (file := self._files.get(number)) is not None:
+            self.unwatch_file(file.actor, file.path)
             self._carrier.run_descriptor_handler(file.actor, file.on_change)
 
-    def _poll_host(self) -> None:
-        self.oom_kill_detector.refresh_kill_count()
-        for groups in self._control_groups.values():
-            groups.remove_empty_cgroups()
+    def _poll(self) -> None:
+        self.memory_kills.refresh_kill_count()
+        for cgroups in self._cgroups.values():
+            cgroups.remove_empty_cgroups()
         for key, directory in list(self._directories.items()):
             before, directory.state = directory.state, _read_directory_state(*key)
             if not directory.state or directory.state[:2] != before[:2]:
-                self._report_directory_change(directory, {})
+                self._report_directory(directory, {})
             elif directory.state != before:
-                self._report_directory_change(directory, _list_inodes(key[0]))
+                self._report_directory(directory, _list_inodes(key[0]))
         self._poll_count += 1
-        if self._poll_count % CHECK_FILE_SIZES_EVERY_N_POLLS == 0 and not all(
-            _reports_all_changes(path) for path, _ in self._directories
-        ):
-            for number in [
-                number for number, file in self._watched_files.items() if _read_file_state(file.path) != file.state
-            ]:
-                self._report_file_change(number)
-        self._schedule_poll()
+        is_due = self._poll_count % POLLS_PER_SIZE_CHECK == 0
+        if is_due and not all(_reports_all_changes(path) for path, _ in self._directories):
+            for number in [number for number, file in self._files.items() if _read_file_state(file.path) != file.state]:
+                self._report_file(number)
+        self._carrier.call_in(self._poll, POLL_INTERVAL_S)
 
-    def _report_directory_change(self, directory: _WatchedDirectory, inodes: dict[str, int]) -> None:
+    def _report_directory(self, directory: _Directory, inodes: dict[str, int]) -> None:
         before, directory.inodes = directory.inodes, inodes
         for actor, (name, on_change) in list(directory.followers.items()):
             if name not in inodes or inodes[name] != before.get(name):
                 self._carrier.run_descriptor_handler(actor, on_change)
 
-    def _schedule_poll(self) -> None:
-        self._carrier.call_in(self._poll_host, POLL_INTERVAL_S)
+
+class Reaper:
+    """Reaps the children that are no members, and may outlive their supervisors. It leaves their groups alone."""
+
+    def __init__(self, carrier: Carrier) -> None:
+        self._carrier = carrier
+
+    def reap_later(self, watched: WatchedProcess, name: str = "") -> None:
+        """Take over a process and its descriptor. If it has a name, its failure is logged."""
+        self._carrier.watch(watched.pidfd, partial(self._on_ended, watched, name))
+
+    def _on_ended(self, watched: WatchedProcess, name: str) -> None:
+        self._carrier.unwatch(watched.pidfd)
+        ending = self._carrier.env.processes.reap(watched, ends_group=False)
+        if name and not ending.normal:
+            self._carrier.log.warning("%s has ended: %s", name, ending.reason)
+
+
+class PortPool:
+    """Knows which process has got which port of `memberPorts`, because one that starts does not listen yet."""
+
+    def __init__(self, carrier: Carrier) -> None:
+        self._env = carrier.env
+        self._holders: dict[int, ProcessId] = {}
+        self._last = 0
+
+    def choose(self, host_name: str, ports: range) -> int:
+        """Return a free one of these ports, or any free port if the range is empty; or raise `OSError`.
+
+        It goes round the range, so that the late clients of an ended member do not reach another service.
+        """
+        # This also checks that the host name is one of this machine.
+        any_port = self._env.ports.free_port(host_name)
+        if not ports:
+            return any_port
+        first = ports.index(self._last) + 1 if self._last in ports else 0
+        for port in chain(ports[first:], ports[:first]):
+            if not self._is_held(port) and not self._env.ports.is_taken(host_name, port):
+                self._last = port
+                return port
+        raise OSError(errno.EADDRINUSE, f"all of memberPorts, {ports[0]}-{ports[-1]}, are in use; widen that range")
+
+    def hold(self, port: int | None, process: ProcessId, ports: range) -> None:
+        """Keep a port of the range from other members for as long as a process lives."""
+        if port is not None and port in ports:
+            self._holders[port] = process
+
+    def _is_held(self, port: int) -> bool:
+        watched = self._env.processes.watch(self._holders[port]) if port in self._holders else None
+        if watched is not None:
+            self._env.processes.forget(watched)
+        return watched is not None
 
 
 def _read_directory_state(path: Path, with_names: bool) -> tuple[int, ...]:  # noqa: FBT001 - part of a key

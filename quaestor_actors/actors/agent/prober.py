@@ -38,7 +38,7 @@ from quaestor_actors.adapters.health.plain_probes import NonGrpcHealthChecker, N
 from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.records.counter_file import MetricCounterFile, remove_counter_files_of_agent
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.member.state import strip_successor_suffix
+from quaestor_actors.core.member.state import to_member_id
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.metrics.counter_files import PROBE_LATENCY_BUCKETS, build_probe_counter_file_name
 from quaestor_actors.core.probe import ProbeKind
@@ -307,7 +307,7 @@ def _build_start_watch_callback(
             use_tls=plan.use_tls,
             tls=plan.tls,
             process=request.process,
-            member_number=MemberName.parse(strip_successor_suffix(request.member_id)).number,
+            member_number=MemberName.parse(to_member_id(request.member_id)).number,
             member_value=request.member_value,
         )
         return lambda: probes.add(target, plain_target)

@@ -1,23 +1,37 @@
-"""The agent supervisor: an actor that keeps the members of one agent running.
+"""The supervisor of one agent: the actor that keeps its members running.
 
-Messages, wakeups and the ends of processes become events. `core.agent.group` decides on them, and the other modules of
-this package perform the effects. The state is written to a file, so the next supervisor adopts the running processes.
+Messages, timers and exits become events. `core/agent/supervision.py` decides on them, and the other modules of this
+package perform the effects. What comes of those is the next round of events:
+
+    on_descriptors_handled   a member has exited    ->  DeregisterMember, SpawnProcess
+    apply_events             its process exists     ->  StartProbe
+    receive                  the prober says so     ->  RegisterMember
+
+Each state is written to a file, so that the next supervisor adopts the running processes if this one dies.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, assert_never
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.agent.adoption import adopt_members
-from quaestor_actors.actors.agent.deferred_starts import ResultsBySpawnEffect
-from quaestor_actors.actors.agent.host_starts import HostStartLimiter
-from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
-from quaestor_actors.actors.agent.member_effects import perform_effects
-from quaestor_actors.actors.agent.member_signals import signal_members
-from quaestor_actors.actors.agent.parts import AgentParts
+from quaestor_actors.actors.agent.context import AgentContext
+from quaestor_actors.actors.agent.gate import Gate, StartLimiter
+from quaestor_actors.actors.agent.host_watch import HostWatch
+from quaestor_actors.actors.agent.notifications import Notifications
+from quaestor_actors.actors.agent.offer_requests import OfferRequests
+from quaestor_actors.actors.agent.probes import Probes
+from quaestor_actors.actors.agent.processes import Processes
+from quaestor_actors.actors.agent.recorder import Recorder
+from quaestor_actors.actors.agent.registrations import Registrations
+from quaestor_actors.actors.agent.reporter import Reporter
+from quaestor_actors.actors.agent.scans import AdoptionScan
+from quaestor_actors.actors.agent.signals import signal_members
+from quaestor_actors.actors.agent.starts import Starts
+from quaestor_actors.actors.agent.stops import Orphans, Stops
 from quaestor_actors.actors.messages.agent import (
     ConfigureAgent,
     MemberCommandMessage,
@@ -29,179 +43,133 @@ from quaestor_actors.actors.messages.offers import OffersReply
 from quaestor_actors.actors.messages.prober import HealthUpdate, ProberAvailable
 from quaestor_actors.actors.messages.signals import SignalMembers
 from quaestor_actors.actors.messages.supervision import StopActor
-from quaestor_actors.core.agent import start_slots
-from quaestor_actors.core.agent.group import (
-    apply_agent_events,
-    are_all_members_stopped,
-    find_next_agent_deadline,
-    has_met_dependencies,
-    mark_agent_unsupervised,
-)
+from quaestor_actors.core.agent import adoption, start_slots
 from quaestor_actors.core.agent.member_map import index_members
+from quaestor_actors.core.agent.quick_restart import predict_restarts
 from quaestor_actors.core.agent.state import (
     AgentRestartRequested,
+    AgentSpecChanged,
     AgentStartRequested,
     AgentStopRequested,
     DeadlineCheckDue,
     Dependencies,
     Event,
-    MemberEventReported,
+    ToMember,
 )
+from quaestor_actors.core.agent.supervision import decide_agent, resume_agent
 from quaestor_actors.core.hosts.grants import StoredFloatingJobHistory
-from quaestor_actors.core.member.state import Effect, ProcessSpawned, RetryRequested, SupervisedMember
+from quaestor_actors.core.member.state import (
+    DeregisterMember,
+    Effect,
+    EndOrphans,
+    KillProcess,
+    Member,
+    ProcessSpawned,
+    PromoteSuccessor,
+    RegisterMember,
+    RetryRequested,
+    SpawnProcess,
+    StartProbe,
+    StopProbe,
+    TerminateProcess,
+    WatchIdle,
+    to_successor_id,
+)
+from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import ShutdownAction
 from quaestor_actors.core.states import AgentPhase, MemberState
 
 if TYPE_CHECKING:
-    from quaestor_actors.actors.agent.job_runs import JobRunManager
+    from quaestor_actors.actors.agent.job_runs import JobRuns
 
-MAX_PERIODIC_CHECK_INTERVAL_S = 10.0
-"""The maximum seconds between two periodic checks, which save the state and measure memory.
-
-A shorter heartbeat makes them more frequent.
-"""
+MAX_UPKEEP_INTERVAL_S = 10.0
 
 
-def _is_backing_off(member: SupervisedMember) -> bool:
-    return member.state is MemberState.BACKING_OFF
+class AgentSupervisor(AgentContext):
+    job: JobRuns | None = None
+    _is_removed = False
+    _member_count = 0
 
+    # From exits, messages and timers to events
 
-class AgentSupervisor(AgentParts):
-    """The actor that supervises the members of one agent."""
-
-    job: JobRunManager | None = None
-    """The manager of the job's runs, or None if the agent is a service."""
-    _is_removed_for_good = False
-    _last_member_count = 0
-
-    def _start_agent(self, message: StartAgent) -> None:
-        """Set up the supervisor, adopt the members that already run, and start the others.
-
-        This handles the first message.
-        """
-        self.set_up(message)
-        self._sync_job_with_plan()
-
-        gate_events, reconfiguration = self.gate.update_blocking_reason(), self.specs.build_reconfigured_event()
-        self.state, effects = adopt_members(self, reconfiguration)
-        if message.dependencies.are_met or has_met_dependencies(self.state):
-            self.gate.open()
-        start = AgentStartRequested(can_start_members=self.gate.is_open, is_fresh_launch=message.is_fresh_launch)
-        self.apply_events(reconfiguration, start, message.dependencies, *gate_events, effects=effects)
-        self._run_periodic_check()
-        monitor = self.get_shared_part(SharedHostMonitor)
-        monitor.follow_directory(self, self.state_path.parent, self._run_periodic_check, file_name=self.state_path.name)
-        self.report_ready()
-        self.offers.enable()
-
-    def _sync_job_with_plan(self) -> None:
-        """Create, update or drop the manager of job runs, depending on whether the agent is now a job."""
-        if self.plan.spec.job is None:
-            self.job = None
+    def on_descriptors_handled(self) -> None:
+        """Handle all exits of one moment together, so that the state file is written only once."""
+        has_cleanups = self.stops.begin_cleanups()
+        if not (exits := self.processes.take_exits()):
+            if has_cleanups:
+                self.apply_events()
             return
-        # Few clusters have jobs, and the libraries for them take memory.
-        from quaestor_actors.actors.agent.job_runs import JobRunManager  # noqa: PLC0415
-
-        self.job = self.job or JobRunManager(self)
-        self.job.apply_plan(self.plan, self.plan.spec.job)
-
-    # From messages, wakeups and exits to events
+        # Clients wait for the restarts. So the certain ones come before the decision, and before any log is read.
+        now = self.env.clock()
+        certain = predict_restarts(self.state, {each.member_id: each.event for each in exits}, now, self.rules)
+        started = {effect: self.starts.start(effect) for effect in certain}
+        # A start that has failed because of a missing prerequisite does not count as failed.
+        blocks = () if any(isinstance(each.event, ProcessSpawned) for each in started.values()) else self.gate.check()
+        events = [ToMember(each.member_id, each.explain()) for each in exits]
+        survivors = self.starts.sockets.check_survivors(events)
+        self.apply_events(*blocks, *events, *survivors, now=now, started=None if blocks else started)
 
     def receive(self, message: Any, _sender: ActorAddress) -> None:  # noqa: C901, PLR0912 - a table
-        """Handle a message from the root actor or the prober."""
         match message:
             case StartAgent():
-                self._start_agent(message)
+                self._start(message)
+            case HealthUpdate():
+                if self.probes.is_current(message):
+                    self.apply_events(*self.probes.read_update(message))
+            case ProberAvailable():
+                self.apply_events(*self.probes.attach(message))
+            case RegistryAvailable():
+                self.registrations.attach(message)
             case Dependencies() if message == self.state.dependencies:
                 """The root repeats them after the start, because they may have changed meanwhile."""
             case Dependencies():
-                gate_events = self.gate.check_prerequisites()
-                self.apply_events(*gate_events, *(self.gate.open() if message.are_met else ()), message)
+                self.apply_events(*self.gate.check(), *(self.gate.open() if message.are_met else ()), message)
             case ConfigureAgent():
-                self._apply_new_plan(message)
+                self._configure(message)
             case AgentRestartRequested() | RetryRequested():
-                self.apply_events(*self.gate.check_prerequisites(), message)
+                self.apply_events(*self.gate.check(), message)
             case MemberCommandMessage():
                 self.reporter.last_command_number = message.number
                 if message.backup_job_history and self.job is not None:
-                    self.job.restore_from_backup(message.backup_job_history)
-                self.apply_events(*self.gate.check_prerequisites(), *convert_member_command_to_events(message))
+                    self.job.restore(message.backup_job_history)
+                self.apply_events(*self.gate.check(), *convert_member_command_to_events(message))
             case SignalMembers():
                 signal_members(self, message)
             case StoredFloatingJobHistory():
                 if self.job is not None:
-                    self.job.apply_history_from_etcd(message)
+                    self.job.take_stored(message)
                     self.apply_events(DeadlineCheckDue())
-            case RegistryAvailable():
-                self.registrations.attach_registry(message.registry, message.registry_connection_number, self.state)
-            case ProberAvailable():
-                self.apply_events(*self.probes.attach_prober(message, self.state))
-            case HealthUpdate():
-                if self.probes.is_from_current_prober(message):
-                    missed = self.probes.record_answer(self.state)
-                    self.apply_events(*missed, *self.probes.convert_health_update_to_events(message))
             case OffersReply():
-                self.apply_events(*self.offers.handle_reply(message, self.state))
+                self.apply_events(*self.offers.read_reply(message))
             case StopActor():
                 self._stop(message)
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def _check_deadlines(self) -> None:
-        may_restart = any(index_members(self.state.members).select(_is_backing_off))
-        self.apply_events(
-            *(self.gate.check_prerequisites() if may_restart else ()),
-            *self.processes.measure_cpu_waits(self.state),
-            *self.probes.report_prober_silence(self.state),
-            DeadlineCheckDue(),
-        )
+        blocks = self.gate.check() if any(index_members(self.state.members).select(_is_backing_off)) else ()
+        extensions = *self.processes.measure_cpu_waits(), *self.probes.report_silence()
+        self.apply_events(*blocks, *extensions, DeadlineCheckDue())
 
     def on_start_slot_free(self) -> None:
-        """Start the members that have waited for a slot. This timer is apart from that of the deadlines."""
+        # A method of its own gets a timer of its own.
         self._check_deadlines()
 
-    def on_descriptors_handled(self) -> None:
-        """Handle all simultaneous member exits together, so that the state file is written only once.
-
-        Replacements are started first, because clients are waiting for them. Details of the exits, such as the last log
-        line, are collected afterwards.
-        """
-        has_cleanups = self.stopper.begin_cleanups(self.state)
-        if not (exits := self.processes.pop_pending_exits()):
-            if has_cleanups:
-                self.apply_events()
-            return
-        now = self.env.clock()
-        spawn_results = self.starter.start_replacements(exits, self.state, now)
-        has_started = any(isinstance(result.fact, ProcessSpawned) for result in spawn_results.values())
-        gate_events = () if has_started else self.gate.check_prerequisites()
-        facts = [MemberEventReported(member_id=each.member_id, fact=each.build_detailed_exit_event()) for each in exits]
-        facts += self.starter.sockets.check_survivors((each.member_id for each in exits), self.state)
-        # A start that has failed because of a missing prerequisite does not count as failed.
-        self.apply_events(*gate_events, *facts, now=now, spawn_results=None if gate_events else spawn_results)
-
-    def _apply_new_plan(self, message: ConfigureAgent) -> None:
-        self.specs.remember_spec_of_running_members(self.state.members, self.plan.spec)
-        self.specs.apply_plan(message.plan)
-        self._sync_job_with_plan()
-        reconfiguration = self.specs.build_reconfigured_event(by=message.scaled_by)
-        self.apply_events(*self.gate.update_blocking_reason(), reconfiguration)
-        self.probes.sync_watches(self.state)
-        self.registrations.sync_registrations(self.state)
-        self._run_periodic_check()
-        self.poll_logs()
-
-    def _run_periodic_check(self) -> None:
-        """Save any unsaved state, and measure the members' memory if they are restarted above a memory limit."""
-        # The directory of the state file may have been removed and made anew.
-        self.recorder.save(self.state)
-        if has_memory_limit := self.plan.member_rules.recycling_memory_bytes:
-            self.apply_events(*self.processes.measure_memory(self.state.members))
-        is_due_again = has_memory_limit or self.recorder.has_unsaved_changes
-        interval_s = min(MAX_PERIODIC_CHECK_INTERVAL_S, self.plan.heartbeat_interval_s)
-        # Agents that check at the same moment share one scan of the processes.
+    def _do_upkeep(self) -> None:
+        # A write may have failed, or the directory of the state file may have been removed and made anew.
+        self.recorder.save()
+        if has_memory_limit := self.rules.recycling_memory_bytes:
+            self.apply_events(*self.processes.measure_memory())
+        # Agents that measure at the same moment share one scan of the processes.
+        interval_s = min(MAX_UPKEEP_INTERVAL_S, self.plan.heartbeat_interval_s)
         at = (self.env.clock() // interval_s + 1) * interval_s
-        self.call_at(self._run_periodic_check, at if is_due_again else None)
+        self.call_at(self._do_upkeep, at if has_memory_limit or self.recorder.has_unsaved_changes else None)
+
+    def follow_main_process(self, member_id: str, pid: int) -> ProcessId | None:
+        return self.processes.follow_main(member_id, pid)
+
+    def poll_logs(self) -> None:
+        self.processes.logs.poll()
 
     # From events to effects
 
@@ -210,98 +178,203 @@ class AgentSupervisor(AgentParts):
         *events: Event,
         effects: Sequence[Effect] = (),
         now: float | None = None,
-        spawn_results: ResultsBySpawnEffect | None = None,
+        started: Mapping[SpawnProcess, ToMember] | None = None,
     ) -> None:
-        """Feed events to the agent's state machine and perform its effects, until they cause no more events.
+        """Decide and perform, until that causes no more events.
 
-        Args:
-            events: the events of the first decision.
-            effects: the effects to perform before those of the first decision.
-            now: the time of the first decision; None: the current one.
-            spawn_results: the results of starts that the first decision asks for, and that were performed already.
+        The keywords belong to the first decision: the effects before it, its time, and the starts that are done.
         """
         pending: Sequence[Event] = events
         while pending:
-            caused = self._decide(pending, self.env.clock() if now is None else now)
-            pending = perform_effects(self, (*effects, *caused), spawn_results or {})
+            effects = *effects, *self._decide(pending, self.env.clock() if now is None else now)
+            pending = self._perform_all(effects, started or {})
             effects, now = (), None
         self.orphans.advance()
-        if facts := self.stopper.take_exits(self.state):
-            ended = [each.member_id for each in facts]
-            self.apply_events(*facts, *self.starter.sockets.check_survivors(ended, self.state))
-        elif facts := self.starter.retry_deferred_starts(self.state):
-            self.apply_events(*facts)
+        if exits := self.stops.take_exits():
+            self.apply_events(*exits, *self.starts.sockets.check_survivors(exits))
+        elif results := self.starts.retry_deferred():
+            self.apply_events(*results)
         else:
-            self._sync_components_with_agent_state()
+            self._settle()
 
     def _decide(self, events: Sequence[Event], now: float) -> Sequence[Effect]:
-        """Pass events to `core.agent.group`, or to `core.job.runs` for a job, and return the effects.
-
-        Other agents get the start slots that this frees.
-        """
-        limiter = self.get_shared_part(HostStartLimiter) if self.plan.member_rules.needs_start_slot else None
+        limiter = self.get_shared_part(StartLimiter) if self.rules.needs_start_slot else None
         draw = self.env.random_fraction()
         if self.job is not None:
-            self.state, effects = self.job.run_job_state_machine(self.state, events, now, draw)
+            self.state, effects = self.job.decide(events, now, draw)
         else:
-            if self.starter.floating_step is not None:
-                self.starter.floating_step.apply_events(self.state, events, now)
-            rules = self.specs.choose_member_rules(self.state)
-            free = None if limiter is None else limiter.free_start_slot_count
-            self.state, effects = apply_agent_events(self.state, events, now, rules, draw, free_starts=free)
+            if self.starts.floating_step is not None:
+                self.starts.floating_step.note_results(events, now)
+            rules, free = self.specs.choose_rules(self.state), None if limiter is None else limiter.count_free()
+            self.state, effects = decide_agent(self.state, events, now, rules, draw, free_starts=free)
         if limiter is not None:
-            start_times = start_slots.list_start_times(self.state)
-            limiter.record_agent_starts(self, start_times, waits=start_slots.is_waiting_for_slot(self.state))
+            waits = start_slots.is_waiting_for_slot(self.state)
+            limiter.record(self, start_slots.list_start_times(self.state), waits=waits)
         return effects
 
-    def _sync_components_with_agent_state(self) -> None:
-        """Update probes, registrations and reports for the agent's new state, and exit if it has stopped."""
-        if len(self.state.members) < self._last_member_count:
-            self.processes.forget_removed_members(self.state.members)
-        self._last_member_count = len(self.state.members)
-        self.notifications.sync_listeners(self.state)
-        self.probes.refresh_outdated_watches(self.state)
-        self.probes.schedule_ping(self.state)
-        self.registrations.refresh_outdated_registrations(self.state)
-        self.offers.send_request_if_due()
-        self.reporter.report_changes(self.state, self.job)
+    def _perform_all(self, effects: Sequence[Effect], started: Mapping[SpawnProcess, ToMember]) -> list[ToMember]:
+        """Start processes, write the state, and do the rest. Return the results that are known at once.
+
+        Starts come first, because clients wait for them. If the supervisor dies before the write, the next one finds
+        such a process by its tag.
+        """
+        results = [started.get(each) or self.starts.start(each) for each in effects if isinstance(each, SpawnProcess)]
+        self.processes.track_new_logs()
+        self.recorder.save()
+        return [*results, *filter(None, map(self._perform, effects))]
+
+    def _perform(self, effect: Effect) -> ToMember | None:  # noqa: C901 - a table
+        name = effect.member_id
+        match effect:
+            case SpawnProcess():
+                """Done already."""
+            case StartProbe():
+                return self.probes.start(name)
+            case RegisterMember():
+                self.registrations.register(name, effect.incarnation)
+            case DeregisterMember():
+                self.registrations.deregister(name)
+            case StopProbe():
+                self.processes.let_go(name, effect.incarnation)
+                self.probes.stop(name, effect.incarnation)
+            case WatchIdle():
+                return self.probes.watch_idle(name)
+            case TerminateProcess():
+                # The registry is told first: clients must not find a member that ends.
+                self.flush_messages()
+                self.stops.terminate(effect)
+            case KillProcess():
+                self.flush_messages()
+                self.stops.kill(effect)
+            case EndOrphans():
+                self.stops.end_orphans(effect)
+            case PromoteSuccessor():
+                self.processes.promote(name)
+                self.registrations.promote(name)
+                # It is checked anew under the member's own name.
+                self.probes.stop(to_successor_id(name), self.state.members[name].incarnation)
+            case _:
+                assert_never(effect)
+        return None
+
+    def _settle(self) -> None:
+        """Bring all parts in line with the state after the last decision, and set the next timer."""
+        state = self.state
+        if len(state.members) < self._member_count:
+            self.processes.forget_removed()
+        self._member_count = len(state.members)
+        self.notifications.sync()
+        self.probes.refresh()
+        self.registrations.refresh()
+        self.offers.ask_if_due()
+        self.reporter.report(self.job)
         if self.job is not None:
-            self.job.log_started_and_ended_runs(self.state)
-        times = (find_next_agent_deadline(self.state), None if self.job is None else self.job.next_check_at)
+            self.job.record_runs()
+        times = (state.next_deadline, None if self.job is None else self.job.next_check_at)
         self.call_at(self._check_deadlines, min((at for at in times if at is not None), default=None))
-        is_stopping = self.state.phase is AgentPhase.STOPPING
-        if is_stopping and are_all_members_stopped(self.state) and self.orphans.are_all_orphans_gone:
+        if state.phase is AgentPhase.STOPPING and state.is_at_rest and self.orphans.are_gone:
             self._finish_stop()
 
-    # Stopping
+    # The supervisor's own life
+
+    def _start(self, message: StartAgent) -> None:
+        self.set_up(message)
+        self.gate = Gate(self)
+        self.recorder = Recorder(self)
+        self.notifications = Notifications(self)
+        self.processes = Processes(self, self.notifications)
+        self.orphans = Orphans(self, self.processes)
+        self.stops = Stops(self, self.processes, self.orphans)
+        self.starts = Starts(self, self.processes, self.orphans, self.notifications)
+        self.probes = Probes(self, self.notifications)
+        self.registrations = Registrations(self)
+        self.offers = OfferRequests(self)
+        self.reporter = Reporter(self, self.gate, self.starts, self.orphans)
+        self._sync_job()
+
+        blocks, settings = self.gate.update(), self.specs.build_event()
+        effects = self._adopt(settings)
+        if message.dependencies.are_met or adoption.has_met_dependencies(self.state):
+            self.gate.open()
+        start = AgentStartRequested(can_start_members=self.gate.is_open, is_fresh_launch=message.is_fresh_launch)
+        self.apply_events(settings, start, message.dependencies, *blocks, effects=effects)
+        self._do_upkeep()
+        watch = self.get_shared_part(HostWatch)
+        watch.follow_directory(self, self.state_path.parent, self._do_upkeep, file_name=self.state_path.name)
+        self.report_ready()
+        self.offers.enable()
+
+    def _adopt(self, settings: AgentSpecChanged) -> Sequence[Effect]:
+        """Take over what the last supervisor has left running, and return the effects that it may have missed."""
+        recorded = self.recorder.load()
+        self.state, duplicates = adoption.plan_adoption(
+            adoption.upgrade_etcd_fingerprint(recorded, self.plan.previous_spec or self.plan.spec),
+            settings.configured,
+            alive=[each.member_id for each in recorded.all_processes if self.processes.adopt(each)],
+            found=self.get_shared_part(AdoptionScan).find(self),
+            now=self.env.clock(),
+            rules=self.rules,
+            trial=settings.trial,
+        )
+        for duplicate in duplicates:
+            self.processes.kill_duplicate(duplicate)
+        alive = [each.member_id for each in self.state.all_processes if self.processes.adopt(each)]
+        if self.plan.previous_spec is not None:
+            self.specs.remember(self.state.members, self.plan.previous_spec)
+        self.log.info("adopted %d members", len(alive))
+        alive += [each.member_id for each in self.state.all_processes if self.stops.resume(each)]
+        self.state, effects = resume_agent(self.state, alive, self.env.clock(), self.rules, self.env.random_fraction())
+        return effects
+
+    def _configure(self, message: ConfigureAgent) -> None:
+        self.specs.remember(self.state.members, self.plan.spec)
+        self.specs.apply(message.plan)
+        self._sync_job()
+        self.apply_events(*self.gate.update(), self.specs.build_event(scaled_by=message.scaled_by))
+        self.probes.sync()
+        self.registrations.sync()
+        self._do_upkeep()
+        self.poll_logs()
+
+    def _sync_job(self) -> None:
+        if self.plan.spec.job is None:
+            self.job = None
+            return
+        # Few clusters have jobs, and the libraries for them take memory.
+        from quaestor_actors.actors.agent.job_runs import JobRuns  # noqa: PLC0415
+
+        self.job = self.job or JobRuns(self)
+        self.job.configure(self.plan.spec.job)
 
     def _stop(self, message: StopActor) -> None:
-        self._is_removed_for_good = message.is_removed_for_good
-        if message.is_removed_for_good or self.plan.spec.shutdown_action is ShutdownAction.KILL:
-            reason = "no longer configured" if message.is_removed_for_good else "cluster stop"
+        self._is_removed = message.is_removed_for_good
+        if self._is_removed or self.plan.spec.shutdown_action is ShutdownAction.KILL:
+            reason = "no longer configured" if self._is_removed else "cluster stop"
             self.apply_events(AgentStopRequested(reason=reason, force=message.force))
         else:
-            self.state = mark_agent_unsupervised(self.state)
-            self.recorder.save(self.state)
-            self.orphans.kill_due_orphans_now()
+            self.state = replace(self.state, is_supervised=False)
+            self.recorder.save()
+            self.orphans.kill_unawaited()
             self._finish_stop()
 
     def _finish_stop(self) -> None:
-        self.probes.detach_prober(is_removed_for_good=self._is_removed_for_good)
-        if self._is_removed_for_good:
+        self.probes.detach(is_removed=self._is_removed)
+        if self._is_removed:
             self.recorder.remove_counters()
-        group = self.state
         # Only the state file leads a later stop to the helpers that ended work has left.
-        if are_all_members_stopped(group) and (
-            group.phase is AgentPhase.STOPPING or not self.orphans.has_orphans(group.members)
-        ):
-            self.recorder.remove_state_file()
+        state = self.state
+        if state.is_at_rest and (state.phase is AgentPhase.STOPPING or not any(map(self.orphans.scan, state.members))):
+            self.recorder.state_file.remove()
         self.finish()
 
     def on_exit(self) -> None:
-        """Stop watching the members' processes and files, and leave the processes running."""
-        self.get_shared_part(HostStartLimiter).record_agent_starts(self, (), waits=False)
-        # After a crash in `_start_agent`, parts may be missing.
-        for name in ("processes", "orphans", "stopper", "notifications"):
+        """Let go of the members' processes and files. The processes keep running."""
+        self.get_shared_part(StartLimiter).record(self, (), waits=False)
+        # After a crash in `_start`, parts may be missing.
+        for name in ("processes", "orphans", "stops", "notifications"):
             if (part := getattr(self, name, None)) is not None:
-                part.release_all()
+                part.close()
+
+
+def _is_backing_off(member: Member) -> bool:
+    return member.state is MemberState.BACKING_OFF

@@ -12,7 +12,7 @@ from quaestor_actors.actors.hosts.record_replies import answer_selection_request
 from quaestor_actors.actors.mailbox import Mailbox
 from quaestor_actors.actors.messages.records import OutputReply, OutputRequest
 from quaestor_actors.adapters.records import kept_secrets
-from quaestor_actors.core.member.search_places import MAX_CONCURRENT_SEARCHES
+from quaestor_actors.core.member.log_search import MAX_CONCURRENT_SEARCHES
 from quaestor_actors.errors import QuaestorError
 
 

@@ -27,7 +27,7 @@ from quaestor_actors.adapters.output.search_process import SearchProcess
 from quaestor_actors.adapters.records.event_log import EventLogReader, list_logs_written_since
 from quaestor_actors.adapters.records.event_selection import select_new_events
 from quaestor_actors.core.hosts import selector
-from quaestor_actors.core.member.log_pattern import LogPattern
+from quaestor_actors.core.member.log_search import LogPattern
 from quaestor_actors.core.member.newest_lines import GapCause, NewestLines, OutputGap, measure_lines
 from quaestor_actors.core.secrets.log_masking import mask_lines
 from quaestor_actors.core.secrets.masking import prepare_masker

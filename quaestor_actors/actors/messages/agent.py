@@ -17,10 +17,10 @@ from quaestor_actors.core.agent.state import (
     Dependencies,
     Event,
     JobRunDue,
-    MemberEventReported,
     MovedMemberState,
     RestartMember,
     RollingRestartRequested,
+    ToMember,
 )
 from quaestor_actors.core.agent.trial import TrialStage
 from quaestor_actors.core.hosts.grants import (
@@ -31,7 +31,6 @@ from quaestor_actors.core.hosts.grants import (
 )
 from quaestor_actors.core.member.state import (
     DrainRequested,
-    MemberEvent,
     MemberRules,
     StartRequested,
     StopRequested,
@@ -206,21 +205,17 @@ def convert_member_command_to_events(message: MemberCommandMessage) -> tuple[Eve
     names, by = message.members, f"by {message.requested_by or 'hand'}"
     match message.command:
         case MemberCommand.START:
-            undrain = [_build_member_event(name, UndrainRequested(reason=f"put back {by}")) for name in names]
-            return (*undrain, *(_build_member_event(name, StartRequested(reason=f"started {by}")) for name in names))
+            undrain = [ToMember(name, UndrainRequested(f"put back {by}")) for name in names]
+            return (*undrain, *(ToMember(name, StartRequested(f"started {by}")) for name in names))
         case MemberCommand.STOP:
-            return tuple(_build_member_event(name, StopRequested(reason=f"stopped {by}")) for name in names)
+            return tuple(ToMember(name, StopRequested(f"stopped {by}")) for name in names)
         case MemberCommand.RESTART:
             return tuple(RestartMember(member_id=name, reason=f"restarted {by}") for name in names)
         case MemberCommand.RESTART_ROLLING:
             return (RollingRestartRequested(members=names, reason=f"restarted {by}, one after the other"),)
         case MemberCommand.DRAIN:
-            return tuple(_build_member_event(name, DrainRequested(reason=f"drained {by}")) for name in names)
+            return tuple(ToMember(name, DrainRequested(f"drained {by}")) for name in names)
         case MemberCommand.RUN_NOW:
             return (JobRunDue(reason=f"started {by}"),)
         case _:
             assert_never(message.command)
-
-
-def _build_member_event(name: str, fact: MemberEvent) -> MemberEventReported:
-    return MemberEventReported(member_id=name, fact=fact)

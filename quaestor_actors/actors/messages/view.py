@@ -23,7 +23,7 @@ from quaestor_actors.util.data_classes import dataclass
 # Only for annotations: a command starts faster without them.
 if TYPE_CHECKING:
     from quaestor_actors.core.job.record import JobRun
-    from quaestor_actors.core.member.state import SupervisedMember
+    from quaestor_actors.core.member.state import Member
     from quaestor_actors.core.tree.child_actors import ChildActor
 
 UNKNOWN_MEMBER_STATE = DisplayState.UNKNOWN.value
@@ -502,11 +502,11 @@ def collect_current_trees(hosts: Iterable[HostView]) -> dict[str, TreeView]:
 
 
 def build_member_view(
-    member: SupervisedMember,
+    member: Member,
     *,
     host: str,
     epoch_of_zero: float,
-    successor: SupervisedMember | None = None,
+    successor: Member | None = None,
     is_changed: bool = False,
     is_step: bool = False,
 ) -> MemberView:
@@ -530,11 +530,11 @@ def build_member_view(
         port=member.port,
         restarts=member.restarts,
         incarnation=member.incarnation,
-        failures=member.consecutive_failures,
+        failures=member.failures,
         failed_starts=member.failed_starts,
         failed_checks=member.failed_checks,
         check=member.check,
-        deadline=None if member.state_deadline is None else epoch_of_zero + member.state_deadline,
+        deadline=None if member.deadline is None else epoch_of_zero + member.deadline,
         recycle_at=None if member.recycle_at is None else epoch_of_zero + member.recycle_at,
         due=member.due,
         drained=member.drained,
@@ -563,7 +563,7 @@ def mark_member_unknown(member: MemberView, silent_actor: str, *, since: float) 
     )
 
 
-def _describe_successor_or_old_process(member: SupervisedMember, successor: SupervisedMember) -> str:
+def _describe_successor_or_old_process(member: Member, successor: Member) -> str:
     where = (
         f"pid {successor.pid}"
         if successor.port in {None, member.port}

@@ -13,7 +13,7 @@ from dataclasses import field
 from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, HostView, LoadView, MemberView, TreeView
 from quaestor_actors.adapters.machine.host_usage import HostUsage
 from quaestor_actors.adapters.members.usage import Usage
-from quaestor_actors.core.agent.restart_kind import RESTART_KINDS
+from quaestor_actors.core.agent.events import RESTART_KINDS
 from quaestor_actors.core.etcd.space import SPACE_METRIC_DESCRIPTIONS
 from quaestor_actors.core.job.record import JobRunOutcome
 from quaestor_actors.core.location import QueueLength, join_address

@@ -51,7 +51,7 @@ class FloatingMemberKiller:
     def _iter_recorded_processes(self, agent: str) -> Iterable[tuple[ProcessId, Slot]]:
         for member in AgentStateFile(self._directory / f"{agent}.json").load().members.values():
             # The cluster never ends a foreign process.
-            if member.process is not None and not member.has_foreign_process:
+            if member.process is not None and not member.foreign:
                 yield member.process, Slot(agent, MemberName.parse(member.member_id).number)
 
     def _iter_orphans(self, agents: set[str]) -> Iterable[tuple[ProcessId, Slot]]:

@@ -18,7 +18,7 @@ from quaestor_actors.adapters.members.environment_tags import NO_MEMBER_TAG, rea
 from quaestor_actors.core.member.process_tags import (
     MemberProcess,
     compute_rlimit_tag,
-    is_pid_encoded_in_rlimit_tag,
+    encodes_pid,
     is_rlimit_tag,
     strip_pid,
 )
@@ -63,7 +63,7 @@ def list_member_processes() -> list[MemberProcess]:
 def list_orphans() -> list[MemberProcess]:
     """Return the processes that any member has started, and that have outlived it or have left its session."""
     tags = _scan()
-    others = {pid: tag for pid, tag in tags.items() if not is_pid_encoded_in_rlimit_tag(tag, pid)}
+    others = {pid: tag for pid, tag in tags.items() if not encodes_pid(tag, pid)}
     return [
         each
         for each in _describe(others.items())
@@ -87,7 +87,7 @@ def _scan(mains: Collection[int] = ()) -> dict[int, int]:
     undecided: list[tuple[ProcessStat, int]] = []
     for pid in proc_stat.list_pids():
         # The limit is ten times as quick to read as the state. Threads of the kernel have session 0.
-        if is_rlimit_tag(tag := read_rlimit_tag(pid)) and is_pid_encoded_in_rlimit_tag(tag, pid):
+        if is_rlimit_tag(tag := read_rlimit_tag(pid)) and encodes_pid(tag, pid):
             tags[pid] = tag
         elif tag != NO_MEMBER_TAG and (stat := read_stat(pid)) is not None and (stat.session or pid in mains):
             undecided.append((stat, tag))

@@ -23,7 +23,7 @@ from quaestor_actors.adapters.members import environment_tags, membership, unix_
 from quaestor_actors.adapters.members.launching import start_process
 from quaestor_actors.adapters.members.open_sockets import find_open_sockets
 from quaestor_actors.core.agent.launch import LaunchSpec
-from quaestor_actors.core.member.process_tags import is_pid_encoded_in_rlimit_tag
+from quaestor_actors.core.member.process_tags import encodes_pid
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import StopSignalTarget
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
@@ -104,7 +104,7 @@ def watch(process: ProcessId) -> WatchedProcess | None:
     if watched is None or (stat := read_stat(process.pid)) is None or stat.group == process.pid:
         return watched
     # After `MAINPID`, the main process may be in the group of the first one. Any other group may be the cluster's own.
-    is_members_group = is_pid_encoded_in_rlimit_tag(environment_tags.read_rlimit_tag(process.pid), stat.group)
+    is_members_group = encodes_pid(environment_tags.read_rlimit_tag(process.pid), stat.group)
     return replace(watched, other_group=stat.group) if is_members_group else watched
 
 

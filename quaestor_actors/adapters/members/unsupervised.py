@@ -14,7 +14,7 @@ from pathlib import Path
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.members.environment_tags import find_tagged_members
 from quaestor_actors.adapters.records.state_file import AgentStateFile
-from quaestor_actors.core.member.state import strip_successor_suffix
+from quaestor_actors.core.member.state import to_member_id
 from quaestor_actors.core.process_id import ProcessId
 
 
@@ -31,9 +31,9 @@ def find_members_below(
     found = find_tagged_members(f"{directory}/")
     for file in filterfalse(skip, _list_own_files(directory, state_files)):
         for member in AgentStateFile(file).load().all_processes:
-            process = None if member.has_foreign_process else member.process
+            process = None if member.foreign else member.process
             if process is not None and read_start_ticks(process.pid) == process.start_ticks:
-                name = strip_successor_suffix(member.member_id)
+                name = to_member_id(member.member_id)
                 found.setdefault(process, f"{file.relative_to(directory)} {name} {member.incarnation} {member.port}")
     return found
 

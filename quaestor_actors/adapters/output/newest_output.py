@@ -18,8 +18,13 @@ from quaestor_actors.adapters.output.log_search import (
     search_log,
 )
 from quaestor_actors.adapters.output.member_output import LogTailReader, OutputPosition
-from quaestor_actors.core.member.newest_lines import GapCause, NewestLines, OutputGap, compute_time_share_s
-from quaestor_actors.core.member.rotated_files import find_unread_file_names
+from quaestor_actors.core.member.newest_lines import (
+    GapCause,
+    NewestLines,
+    OutputGap,
+    compute_time_share_s,
+    find_unread_file_names,
+)
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:

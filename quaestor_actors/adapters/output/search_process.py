@@ -14,9 +14,8 @@ from contextlib import suppress
 from typing import Self
 
 from quaestor_actors.adapters.output.log_search import KILL_DELAY_S, SEARCH_TIME_LIMIT_S, MemberSearch
-from quaestor_actors.core.member.log_pattern import InvalidPatternError, LogPattern
+from quaestor_actors.core.member.log_search import InvalidPatternError, LogPattern, explain_search_refusal
 from quaestor_actors.core.member.newest_lines import GapCause, OutputGap, OutputLines, can_continue_from
-from quaestor_actors.core.member.search_places import explain_search_refusal
 from quaestor_actors.errors import OperationError, QuaestorError
 from quaestor_actors.util import running_code
 

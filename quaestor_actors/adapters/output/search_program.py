@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from quaestor_actors.adapters.output.log_search import MemberSearch, search_log
-from quaestor_actors.core.member.log_pattern import LineMatcher
+from quaestor_actors.core.member.log_search import LineMatcher
 from quaestor_actors.core.member.newest_lines import OutputLines
 from quaestor_actors.errors import QuaestorError
 

@@ -21,7 +21,7 @@ from quaestor_actors.adapters.machine.boot_clock import read_boot_id
 from quaestor_actors.core.agent.member_map import list_member_changes
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.agent.trial import TrialStage
-from quaestor_actors.core.member.state import Health, SupervisedMember, strip_successor_suffix, to_successor_id
+from quaestor_actors.core.member.state import Health, Member, to_member_id, to_successor_id
 from quaestor_actors.util import records
 from quaestor_actors.util.atomic_file import write_atomically
 
@@ -41,7 +41,7 @@ _KEYS_OF_FIRST_RELEASE = """
 """The keys of a line's `member`. All others are in `newer`, because 0.1.0 would drop the member after a downgrade."""
 _NEWER_DEFAULTS = {
     key: value
-    for key, value in records.encode(SupervisedMember(member_id="")).items()
+    for key, value in records.encode(Member(member_id="")).items()
     if key not in _KEYS_OF_FIRST_RELEASE.split()
 }
 
@@ -115,22 +115,18 @@ class AgentStateFile:
         if not found or (found[0].get("version"), found[0].get("boot")) != (FORMAT_VERSION, read_boot_id()):
             return AgentState()
         group = AgentState()
-        members: dict[str, SupervisedMember] = {}
+        members: dict[str, Member] = {}
         for record in found[1:]:
             with suppress(*records.DAMAGED):
                 if isinstance(record.get("member"), dict):
-                    member = records.decode(SupervisedMember, record["member"] | record.get("newer", {}))
+                    member = records.decode(Member, record["member"] | record.get("newer", {}))
                     members[member.member_id] = member
                 elif isinstance(record.get("gone"), str):
                     members.pop(record["gone"], None)
                 elif isinstance(record.get("group"), dict):
                     group = _parse_agent_state(record["group"])
         # A version that does not know successors stops them, because they are not configured.
-        successors = {
-            strip_successor_suffix(name): members.pop(name)
-            for name in list(members)
-            if strip_successor_suffix(name) != name
-        }
+        successors = {to_member_id(name): members.pop(name) for name in list(members) if to_member_id(name) != name}
         return replace(group, members=MappingProxyType(members), successors=MappingProxyType(successors))
 
     def remove(self) -> None:
@@ -173,7 +169,7 @@ def _iter_journal_lines_for_changes(before: AgentState, after: AgentState) -> It
         yield {"group": records.encode(after)}
 
 
-def _serialize_member(member: SupervisedMember) -> _Line:
+def _serialize_member(member: Member) -> _Line:
     document = records.encode(member)
     newer = {key: value for key, default in _NEWER_DEFAULTS.items() if (value := document.pop(key)) != default}
     if member.health is Health.BUSY:

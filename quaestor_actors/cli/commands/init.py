@@ -21,8 +21,11 @@ from quaestor_actors.cli.new_configuration import (
     force_option,
     format_config_option,
 )
-from quaestor_actors.core.agent.known_programs import detect_single_instance_program, strip_wrappers
-from quaestor_actors.core.agent.program_needs import detect_program_needs
+from quaestor_actors.core.agent.known_programs import (
+    detect_program_needs,
+    detect_single_instance_program,
+    strip_wrappers,
+)
 from quaestor_actors.core.placeholders import (
     MEMBER_NUMBER_PLACEHOLDER,
     MEMBER_VALUE_PLACEHOLDER,

@@ -140,7 +140,7 @@ def logs(  # noqa: PLR0913 - one for each option
 def _start_search(text: str, *, ignores_case: bool, is_fixed_string: bool) -> SearchProcess:
     """Start a search process that ends with the command."""
     from quaestor_actors.adapters.output.search_process import SearchProcess
-    from quaestor_actors.core.member.log_pattern import InvalidPatternError, LogPattern
+    from quaestor_actors.core.member.log_search import InvalidPatternError, LogPattern
 
     pattern = LogPattern(text=text, ignores_case=ignores_case, is_fixed_string=is_fixed_string)
     process = click.get_current_context().with_resource(SearchProcess(pattern))

@@ -206,7 +206,7 @@ def _find_ports_of_running_members(directory: Path) -> dict[int, int | None]:
         for file in (directory / "agents").glob("*.json")
         for member in AgentStateFile(file).load().members.values()
         if member.process is not None
-        and not member.has_foreign_process
+        and not member.foreign
         and read_start_ticks(member.process.pid) == member.process.start_ticks
     }
 

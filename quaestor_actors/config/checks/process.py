@@ -17,7 +17,7 @@ from quaestor_actors.config.checks.windows import find_windows_paths, to_linux_p
 from quaestor_actors.config.context import LoadContext
 from quaestor_actors.config.yaml.report import escape_unprintable
 from quaestor_actors.config.yaml.values import format_safe_excerpt
-from quaestor_actors.core.agent.program_needs import detect_program_needs
+from quaestor_actors.core.agent.known_programs import detect_program_needs
 from quaestor_actors.core.etcd.advice import format_installation_advice
 from quaestor_actors.core.member.limits import CgroupController
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, UNLIMITED

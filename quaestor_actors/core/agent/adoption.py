@@ -1,9 +1,7 @@
-"""Decides which running processes a restarted supervisor adopts as members, and which are duplicates.
+"""Decides which running processes a new supervisor adopts as members, and which are duplicates.
 
-The supervisor adopts the processes that the previous supervisor recorded in the state file. That file may be outdated,
-half written or lost, so the supervisor also searches for processes with the agent's environment tag.
-
-Thus a damaged state file never causes a member to be started twice.
+It adopts those in the last supervisor's state file. That file may be outdated, half written or lost, so it also takes
+the processes with the agent's tag. Thus a damaged file never causes a member to be started twice.
 """
 
 from __future__ import annotations
@@ -11,154 +9,118 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from operator import attrgetter
-from types import MappingProxyType
+from typing import NamedTuple
 
-from quaestor_actors.core.agent import trial
-from quaestor_actors.core.agent.failing_calls import CallMonitorState
+from quaestor_actors.core.agent.failing_calls import CallMonitor
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.agent.state import AgentState
-from quaestor_actors.core.agent.trial import Trial, TrialStage
-from quaestor_actors.core.member.state import LIVE_STATES, MemberRules, SupervisedMember
+from quaestor_actors.core.agent.trial import Trial, TrialStage, begin_trial
+from quaestor_actors.core.member.state import LIVE_STATES, Member, MemberRules
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec
-from quaestor_actors.core.states import MemberState
-from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.core.states import AgentPhase, MemberState
+from quaestor_actors.util.drafts import draft, freeze
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TaggedMemberProcess:
-    """A running process whose environment variables identify it as a member of this agent."""
-
+class FoundProcess(NamedTuple):
     member_id: str
     incarnation: int
     port: int | None
     process: ProcessId
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AdoptionPlan:
-    """What a restarted supervisor takes over: the agent's state, and the duplicate processes to kill."""
-
-    agent_state: AgentState
-    duplicate_processes: tuple[TaggedMemberProcess, ...]
-    """The surplus processes of members for which another process is adopted."""
+class Adoption(NamedTuple):
+    state: AgentState
+    duplicates: tuple[FoundProcess, ...]
 
 
 def plan_adoption(
-    recorded_group: AgentState,
-    configured_members: Mapping[str, str],
+    recorded: AgentState,
+    configured: Mapping[str, str],
     *,
-    alive_members: Iterable[str],
-    found_processes: Iterable[TaggedMemberProcess],
+    alive: Iterable[str],
+    found: Iterable[FoundProcess],
     now: float,
     rules: MemberRules,
-    change: Trial | None = None,
-) -> AdoptionPlan:
-    """Decide which running processes a new supervisor adopts as members, and which are duplicates.
-
-    Args:
-        recorded_group: the predecessor's state file; an empty state if there is none.
-        configured_members: the members of the current configuration, with their fingerprints.
-        alive_members: members whose recorded process still runs.
-        found_processes: all processes with an environment tag of this agent.
-        now: monotonic seconds.
-        rules: the rules of the agent's members.
-        change: the configuration as a change that may be on trial, or None if members get it without a trial.
-    """
-    living = frozenset(alive_members)
-    recorded_group, found_processes = _adopt_successor_processes(recorded_group, found_processes)
-    by_member: dict[str, list[TaggedMemberProcess]] = {}
-    for each in sorted(found_processes, key=attrgetter("incarnation")):
+    trial: Trial | None = None,
+) -> Adoption:
+    """`alive` names the members whose recorded process still runs."""
+    state, alive = draft(recorded), set(alive)
+    by_member: dict[str, list[FoundProcess]] = {}
+    for each in sorted(_take_successors(state, found), key=attrgetter("incarnation")):
         by_member.setdefault(each.member_id, []).append(each)
-    members = dict(recorded_group.members)
-    duplicates: list[TaggedMemberProcess] = []
-    for name, candidates in by_member.items():
-        member = members.get(name)
-        if member is None or name not in living:
-            newest = candidates[-1]
-            if not _is_process_spawned_by_member(recorded_group, newest):
-                members[name] = _build_adopted_member(member, newest, configured_members.get(name, ""), now, rules)
+    state.members = members = dict(recorded.members)
+    duplicates: list[FoundProcess] = []
+    for name, processes in by_member.items():
+        if (name not in members or name not in alive) and not _is_orphan(recorded, processes[-1]):
+            members[name] = _adopt(members.get(name), processes[-1], configured.get(name, ""), now, rules)
         kept = members[name].process if name in members else None
-        if all(each.process != kept for each in candidates):
-            # The member has ended, or has overwritten its environment. These processes inherited the tag from it.
-            continue
-        duplicates += [each for each in candidates if each.process != kept]
+        # Otherwise the member has ended, or has overwritten its environment, and these have inherited its tag.
+        if any(each.process == kept for each in processes):
+            duplicates += [each for each in processes if each.process != kept]
+
     # The agent goes further only when it knows whether its members may start.
-    offered = (
-        Trial(new_fingerprints=MappingProxyType(dict(configured_members)))
-        if change is None
-        else replace(change, stage=TrialStage.WAIT)
-    )
-    on_trial = trial.begin_trial(recorded_group.trial, members, offered, now)
-    is_same = on_trial.change_number == recorded_group.trial.change_number
-    # The settling time may have passed while nobody polled the call counts.
-    has_gap = bool(on_trial.last_good_fingerprints)
-    monitor = replace(recorded_group.error_rate_monitor, were_call_counts_lost_in_restart=has_gap)
-    group = replace(
-        recorded_group,
-        members=MappingProxyType(members),
-        configured_fingerprints=on_trial.fingerprints_to_run_now,
-        trial=on_trial,
-        error_rate_monitor=monitor if is_same else CallMonitorState(),
-    )
-    return AdoptionPlan(agent_state=group, duplicate_processes=tuple(duplicates))
+    incoming = Trial(new=dict(configured)) if trial is None else replace(trial, stage=TrialStage.WAIT)
+    state.trial = begin_trial(recorded.trial, members, incoming, now)
+    state.configured = state.trial.configured
+    if state.trial.change_number == recorded.trial.change_number:
+        # The settle time may have passed while nobody polled the call counts.
+        state.calls = replace(state.calls, has_lost_counts=bool(state.trial.last_good))
+    else:
+        state.calls = CallMonitor()
+    return Adoption(freeze(state, recorded), tuple(duplicates))
 
 
-def _adopt_successor_processes(
-    recorded_group: AgentState, found_processes: Iterable[TaggedMemberProcess]
-) -> tuple[AgentState, list[TaggedMemberProcess]]:
-    """Assign running processes to the successors that the state file lists, by member and incarnation.
-
-    Return the updated state of the agent, and the processes that are not successors.
-    """
+def _take_successors(state: AgentState, found: Iterable[FoundProcess]) -> list[FoundProcess]:
+    """Give the recorded successors their processes, and return all others."""
     # A health check that was tried on a process begins anew.
-    successors = {name: second for name, second in recorded_group.successors.items() if not second.has_foreign_process}
-    others: list[TaggedMemberProcess] = []
-    for each in found_processes:
-        second = successors.get(each.member_id)
-        if second is None or second.incarnation != each.incarnation:
+    state.successors = successors = {name: each for name, each in state.successors.items() if not each.foreign}
+    others = []
+    for each in found:
+        successor = successors.get(each.member_id)
+        if successor is None or successor.incarnation != each.incarnation:
             others.append(each)
-        elif second.process is None and second.state in LIVE_STATES:
-            # The predecessor died between the start of the process and the next line of its state file.
-            successors[each.member_id] = replace(second, process=each.process, port=each.port)
-    return replace(recorded_group, successors=MappingProxyType(successors)), others
+        elif successor.process is None and successor.state in LIVE_STATES:
+            successors[each.member_id] = replace(successor, process=each.process, port=each.port)
+    return others
 
 
-def _is_process_spawned_by_member(recorded_group: AgentState, found_process: TaggedMemberProcess) -> bool:
-    """Return whether a tagged process is only a child of a member, and not the member's own process.
-
-    A child inherits the member's environment tag, and may outlive the member. A process counts as a child if the state
-    file already records the member's own process with the same or a later incarnation.
-    """
-    member = recorded_group.members.get(found_process.member_id)
+def _is_orphan(recorded: AgentState, found: FoundProcess) -> bool:
+    """A child inherits the tag. It is known by a main process on record with the same or a later incarnation."""
+    member = recorded.members.get(found.member_id)
     if member is None:
-        return found_process.incarnation <= recorded_group.retired_incarnations.get(found_process.member_id, 0)
+        return found.incarnation <= recorded.retired.get(found.member_id, 0)
     is_recorded = member.state not in LIVE_STATES or member.process is not None
-    return is_recorded and found_process.incarnation <= member.incarnation
+    return is_recorded and found.incarnation <= member.incarnation
 
 
-def _build_adopted_member(
-    member: SupervisedMember | None,
-    found_process: TaggedMemberProcess,
-    fingerprint: str,
-    now: float,
-    rules: MemberRules,
-) -> SupervisedMember:
-    in_doubt = member is not None and member.incarnation == found_process.incarnation and member.state in LIVE_STATES
-    if member is not None and in_doubt:
-        # The predecessor died between the start of the process and the next line of its state file.
-        return replace(member, process=found_process.process, port=found_process.port)
-    return SupervisedMember(
-        member_id=found_process.member_id,
+def _adopt(member: Member | None, found: FoundProcess, fingerprint: str, now: float, rules: MemberRules) -> Member:
+    if member is not None and member.incarnation == found.incarnation and member.state in LIVE_STATES:
+        # The last supervisor died between the start of the process and the next line of its state file.
+        return replace(member, process=found.process, port=found.port)
+    return Member(
+        member_id=found.member_id,
         state=MemberState.STARTING,
         reason="found running, without an entry in the state file",
         since=now,
-        incarnation=max(found_process.incarnation, member.incarnation if member else 0),
-        process=found_process.process,
-        port=found_process.port,
+        incarnation=max(found.incarnation, member.incarnation if member else 0),
+        process=found.process,
+        port=found.port,
         fingerprint=fingerprint,
         drained=member.drained if member else None,
-        state_deadline=now + rules.startup_deadline_s,
+        deadline=now + rules.startup_deadline_s,
+    )
+
+
+def has_met_dependencies(adopted: AgentState) -> bool:
+    """Return whether an adopted member, or one of a killed supervisor, shows that the dependencies were met.
+
+    A member with other settings does not: the configured ones may need a migration first.
+    """
+    return adopted.phase is not AgentPhase.STOPPING and any(
+        (adopted.is_supervised or each.process is not None)
+        and (each.completed or each.fingerprint == adopted.configured.get(name))
+        for name, each in adopted.members.items()
     )
 
 
@@ -166,9 +128,8 @@ def upgrade_etcd_fingerprint(recorded: AgentState, agent: AgentSpec) -> AgentSta
     """Return the state with today's fingerprint for an etcd that version 0.2 has started, so that it keeps running."""
     if agent.agent_type != KEY_VALUE_STORE:
         return recorded
-    launch = build_launch_spec(agent, 1)
-    members = {
-        name: replace(each, fingerprint=launch.fingerprint) if each.fingerprint == launch.hash_all_settings() else each
-        for name, each in recorded.members.items()
-    }
-    return replace(recorded, members=MappingProxyType(members))
+    launch, state = build_launch_spec(agent, 1), draft(recorded)
+    for name, member in recorded.members.items():
+        if member.fingerprint == launch.hash_all_settings():
+            state.members = {**state.members, name: replace(member, fingerprint=launch.fingerprint)}
+    return freeze(state, recorded)

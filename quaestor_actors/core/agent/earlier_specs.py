@@ -10,28 +10,15 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
-from quaestor_actors.core.member.state import SupervisedMember, strip_successor_suffix
+from quaestor_actors.core.member.state import Member, to_member_id
 from quaestor_actors.core.spec import AgentSpec
 
-StartSpecsByMember = Mapping[str, tuple[int, AgentSpec]]
-"""A mapping from a member's name to its process's incarnation and the agent settings that it runs with.
-
-These are the newest settings that would have started the process in the same way (same `LaunchSpec`).
-"""
+EarlierSpecs = Mapping[str, tuple[int, AgentSpec]]
+"""Each member's incarnation, and the newest settings that would have started that process in the same way."""
 
 
-def collect_start_settings_by_member(
-    earlier: StartSpecsByMember, members: Mapping[str, SupervisedMember], before: AgentSpec
-) -> StartSpecsByMember:
-    """Return the agent settings that each running member's process was started with.
-
-    Call this just before a configuration change replaces the agent's settings.
-
-    Args:
-        earlier: the result of the last call.
-        members: the agent's members.
-        before: the specification until now.
-    """
+def remember(earlier: EarlierSpecs, members: Mapping[str, Member], before: AgentSpec) -> EarlierSpecs:
+    """Call this just before a change replaces the settings `before`."""
     current = compute_launch_fingerprints(before)
     found = {}
     for name, member in members.items():
@@ -44,21 +31,10 @@ def collect_start_settings_by_member(
     return found
 
 
-def select_spec_for_health_check(
-    member: SupervisedMember, spec: AgentSpec, configured_members: Mapping[str, str], earlier: StartSpecsByMember
-) -> AgentSpec:
-    """Return the agent settings with which to health-check and register a member.
-
-    A process that was started before a configuration change keeps the settings that it was started with.
-
-    Args:
-        member: the member.
-        spec: the agent's current specification.
-        configured_members: the fingerprints of the configured members.
-        earlier: see `collect_start_settings_by_member`.
-    """
-    name = strip_successor_suffix(member.member_id)
+def choose(member: Member, spec: AgentSpec, configured: Mapping[str, str], earlier: EarlierSpecs) -> AgentSpec:
+    """Return the settings with which to check and register a member. `configured` has the fingerprints of `spec`."""
+    name = to_member_id(member.member_id)
     incarnation, started = earlier.get(name, (0, spec))
-    if member.fingerprint == configured_members.get(name) or incarnation != member.incarnation:
+    if member.fingerprint == configured.get(name) or incarnation != member.incarnation:
         return spec
     return replace(started, exclude_from_registry=spec.exclude_from_registry)

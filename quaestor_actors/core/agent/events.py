@@ -1,105 +1,53 @@
-"""Derives the events for the log from an agent's state before and after a decision."""
+"""Tells what has happened between two states of an agent: events for the log, and restarts for the metrics."""
 
 from __future__ import annotations
 
 from dataclasses import replace
+from enum import StrEnum
+from functools import partial
 
 from quaestor_actors.core.agent.member_map import list_member_changes
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.core.member.state import SupervisedMember
+from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, Member
 from quaestor_actors.core.states import AgentPhase, DisplayState, MemberState
 
 
-def list_state_change_events(before: AgentState, after: AgentState, *, agent: str, at: float) -> list[Event]:
-    """Return an event for each difference between two states of an agent.
-
-    The members' events come first, in the members' order, and then those of the agent itself.
-    """
+def list_events(before: AgentState, after: AgentState, *, agent: str, at: float) -> list[Event]:
+    """The members' events come first, in the members' order, and then those of the agent itself."""
     changed, removed = list_member_changes(before.members, after.members)
-    events = [
-        _build_member_event(previous, member, at)
-        for member in changed
-        if _has_member_changed(previous := before.members.get(member.member_id), member)
-    ]
-    events += [
-        _build_successor_event(before.successors.get(name), other, after.members[name], at)
-        for name, other in after.successors.items()
-        if name in after.members and _has_member_changed(before.successors.get(name), other)
-    ]
-    events += [
-        Event(
-            at=at,
-            kind=EventKind.MEMBER,
-            subject=member.member_id,
-            before=member.state.value,
-            after=DisplayState.GONE.value,
-            reason=member.reason,
-        )
-        for member in removed
-    ]
-    if before.rollout != after.rollout and (reason := _describe_rollout_change(before.rollout, after.rollout)):
-        events.append(
-            Event(at=at, kind=EventKind.AGENT, subject=agent, before=None, after="rolling restart", reason=reason)
-        )
+    events = [_describe(old, new, at) for new in changed if _differs(old := before.members.get(new.member_id), new)]
+    for name, new in after.successors.items():
+        if name in after.members and _differs(old := before.successors.get(name), new):
+            events.append(_describe_second(old, new, after.members[name], at))
+    gone = partial(Event, at=at, kind=EventKind.MEMBER, after=DisplayState.GONE.value)
+    events += [gone(subject=each.member_id, before=each.state.value, reason=each.reason) for each in removed]
+    of_agent = partial(Event, at=at, kind=EventKind.AGENT, subject=agent)
+    if before.rollout != after.rollout and (reason := _explain_rollout(before.rollout, after.rollout)):
+        events.append(of_agent(before=None, after="rolling restart", reason=reason))
     if before.phase is not after.phase:
         reason = after.reason or ("every condition is met" if after.phase is AgentPhase.RUNNING else "as commanded")
-        events.append(
-            Event(
-                at=at,
-                kind=EventKind.AGENT,
-                subject=agent,
-                before=before.phase.value,
-                after=after.phase.value,
-                reason=reason,
-            )
-        )
+        events.append(of_agent(before=before.phase.value, after=after.phase.value, reason=reason))
     return events
 
 
-def _describe_rollout_change(before: Rollout, after: Rollout) -> str:
+def _explain_rollout(before: Rollout, after: Rollout) -> str:
     if after.abort_reason:
         return f"aborted: {after.abort_reason}"
-    if before.is_active and not after.is_active:
-        return "every member serves again"
-    if after.is_active and not before.is_active:
-        return f"of {', '.join((*after.restarting_members, *after.remaining_members))}"
-    return ""
+    if before.is_active == after.is_active:
+        return ""
+    return f"of {', '.join((*after.under_way, *after.left))}" if after.is_active else "every member serves again"
 
 
-def _has_member_changed(before: SupervisedMember | None, after: SupervisedMember) -> bool:
-    if before is after:
-        return False
-    return before is None or _build_member_comparison_key(before) != _build_member_comparison_key(after)
-
-
-def _build_member_comparison_key(member: SupervisedMember) -> tuple[MemberState, int, bool]:
+def _differs(before: Member | None, after: Member) -> bool:
+    if before is None or before.state is not after.state or before.incarnation != after.incarnation:
+        return True
     # A busy member keeps serving. Its event tells when it became busy, and for how long it was.
-    is_busy = member.state is MemberState.SERVING and member.busy_since is not None
-    return member.state, member.incarnation, is_busy
+    return after.state is MemberState.SERVING and (before.busy_since is None) != (after.busy_since is None)
 
 
-def _build_successor_event(
-    before: SupervisedMember | None, after: SupervisedMember, member: SupervisedMember, at: float
-) -> Event:
-    """Build the log event for a member's second process: its successor, or the old process that stops.
-
-    The state in the event has the process's role as a prefix, as in `successor serving`.
-    """
-    role = "successor" if after.incarnation >= member.incarnation else "former"
-    if after.has_foreign_process or after.process == member.process:
-        role = "new check"
-    event = _build_member_event(
-        None if before is None or before.incarnation != after.incarnation else before, after, at
-    )
-    before_it = None if event.before is None else f"{role} {event.before}"
-    # The earlier failures of a previous process have events of their own.
-    has_failed = event.failed if role == "successor" else None
-    return replace(event, subject=member.member_id, before=before_it, after=f"{role} {event.after}", failed=has_failed)
-
-
-def _build_member_event(before: SupervisedMember | None, after: SupervisedMember, at: float) -> Event:
+def _describe(before: Member | None, after: Member, at: float) -> Event:
     has_failed = after.failed_at is not None and (before is None or before.failed_at != after.failed_at)
     return Event(
         at=at,
@@ -113,3 +61,51 @@ def _build_member_event(before: SupervisedMember | None, after: SupervisedMember
         restarts=after.restarts,
         failed=True if has_failed else None,
     )
+
+
+def _describe_second(before: Member | None, after: Member, member: Member, at: float) -> Event:
+    """The states of a member's second process begin with its role, as in `successor serving`."""
+    role = "successor" if after.incarnation >= member.incarnation else "former"
+    if after.foreign or after.process == member.process:
+        role = "new check"
+    event = _describe(before if before and before.incarnation == after.incarnation else None, after, at)
+    was = None if event.before is None else f"{role} {event.before}"
+    # The earlier failures of a previous process have events of their own.
+    has_failed = event.failed if role == "successor" else None
+    return replace(event, subject=member.member_id, before=was, after=f"{role} {event.after}", failed=has_failed)
+
+
+class RestartKind(StrEnum):
+    """Counters are kept in this order, so new kinds come last."""
+
+    EXITED = "exited"
+    """By itself, after it had served."""
+    START_FAILED = "start_failed"
+    """It never served: it did not start, exited early or was too slow."""
+    UNHEALTHY = "unhealthy"
+    REPLACED = "replaced"
+    """On purpose: by an operator, a change, recycling or a strategy."""
+
+
+RESTART_KINDS = tuple(RestartKind)
+
+
+def list_restarts(before: AgentState, after: AgentState) -> list[tuple[str, RestartKind]]:
+    changed, _ = list_member_changes(before.members, after.members)
+    pairs = ((before.members.get(new.member_id), new) for new in changed)
+    return [(new.member_id, kind) for old, new in pairs if old and (kind := classify_restart(old, new))]
+
+
+def classify_restart(before: Member, after: Member) -> RestartKind | None:
+    will_restart = after.state in {MemberState.PENDING, MemberState.BACKING_OFF}
+    has_new_one = after.state in LIVE_STATES and after.incarnation > before.incarnation
+    if before.state not in LIVE_STATES or not (will_restart or has_new_one):
+        return None
+    # Only a successor that takes over serves already.
+    if before.is_restart_planned or (has_new_one and after.state in HEALTHY_STATES):
+        return RestartKind.REPLACED
+    if before.state in {MemberState.SERVING, MemberState.DEGRADED}:
+        return RestartKind.EXITED
+    # A start that took too long was counted when the process was told to end; serving clears that count.
+    has_not_served = before.state is MemberState.STARTING or before.failed_starts
+    return RestartKind.START_FAILED if has_not_served else RestartKind.UNHEALTHY

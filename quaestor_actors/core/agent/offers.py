@@ -1,121 +1,93 @@
 """Makes a rollout wait until the balancers offer each new process to clients.
 
-For a successor, the balancers are queried when it is about to pass the trial or to take over. Their answer is used for
-that one decision only.
-
-A member that was replaced without such an answer counts as unavailable, until the balancers confirm that they offer its
-new process.
+They are asked about a successor when it is about to pass the trial or to take over, and their answer holds for that one
+decision. A member that was replaced without such an answer counts as unavailable until they confirm it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import field, replace
-from types import MappingProxyType
-from typing import Annotated
-
-from quaestor_actors.core.member.state import TERMINAL_STATES, SupervisedMember, strip_successor_suffix
+from quaestor_actors.core.agent.member_map import list_outdated
+from quaestor_actors.core.agent.state import AgentState, Objection, OffersAnswered
+from quaestor_actors.core.agent.transition import Transition
+from quaestor_actors.core.member.state import TERMINAL_STATES, Member, to_member_id
 from quaestor_actors.core.states import MemberState
-from quaestor_actors.util.data_classes import dataclass
-from quaestor_actors.util.records import Key
 
-MIN_OFFER_TIMEOUT_S = 10.0
-"""The minimum time that a rollout waits for the balancers to offer a new process to clients.
-
-It covers the restart of a balancer, the loss of a host, and an election in etcd.
-"""
-
-NOT_OFFERED_DISPLAY_DELAY_S = 1.0
-"""The seconds for which the balancers must withhold a new process before users are shown why.
-
-Each new process is withheld for a moment.
-"""
+SHOW_OBJECTION_AFTER_S = 1.0
+"""Each new process is withheld for a moment."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BalancerOfferAnswer:
-    """The balancers' answer to whether they offer a new process to clients."""
+def choose_questions(step: Transition) -> None:
+    """Name the processes whose next step waits only for the balancers' answer."""
+    state, trial = step.state, step.state.trial
+    # A process may be offered at first, and withheld before it has proven the change.
+    is_proving = trial.is_in_progress and not trial.is_proven
 
-    member_id: str
-    incarnation: int
-    not_offered_reason: str
-    """The reason why the balancers do not offer the process to clients, or an empty string if they do.
+    def is_ready(process: Member) -> bool:
+        is_tried = is_proving and trial.tries(process) and to_member_id(process.member_id) not in step.awaiting_offer
+        is_settling = is_tried and step.now < process.since + step.rules.settle_time_s
+        return process.state is MemberState.SERVING and not is_settling
 
-    It counts as offered if clients find it wherever they find the processes that it replaces.
-    """
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NotOfferedStatus:
-    """The reason why the balancers do not offer a new process yet, and since when they have not."""
-
-    incarnation: int
-    since: float
-    displayed_reason: str = ""
-    """The latest reason why the process is not offered, as it is shown to users.
-
-    It is empty until the process has been withheld for long enough.
-    """
+    names = [name for name in step.successors if is_awaited(step, name) and (is_proving or name in step.awaiting_offer)]
+    processes = [step.successors[name] for name in names]
+    # On a shared port, the balancers may still be connected to the previous process.
+    processes += filter(None, map(step.members.get, sorted(state.unoffered.difference(step.successors))))
+    questions = tuple(each.member_id for each in processes if is_ready(each))
+    if questions != state.offer_questions:
+        state.offer_questions = questions
+        state.objections = {name: each for name, each in state.objections.items() if name in questions}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PendingOffers:
-    """The new processes of an agent that the balancers have not yet confirmed they offer to clients."""
-
-    members_not_yet_offered: Annotated[frozenset[str], Key("unconfirmed")] = frozenset()
-    """The replaced members for which the balancers have not yet confirmed that they offer the new process."""
-    process_ids_for_balancer_query: tuple[str, ...] = ()
-    """The ids of the members and successors about which the supervisor must query the balancers now."""
-    objections: Mapping[str, NotOfferedStatus] = field(default_factory=lambda: MappingProxyType({}))
-    """The reason why each queried process is not offered to clients yet, by the process's id."""
+def is_awaited(step: Transition, name: str) -> bool:
+    """Return whether a member's successor serves on a port of its own, which the balancers have yet to confirm."""
+    old, new = step.members.get(name), step.successors[name]
+    if step.rules.offer_timeout_s is None or old is None or new.member_id in step.offered:
+        return False
+    both_serve = old.state is new.state is MemberState.SERVING and new.should_run and not new.foreign
+    return both_serve and new.port not in {None, old.port}
 
 
-def has_separate_location(successor: SupervisedMember, member: SupervisedMember) -> bool:
-    """Return whether a member's old process and its successor both serve, each on a port of its own."""
-    serve = (
-        successor.state is member.state is MemberState.SERVING
-        and successor.should_run
-        and not successor.has_foreign_process
-    )
-    return serve and successor.port not in {None, member.port}
+def note_answers(step: Transition, event: OffersAnswered) -> None:
+    state, limit_s = step.state, step.rules.offer_timeout_s
+    for (name, incarnation), reason in event.objections.items():
+        process = state.find_process(name)
+        if name not in state.offer_questions or process is None or process.incarnation != incarnation:
+            continue
+        if not reason:
+            state.unoffered -= {name}
+            step.offered.add(name)
+            continue
+        known = state.objections.get(name)
+        since = known.since if known is not None and known.incarnation == incarnation else step.now
+        shown = reason if step.now >= since + SHOW_OBJECTION_AFTER_S else ""
+        state.objections = {**state.objections, name: Objection(incarnation, since, shown)}
+        if limit_s is not None and step.now >= since + limit_s:
+            step.offer_errors[name] = f"its new process was not offered within {limit_s:g} s: {reason}"
 
 
-def can_be_offered(member: SupervisedMember | None, fingerprint: str | None) -> bool:
-    """Return whether it is worth waiting for the balancers to offer a member to clients.
+def end_waits(step: Transition) -> None:
+    """Fail the change or the rolling restart of members that are overdue, and forget those that hold up nothing."""
+    state, trial, rollout = step.state, step.state.trial, step.state.rollout
+    if not state.unoffered:
+        return
+    for name in sorted(state.unoffered & step.offer_errors.keys()):
+        if trial.is_in_progress and trial.changes(name):
+            step.fail_trial(name, step.offer_errors[name])
+        if name in rollout.under_way:
+            rollout.abort(f"{name}: {step.offer_errors[name]}")
+    has_outdated = bool(list_outdated(step.members, state.configured))
 
-    It is if the member serves with the launch settings whose hash is `fingerprint`, or will serve without an operator's
-    help. It is not for a stopped, failed or drained member.
-    """
+    def matters(name: str) -> bool:
+        holds_up = has_outdated or name in rollout.under_way or (trial.is_in_progress and trial.changes(name))
+        return holds_up and name not in rollout.left and _can_be_offered(state, name)
+
+    if needless := {name for name in state.unoffered if step.rules.offer_timeout_s is None or not matters(name)}:
+        state.unoffered -= needless
+
+
+def _can_be_offered(state: AgentState, name: str) -> bool:
+    """Return whether a member serves with its configured settings, or will do so without an operator's help."""
+    member = state.members.get(name)
     if member is None or not member.should_run or member.state in TERMINAL_STATES or member.drained is not None:
         return False
-    is_current = member.has_foreign_process or member.fingerprint == fingerprint
+    is_current = member.foreign or member.fingerprint == state.configured.get(name)
     return member.state is not MemberState.SERVING or (is_current and member.port is not None)
-
-
-def record_balancer_answer(offers: PendingOffers, answer: BalancerOfferAnswer, now: float) -> PendingOffers:
-    """Return the pending offers updated with the balancers' answer about one process."""
-    name = answer.member_id
-    if not answer.not_offered_reason:
-        return replace(offers, members_not_yet_offered=offers.members_not_yet_offered - {name})
-    known = offers.objections.get(name)
-    since = known.since if known is not None and known.incarnation == answer.incarnation else now
-    visible_text = answer.not_offered_reason if now >= since + NOT_OFFERED_DISPLAY_DELAY_S else ""
-    objection = NotOfferedStatus(incarnation=answer.incarnation, since=since, displayed_reason=visible_text)
-    return replace(offers, objections=MappingProxyType({**offers.objections, name: objection}))
-
-
-def with_processes_for_balancer_query(offers: PendingOffers, processes_to_query: tuple[str, ...]) -> PendingOffers:
-    """Return the pending offers with a new list of the processes to query the balancers about."""
-    if processes_to_query == offers.process_ids_for_balancer_query:
-        return offers
-    objections = {name: each for name, each in offers.objections.items() if name in processes_to_query}
-    return replace(offers, process_ids_for_balancer_query=processes_to_query, objections=MappingProxyType(objections))
-
-
-def list_not_offered_reasons(offers: PendingOffers) -> dict[str, str]:
-    """Return why each member's new process is not offered, if that has lasted long enough to show."""
-    return {
-        strip_successor_suffix(name): each.displayed_reason
-        for name, each in offers.objections.items()
-        if each.displayed_reason
-    }

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from typing import Any
 
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
-from quaestor_actors.core.agent.offers import MIN_OFFER_TIMEOUT_S
 from quaestor_actors.core.agent.one_off import DEFAULT_ONE_OFF_TIMEOUT_S
 from quaestor_actors.core.agent.state import AgentSpecChanged
 from quaestor_actors.core.etcd.agent import is_multi_host_etcd
@@ -18,14 +17,12 @@ from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
 
 CONCURRENT_STARTS_PER_CPU = 4
-"""The number of members that may start at the same time, per CPU.
-
-Starting members share the CPUs, so with more of them all would miss their deadlines.
-"""
+"""Starting members share the CPUs, so with more of them all would miss their deadlines."""
+MIN_OFFER_TIMEOUT_S = 10.0
+"""Covers the restart of a balancer, the loss of a host, and an election in etcd."""
 
 
 def build_member_rules(agent: AgentSpec, cluster: ClusterSpec, *, cpu_count: int) -> MemberRules:
-    """Return the supervision rules for an agent's members, with the cluster's values as defaults."""
     probe, stop, restart = agent.probe, agent.stop, agent.restart
     is_registered = bool(agent.service_names) and not agent.exclude_from_registry
     is_offered = is_registered and (cluster.balancer or cluster.stores)
@@ -42,13 +39,13 @@ def build_member_rules(agent: AgentSpec, cluster: ClusterSpec, *, cpu_count: int
         drain_s=stop.drain_s if waits_for_clients or (probe.kind is ProbeKind.GRPC and agent.service_names) else 0.0,
         waits_without_load_report=waits_for_clients,
         startup_retries=cluster.startup_retries,
-        needs_members_on_other_hosts=is_multi_host_etcd(agent),
+        needs_other_hosts=is_multi_host_etcd(agent),
         has_health_check=probe.kind is not ProbeKind.NONE,
         probe_interval_s=default_interval_s if probe.interval_s is None else probe.interval_s,
         failure_threshold=probe.failure_threshold,
         max_busy_s=probe.busy_s,
         # Only gRPC and a watchdog tell a busy server from a hung one.
-        can_distinguish_busy_from_hung=probe.kind in {ProbeKind.GRPC, ProbeKind.NOTIFY},
+        detects_hangs=probe.kind in {ProbeKind.GRPC, ProbeKind.NOTIFY},
         restart=restart.type,
         backoff=restart.backoff,
         recycling_interval_s=agent.recycling.interval_s,
@@ -60,18 +57,17 @@ def build_member_rules(agent: AgentSpec, cluster: ClusterSpec, *, cpu_count: int
         start_concurrency=agent.start_concurrency or CONCURRENT_STARTS_PER_CPU * cpu_count,
         needs_start_slot=agent.start_concurrency is None and probe.kind is not ProbeKind.NONE,
         max_unavailable=agent.recycling.max_unavailable,
-        max_surge=compute_max_concurrent_successors(agent),
+        max_surge=compute_max_surge(agent),
         settle_time_s=agent.recycling.settle_s,
         rollout_delay_s=agent.recycling.rollout_delay_s,
-        balancer_offer_timeout_s=max(agent.startup_deadline_s, MIN_OFFER_TIMEOUT_S) if is_offered else None,
+        offer_timeout_s=max(agent.startup_deadline_s, MIN_OFFER_TIMEOUT_S) if is_offered else None,
         is_job=agent.job is not None,
         max_run_s=agent.max_run_s or DEFAULT_ONE_OFF_TIMEOUT_S,
         port_range=parse_port_range(cluster.member_ports),
     )
 
 
-def compute_max_concurrent_successors(agent: AgentSpec) -> int:
-    """Return how many members of an agent may have a successor at the same time."""
+def compute_max_surge(agent: AgentSpec) -> int:
     return 0 if explain_why_no_successors(agent) else agent.recycling.max_surge or agent.recycling.max_unavailable
 
 
@@ -88,19 +84,19 @@ def explain_why_no_successors(agent: AgentSpec) -> str:
         (agent.floating is not None, "it is a floating member"),
         (agent.recycling.max_surge == 0, "maxSurge is 0"),
         (is_default and agent.has_distinct_members, "it uses memberValues or {MemberNumber}"),
-        (_can_stop_command_reach_successor(agent), "its stopCommand might reach either process"),
+        (_may_stop_successor(agent), "its stopCommand might reach either process"),
         (is_default and agent.probe.kind is ProbeKind.NONE, "it has no health check"),
         (is_default and agent.restart.type is not RestartType.PERMANENT, f"its restart is {agent.restart.type.value}"),
     )
     return next((reason for holds, reason in reasons if holds), "")
 
 
-def must_end_before_other_settings_start(agent: AgentSpec) -> bool:
+def forbids_successor(agent: AgentSpec) -> bool:
     """Return whether a process with these settings can have no successor, whatever the successor's settings say."""
-    return agent.never_run_twice or _can_stop_command_reach_successor(agent)
+    return agent.never_run_twice or _may_stop_successor(agent)
 
 
-def _can_stop_command_reach_successor(agent: AgentSpec) -> bool:
+def _may_stop_successor(agent: AgentSpec) -> bool:
     """Return whether the stop command might reach a successor, through a pid file or a port."""
     command = agent.stop.command
     names_pid = has_placeholder(PID_PLACEHOLDER, [command]) or MAIN_PID_VARIABLE in command
@@ -109,28 +105,20 @@ def _can_stop_command_reach_successor(agent: AgentSpec) -> bool:
 
 
 def build_registrations(agent: AgentSpec, port: int, incarnation: int) -> tuple[Registration, ...]:
-    """Return the registry entries for a serving member, one for each of its services."""
-    if agent.exclude_from_registry:
-        return ()
-    return tuple(
-        Registration(
-            location=Location(service_name=name, host_name=agent.host_name, port=port, use_tls=agent.use_tls),
-            incarnation=incarnation,
-            tls=agent.tls,
-        )
-        for name in agent.service_names
+    names = () if agent.exclude_from_registry else agent.service_names
+    places = (
+        Location(service_name=name, host_name=agent.host_name, port=port, use_tls=agent.use_tls) for name in names
     )
+    return tuple(Registration(location=each, incarnation=incarnation, tls=agent.tls) for each in places)
 
 
-def build_spec_changed_event(agent: AgentSpec) -> AgentSpecChanged:
+def build_spec_changed_event(agent: AgentSpec, *, scaled_by: str = "") -> AgentSpecChanged:
     """Return the event that tells an agent to apply new settings at once, without a trial."""
     ports = {name: port for name, number in agent.members.items() if (port := agent.find_port(number))}
-    event = AgentSpecChanged(configured_fingerprints=compute_launch_fingerprints(agent), ports=ports)
-    if agent.floating is None or agent.step_digest:
-        return event
-    return replace(
-        event,
-        reason_for_added_members="placed on this host",
-        reason_for_first_members="placed on this host",
-        reason_for_removed_members="no longer placed on this host",
-    )
+    reasons: dict[str, Any] = {}
+    if agent.floating is not None and not agent.step_digest:
+        placed = "placed on this host"
+        reasons.update(added_reason=placed, first_reason=placed, removed_reason=f"no longer {placed}")
+    if scaled_by:
+        reasons.update(added_reason=f"added by {scaled_by}", removed_reason=f"removed by {scaled_by}")
+    return AgentSpecChanged(compute_launch_fingerprints(agent), ports=ports, **reasons)

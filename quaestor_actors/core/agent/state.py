@@ -1,22 +1,23 @@
-"""The state of an agent, and the events that change it; `core.agent.group` decides with them."""
+"""The state of an agent, and the events that change it. `supervision.py` decides with them."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import field
 from itertools import chain
-from types import MappingProxyType
 from typing import Annotated
 
-from quaestor_actors.core.agent.failing_calls import CallCountSnapshot, CallMonitorState
+from quaestor_actors.core.agent.failing_calls import CallMonitor, CallPoll
 from quaestor_actors.core.agent.member_map import MemberMap, MemberPredicate, index_members
-from quaestor_actors.core.agent.offers import BalancerOfferAnswer, PendingOffers
 from quaestor_actors.core.agent.rolling import MANUAL_RESTART_REASON, Rollout
 from quaestor_actors.core.agent.trial import Trial, TrialStage
-from quaestor_actors.core.member.state import MemberEvent, RetryRequested, SupervisedMember, strip_successor_suffix
-from quaestor_actors.core.states import AgentPhase
+from quaestor_actors.core.member.state import TERMINAL_STATES, Member, MemberEvent, RetryRequested, to_member_id
+from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.drafts import draftable
 from quaestor_actors.util.records import INLINE, NOT_STORED, Key
+
+ACTIVE_PHASES = frozenset({AgentPhase.WAITING, AgentPhase.RUNNING})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -24,225 +25,202 @@ class Dependencies:
     """What the root knows about the agents that one agent needs, and that need it. A change of it is an event."""
 
     are_met: bool = True
-    """Whether the conditions of `dependsOn` have been met once, so that the members may start."""
+    """The conditions of `dependsOn` have been met once, so the members may start."""
     away: Annotated[tuple[str, ...], Key("dependencies_away")] = ()
     """The dependencies that do not serve now, and for each dependency the nearest such agent that it needs itself."""
     is_awaited: bool = False
-    """Whether another agent cannot start until this one has completed."""
+    """Another agent cannot start until this one has completed."""
     is_suspected: bool = False
-    """Whether an agent that needs this one, directly or not, is failing."""
+    """An agent that needs this one, directly or not, is failing."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True)
+class Objection:
+    """The balancers withhold a new process."""
+
+    incarnation: int
+    since: float
+    reason: str
+    """Empty until that has lasted long enough to show it to users."""
+
+
+@draftable
 class AgentState:
-    """The state of an agent and of all its members.
-
-    The members are kept by id, in the order of the specification.
-    """
-
-    members: Annotated[Mapping[str, SupervisedMember], NOT_STORED] = field(default_factory=MemberMap)
-    configured_fingerprints: Annotated[Mapping[str, str], NOT_STORED] = field(
-        default_factory=lambda: MappingProxyType({})
-    )
-    """The configured members, each with the fingerprint of its `LaunchSpec`."""
+    members: Annotated[Mapping[str, Member], NOT_STORED] = field(default_factory=MemberMap)
+    """In the order of the configuration. The state file has a line for each, and for each successor."""
+    configured: Annotated[Mapping[str, str], NOT_STORED] = field(default_factory=dict)
+    """The members that have to run now, each with the fingerprint of its `LaunchSpec`."""
     phase: AgentPhase = AgentPhase.WAITING
     reason: str = ""
-    """A readable explanation of why the agent is in its current phase."""
     can_start_members: Annotated[bool, NOT_STORED] = True
-    """Whether members may start: the agent's dependencies have been met since its start."""
     dependencies: Annotated[Dependencies, INLINE] = field(default_factory=Dependencies)
-    retired_incarnations: Annotated[Mapping[str, int], Key("retired")] = field(
-        default_factory=lambda: MappingProxyType({})
-    )
-    """The last incarnation of each removed member. A member that comes back continues from that number."""
+    retired: Mapping[str, int] = field(default_factory=dict)
+    """The last incarnation of each removed member or successor. The next process continues from that number."""
     restart_times: Annotated[tuple[float, ...], Key("restarts")] = ()
-    """The times of recent restarts."""
-    held_members: Annotated[frozenset[str], Key("held")] = frozenset()
-    """The members that are held back because the restart strategy restarts them together.
+    """Those that count towards the intensity."""
+    held: frozenset[str] = frozenset()
+    """The members that restart together. None starts until all have ended, and the backoff is over."""
 
-    None of them starts again until all of them have ended and the backoff is over.
-    """
+    # Replacements
     rollout: Rollout = field(default_factory=Rollout)
-    """The last rolling restart."""
-    successors: Annotated[Mapping[str, SupervisedMember], NOT_STORED] = field(
-        default_factory=lambda: MappingProxyType({})
-    )
-    """The second process of each member that is being replaced, by member id.
+    successors: Annotated[Mapping[str, Member], NOT_STORED] = field(default_factory=dict)
+    """A member's second process: the successor until that takes over, and then the old process until it ends.
 
-    It is the successor until that replaces the old process, and then the old process until that ends. Its `member_id`
-    comes from `core.member.state.to_successor_id`.
+    The key is `Worker/2`, and the `member_id` is `Worker/2+`.
     """
     trial: Trial = field(default_factory=Trial)
-    """The trial of the last change to the agent's specification."""
-    ports: Annotated[Mapping[str, int], NOT_STORED] = field(default_factory=lambda: MappingProxyType({}))
-    """The fixed port of each member in the newest specification."""
-    previous_ports: Annotated[Mapping[str, int], NOT_STORED] = field(default_factory=lambda: MappingProxyType({}))
-    """The fixed port of each member in the last good specification, during a trial."""
-    pending_balancer_offers: Annotated[PendingOffers, INLINE] = field(default_factory=PendingOffers)
-    """The new processes that the balancers do not offer yet."""
-    error_rate_monitor: Annotated[CallMonitorState, INLINE] = field(default_factory=CallMonitorState)
-    """The results of the calls to the old and the new version during the last change."""
-    must_stop_old_processes_first: Annotated[bool, NOT_STORED] = False
-    """Whether old processes must end before new ones start, because they hold a port that those need."""
-    has_completed: bool = False
-    """Whether all members of a one-off step have completed once since the cluster's start."""
-    successful_runs: Annotated[frozenset[str], NOT_STORED] = frozenset()
-    """The runs of a one-off step that have ever succeeded, by `one_off.identify_run`. They outlive a boot."""
-    fingerprints_without_secrets: Annotated[Mapping[str, str], NOT_STORED] = field(
-        default_factory=lambda: MappingProxyType({})
-    )
-    """For each fingerprint of a one-off step, what it would be without the values from `envFile`."""
-    has_run_blocked_config_change: Annotated[bool, Key("has_time_limit")] = False
-    """Whether the current run of a one-off step has blocked a configuration change."""
+    ports: Annotated[Mapping[str, int], NOT_STORED] = field(default_factory=dict)
+    """Only the fixed ones."""
+    previous_ports: Annotated[Mapping[str, int], NOT_STORED] = field(default_factory=dict)
+    """Those of the last good configuration, during a trial."""
+    unoffered: Annotated[frozenset[str], Key("unconfirmed")] = frozenset()
+    """The replaced members whose new process the balancers have not confirmed yet."""
+    offer_questions: Annotated[tuple[str, ...], NOT_STORED] = ()
+    """The processes about which the supervisor must ask the balancers now."""
+    objections: Annotated[Mapping[str, Objection], NOT_STORED] = field(default_factory=dict)
+    calls: Annotated[CallMonitor, INLINE] = field(default_factory=CallMonitor)
+    must_stop_first: Annotated[bool, NOT_STORED] = False
+    """Members get no successors, because one has needed the port or the socket of the old process."""
     settles_at: Annotated[float | None, NOT_STORED] = None
-    """The time at which a new process will have served for the settle time, or None if none is awaited."""
-    rollout_delay_ends_at: Annotated[float | None, NOT_STORED] = None
-    """The next time at which a member will have served for the rollout's delay, or None if all have."""
-    is_supervised: Annotated[bool, Key("kept")] = False
-    """Whether a supervisor is managing these members.
+    """When a new process will have served for the settle time, or a one-off step has run for too long."""
+    delay_ends_at: Annotated[float | None, NOT_STORED] = None
+    """When the next member will have served for the rollout's delay."""
 
-    A supervisor that stops normally with its cluster clears this flag. So if a state file has it set, the last
-    supervisor was killed.
-    """
+    # A one-off step
+    has_completed: bool = False
+    """All members have completed once since the cluster's start."""
+    successful_runs: Annotated[frozenset[str], NOT_STORED] = frozenset()
+    """By `one_off.identify_run`. They outlive a boot."""
+    without_secrets: Annotated[Mapping[str, str], NOT_STORED] = field(default_factory=dict)
+    """What each fingerprint would be without the values from `envFile`."""
+    has_time_limit: bool = False
+    """The current run has held up a change."""
+
+    is_supervised: Annotated[bool, Key("kept")] = False
+    """A supervisor that stops with its cluster clears this. So if a state file has it, the last one was killed."""
 
     @property
-    def all_processes(self) -> list[SupervisedMember]:
-        """The processes of all members, including the second process of those being replaced."""
+    def all_processes(self) -> list[Member]:
         return [*self.members.values(), *self.successors.values()]
 
-    def select_processes(self, predicate: MemberPredicate) -> Iterator[SupervisedMember]:
-        """Iterate over those of `all_processes` that pass a test, without visiting unchanged members again."""
-        return chain(index_members(self.members).select(predicate), filter(predicate, self.successors.values()))
+    def select_processes(self, predicate: MemberPredicate) -> Iterator[Member]:
+        """Filter `all_processes`, without visiting unchanged members again."""
+        return chain(index_members(self.members).select(predicate), [*filter(predicate, self.successors.values())])
 
-    def is_port_shared_within_member(self, process: SupervisedMember) -> bool:
-        """Return whether another process of the same member listens on the port of `process`."""
-        name = strip_successor_suffix(process.member_id)
-        return process.port is not None and any(
-            each is not None and each.process != process.process and each.port == process.port
-            for each in (self.members.get(name), self.successors.get(name))
-        )
+    def find_process(self, member_id: str) -> Member | None:
+        return self.members.get(member_id) or self.successors.get(to_member_id(member_id))
 
-    def find_process(self, member_id: str) -> SupervisedMember | None:
-        """Return the member or the successor with this id, or None if there is none."""
-        return self.members.get(member_id) or self.successors.get(strip_successor_suffix(member_id))
+    def shares_port(self, process: Member) -> bool:
+        """Return whether the other process of the same member listens on its port."""
+        name = to_member_id(process.member_id)
+        both = filter(None, (self.members.get(name), self.successors.get(name)))
+        return process.port is not None and process.port in {x.port for x in both if x.process != process.process}
+
+    @property
+    def next_deadline(self) -> float | None:
+        times = [self.settles_at, self.delay_ends_at, index_members(self.members).find_next_deadline()]
+        times += [each.deadline for each in self.successors.values()]
+        return min((at for at in times if at is not None), default=None)
+
+    @property
+    def is_at_rest(self) -> bool:
+        """No member has a process, or backs off."""
+        return not any(self.select_processes(_is_active))
+
+
+def _is_active(member: Member) -> bool:
+    return member.state not in TERMINAL_STATES and member.state is not MemberState.PENDING
+
+
+@dataclass(frozen=True, slots=True)
+class ToMember:
+    """An event for the state machine of one member, or of its successor."""
+
+    member_id: str
+    event: MemberEvent
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentStartRequested:
-    """The event that tells an agent to start all its members."""
-
     can_start_members: bool = True
-    """Whether members may start at once; if not, they wait for `MemberStartsAllowed`."""
+    """If not, they wait for `MemberStartsAllowed`."""
     is_fresh_launch: bool = True
-    """Whether the cluster was just launched, so that members that were stopped or given up start again.
+    """The cluster was just launched, so members that were stopped or given up start again.
 
-    There is one exception: if the last supervisor was killed, members that an operator stopped or drained stay so.
+    But if the last supervisor was killed, those that an operator has stopped or drained stay so.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class MemberStartsAllowed:
-    """The event that an agent's dependencies are met, so its members may start."""
+    """The agent's dependencies and prerequisites are met."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True)
 class MemberStartsBlocked:
-    """The event that no member of an agent may start for now.
-
-    Members that already run keep running, and are not replaced.
-    """
+    """Members that run keep running, and are not replaced."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentStopRequested:
-    """The event that tells an agent to stop, with all its members."""
-
     reason: str
     force: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentRestartRequested:
-    """Restart the whole agent, because another agent restarts, or because it gave up and gets another try.
-
-    The root sends this to the agent's supervisor.
-    """
+    """From the root: another agent restarts, or this one has given up and gets another try."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MovedMemberState:
-    """What a floating member keeps when a command moves it to another host."""
+    """What a floating member keeps when a command moves it to another host. The texts are reasons, or empty."""
 
     stopped: str = ""
-    """The reason why it is stopped, or "" if it is to run."""
     completed: bool = False
     drained: str = ""
-    """The reason why an operator has drained it, or "" if none has."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True)
 class AgentSpecChanged:
-    """The event that an agent has a new specification, which may add, replace or remove members."""
+    """New settings may add, replace or remove members. `Trial` and `AgentState` explain the fields that they share."""
 
-    configured_fingerprints: Mapping[str, str]
-    """The fingerprint of each member's `LaunchSpec`, for all members of the agent."""
-    reason_for_added_members: str = "added to the configuration"
-    """The reason that is reported for new members."""
-    reason_for_first_members: str = "cluster start"
-    """The reason that is reported instead if the agent has no members yet, and no change has added the new ones."""
-    reason_for_removed_members: str = "no longer configured"
-    """The reason that is reported for members that stop."""
+    configured: Mapping[str, str]
+    added_reason: str = "added to the configuration"
+    first_reason: str = "cluster start"
+    """Stands for `added_reason` if the agent has no members yet, and no change has added the new ones."""
+    removed_reason: str = "no longer configured"
     change_number: int = 0
-    """The number of the change that brings the specification, or 0 if it applies without a trial."""
-    last_good_fingerprints: Mapping[str, str] | None = None
-    """The fingerprint of each member in the last good configuration, or None if there is no trial.
-
-    The mapping is empty for a new agent.
-    """
+    last_good: Mapping[str, str] | None = None
     stage: TrialStage = TrialStage.REPLACE
-    members_stopped_for_conflict: frozenset[str] = frozenset()
-    """The members that had to stop early, because other members need their ports or their data."""
-    change_stop_reason: str = ""
-    """The reason why the configuration change has stopped, or "" if it has not."""
-    ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
-    """The fixed port of each member."""
-    previous_ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
-    """The fixed port of each member in the last good specification."""
+    released: frozenset[str] = frozenset()
+    stop_reason: str = ""
+    ports: Mapping[str, int] = field(default_factory=dict)
+    previous_ports: Mapping[str, int] = field(default_factory=dict)
     max_members: int | None = None
-    """The maximum number of members that get the new specification, or None for all members."""
     has_new_health_check: bool = False
-    """Whether the new specification changes the members' health check."""
     is_rollback: bool = False
-    fingerprints_without_secrets: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
-    moved_states: Mapping[str, MovedMemberState] = field(default_factory=lambda: MappingProxyType({}))
-    """The states in which floating members come from other hosts."""
+    without_secrets: Mapping[str, str] = field(default_factory=dict)
+    moved_states: Mapping[str, MovedMemberState] = field(default_factory=dict)
 
     @property
     def trial(self) -> Trial:
-        """A new `Trial` built from this event's fields, in which no member has been changed yet."""
+        """Before any member has changed."""
         return Trial(
             change_number=self.change_number,
-            new_fingerprints=self.configured_fingerprints,
-            last_good_fingerprints=self.last_good_fingerprints,
+            new=self.configured,
+            last_good=self.last_good,
             stage=self.stage,
-            members_stopped_for_conflict=self.members_stopped_for_conflict,
-            change_stop_reason=self.change_stop_reason,
+            released=self.released,
+            stop_reason=self.stop_reason,
             max_members=self.max_members,
             has_new_health_check=self.has_new_health_check,
             is_rollback=self.is_rollback,
         )
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MemberEventReported:
-    """The event that something was observed about one member's process."""
-
-    member_id: str
-    fact: MemberEvent
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -255,10 +233,7 @@ class RestartMember:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RollingRestartRequested:
-    """An operator's request to restart members one after the other.
-
-    It replaces an earlier rolling restart.
-    """
+    """Replaces an earlier rolling restart."""
 
     members: tuple[str, ...]
     reason: str = MANUAL_RESTART_REASON
@@ -266,52 +241,29 @@ class RollingRestartRequested:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobRunDue:
-    """The event that a job's next run is due.
-
-    Nothing else starts the member of a job.
-    """
+    """Nothing else starts the member of a job."""
 
     reason: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OfferAnswersReceived:
-    """The event that the balancers have reported whether they offer an agent's new processes.
-
-    The processes are those of `PendingOffers.process_ids_for_balancer_query`.
-    """
-
-    answers: tuple[BalancerOfferAnswer, ...]
+@dataclass(frozen=True, slots=True)
+class OffersAnswered:
+    objections: Mapping[tuple[str, int], str]
+    """By id and incarnation. Empty for a process that clients find wherever they find those that it replaces."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CallCountsReceived:
-    """The event that the balancers have reported their counts of call results."""
-
+@dataclass(frozen=True, slots=True)
+class CallsCounted:
     change_number: int
-    """The number of the change for which the call counts were requested."""
-    call_counts: CallCountSnapshot
+    poll: CallPoll
 
 
 @dataclass(frozen=True, slots=True)
 class DeadlineCheckDue:
-    """The event that it is time to check the members for expired deadlines."""
+    """`AgentState.next_deadline` may have come."""
 
 
-Event = (
-    AgentStartRequested
-    | MemberStartsAllowed
-    | MemberStartsBlocked
-    | Dependencies
-    | RetryRequested
-    | AgentStopRequested
-    | AgentRestartRequested
-    | AgentSpecChanged
-    | MemberEventReported
-    | RestartMember
-    | RollingRestartRequested
-    | JobRunDue
-    | OfferAnswersReceived
-    | CallCountsReceived
-    | DeadlineCheckDue
-)
+_AgentRequest = AgentStartRequested | AgentStopRequested | AgentRestartRequested | RetryRequested | AgentSpecChanged
+_Permission = MemberStartsAllowed | MemberStartsBlocked | Dependencies | JobRunDue
+_Observation = OffersAnswered | CallsCounted | DeadlineCheckDue
+Event = ToMember | RestartMember | RollingRestartRequested | _AgentRequest | _Permission | _Observation

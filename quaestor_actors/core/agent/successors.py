@@ -1,70 +1,217 @@
-"""Decides whether a member's successor waits, replaces the old process, or is stopped."""
+"""Judges an agent's new processes: a successor waits, takes over or is stopped, and a trial goes on or fails.
+
+A changed health check is tried in the same way, by a successor that only borrows its member's process.
+"""
 
 from __future__ import annotations
 
 import re
-from enum import Enum, auto
+from collections.abc import Iterable
+from dataclasses import replace
 
-from quaestor_actors.core.agent import trial
-from quaestor_actors.core.agent.trial import Trial, TrialStage
-from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, SupervisedMember, strip_successor_suffix
-
-
-class SuccessorOutcome(Enum):
-    """What happens next to a successor."""
-
-    WAITS = auto()
-    """The successor is starting, or has not passed its trial yet."""
-    TAKES_OVER = auto()
-    NOT_NEEDED = auto()
-    """The successor is not needed, because its member stops or the configuration has changed again."""
-    FAILED = auto()
-    """The successor ends, and the old process keeps running. There is no automatic retry."""
-
-
-def decide_successor_outcome(
-    successor: SupervisedMember, member: SupervisedMember, change: Trial, *, goal: str, is_manual_restart: bool
-) -> tuple[SuccessorOutcome, str]:
-    """Decide whether a successor waits, replaces the old process, is not needed, or has failed, with the reason.
-
-    Args:
-        successor: the member's new process.
-        member: the member.
-        change: the last change of the specification.
-        goal: the fingerprint that the successor has to have.
-        is_manual_restart: whether an operator restarts the member.
-    """
-    if not member.should_run:
-        return SuccessorOutcome.NOT_NEEDED, "the member stops"
-    if successor.fingerprint not in {"", goal} or (member.fingerprint == goal and not is_manual_restart):
-        return SuccessorOutcome.NOT_NEEDED, "the configuration changed again"
-    is_on_trial = (
-        change.is_in_progress
-        and not is_manual_restart
-        and strip_successor_suffix(successor.member_id) in change.list_pending_members()
-    )
-    failure = trial.find_process_failure(successor)
-    if failure and (is_on_trial or is_manual_restart):
-        return SuccessorOutcome.FAILED, failure + (
-            _NEVER_RUN_TWICE_HINT if _RESOURCE_CONFLICT_PATTERN.search(failure) else ""
-        )
-    # Without a trial a successor that has failed is started again, as any member.
-    if successor.state not in HEALTHY_STATES or (
-        member.state in LIVE_STATES and member.process is None and not member.has_foreign_process
-    ):
-        # If the member starts at this moment, the answer would reach the wrong process.
-        return SuccessorOutcome.WAITS, ""
-    may_take_over = not is_on_trial or (
-        change.is_proven and change.stage is TrialStage.REPLACE and not change.seems_to_raise_error_rate
-    )
-    return SuccessorOutcome.TAKES_OVER if may_take_over else SuccessorOutcome.WAITS, ""
-
-
-_RESOURCE_CONFLICT_PATTERN = re.compile(
-    r"in use|EADDRINUSE|failed to bind|\block(?:ed|file)?\b|already running|another instance", re.IGNORECASE
+from quaestor_actors.core.agent import failing_calls, offers
+from quaestor_actors.core.agent.state import CallsCounted
+from quaestor_actors.core.agent.transition import Transition
+from quaestor_actors.core.agent.trial import TrialStage, find_failure, is_serving_or_starting
+from quaestor_actors.core.member.state import (
+    HEALTHY_STATES,
+    LIVE_STATES,
+    TERMINAL_STATES,
+    DrainRequested,
+    Member,
+    MemberEvent,
+    PortHeldByMember,
+    PromoteSuccessor,
+    RegisterMember,
+    SpawnFailed,
+    StartProbe,
+    StopRequested,
+    to_successor_id,
 )
-"""The pattern of the errors with which common programs report a port or lock in use.
+from quaestor_actors.core.states import AgentPhase, MemberState
 
-It only decides whether the reason gets the hint about `neverRunTwice`.
-"""
-_NEVER_RUN_TWICE_HINT = " (if it needs a port or a lock of the old process, set neverRunTwice: true)"
+_IN_USE = re.compile(r"(?i)in use|EADDRINUSE|failed to bind|\block(?:ed|file)?\b|already running|another instance")
+"""How common programs report a taken port or lock. It only decides whether the reason gets the hint."""
+_IN_USE_HINT = " (if it needs a port or a lock of the old process, set neverRunTwice: true)"
+
+
+def add(step: Transition, name: str, reason: str) -> None:
+    old, new_id = step.members[name], to_successor_id(name)
+    step.put(Member(member_id=new_id, reason=reason, since=step.now, incarnation=old.incarnation, retired=old.retired))
+
+
+def is_tried(step: Transition, name: str) -> bool:
+    """Return whether a member's successor is on trial. That of a rolling restart has the old settings."""
+    trial = step.state.trial
+    return trial.is_in_progress and name not in step.state.rollout.under_way and name in trial.list_pending()
+
+
+def find_fingerprint(step: Transition, name: str) -> str:
+    return step.state.trial.new[name] if is_tried(step, name) else step.state.configured[name]
+
+
+def advance(step: Transition) -> None:
+    state, trial = step.state, step.state.trial
+    unoffered = state.unoffered | {to_successor_id(name) for name in step.successors if offers.is_awaited(step, name)}
+    switched = trial.switched
+    trial.evaluate(step.members, step.successors, step.now, step.rules.settle_time_s, unoffered)
+    if trial.switched is not switched:
+        step.follow_trial()
+    if trial.is_in_progress and state.phase is AgentPhase.GAVE_UP and trial.count_pending(step.members):
+        # The change may be the remedy.
+        step.revive()
+    for name, successor in list(step.successors.items()):
+        member = step.members.get(name)
+        # A real successor gets a number of its own with its start.
+        is_check = member is not None and successor.fingerprint and successor.incarnation == member.incarnation
+        if successor.should_run and (is_check or successor.foreign):
+            _judge_health_check(step, name)
+        elif successor.should_run and (reason := _explain_needless(step, name)):
+            _stop(step, name, reason)
+        elif successor.should_run:
+            _judge(step, name)
+
+
+def _explain_needless(step: Transition, name: str) -> str:
+    if name not in step.members or name not in step.state.configured:
+        return "the member is no longer configured"
+    if not step.members[name].should_run:
+        return "the member stops"
+    goal = find_fingerprint(step, name)
+    is_reached = step.members[name].fingerprint == goal and name not in step.state.rollout.under_way
+    return (
+        "the configuration changed again" if is_reached or step.successors[name].fingerprint not in {"", goal} else ""
+    )
+
+
+def _judge(step: Transition, name: str) -> None:
+    member, successor, trial = step.members[name], step.successors[name], step.state.trial
+    is_on_trial, is_by_hand = is_tried(step, name), name in step.state.rollout.under_way
+    failure, offer_error = find_failure(successor), step.offer_errors.get(successor.member_id, "")
+    # Without a trial or an operator, nothing could fail: the successor starts again, or both processes keep serving.
+    if (failure or offer_error) and (is_on_trial or is_by_hand):
+        reason = failure + _IN_USE_HINT if _IN_USE.search(failure) else failure or offer_error
+        if is_on_trial:
+            step.fail_trial(name, reason)
+        else:
+            step.state.rollout.abort(f"{name}{'' if offer_error else ' did not serve after its restart'}: {reason}")
+        _stop(step, name, f"{reason}; the previous process keeps running")
+        return
+    # If the member starts at this moment, the answer would reach the wrong process.
+    is_spawning = member.state in LIVE_STATES and not member.has_process
+    has_passed = not is_on_trial or (trial.is_proven and trial.stage is TrialStage.REPLACE and not trial.is_in_doubt)
+    if successor.state not in HEALTHY_STATES or is_spawning or not has_passed:
+        return
+    if offers.is_awaited(step, name):
+        step.awaiting_offer.add(name)
+    else:
+        _promote(step, name)
+
+
+def _promote(step: Transition, name: str) -> None:
+    """Make a successor the member's process, and drain and stop the old one."""
+    old, new = step.members[name], step.successors[name]
+    step.put(replace(new, member_id=name))
+    step.put(replace(old, member_id=new.member_id))
+    if is_tried(step, name):
+        step.state.trial.switched = {**step.state.trial.switched, name: step.now}
+        step.follow_trial()
+    if new.member_id not in step.offered:
+        step.await_offers([name])
+    step.effects.append(PromoteSuccessor(name))
+    if step.rules.has_health_check:
+        step.effects.append(StartProbe(name, new.incarnation))
+    if old.drained is not None:
+        step.dispatch([name], DrainRequested(old.drained))
+    elif new.port is not None:
+        step.effects.append(RegisterMember(name, new.incarnation, new.port))
+    _stop(step, name, "its successor serves")
+
+
+def promote_early(step: Transition, names: Iterable[str]) -> None:
+    """Let proven successors take over before their turn, because others need the old processes' ports or data."""
+    for name in sorted(names) if step.state.trial.is_proven else ():
+        both = step.members.get(name), step.successors.get(name)
+        if is_tried(step, name) and all(each and each.state in HEALTHY_STATES for each in both):
+            _promote(step, name)
+
+
+def yield_to_member(step: Transition, name: str, event: MemberEvent) -> None:
+    """Cancel a successor that turns out to need its member's port or socket. The member then stops first."""
+    # During a change, the plan has released any other member that has the port.
+    if isinstance(event, PortHeldByMember) and (event.holder == name or not step.state.trial.is_in_progress):
+        reason = f"port {event.port} is in use, and cannot be shared"
+    elif isinstance(event, SpawnFailed) and event.must_stop_first:
+        reason = event.reason
+    else:
+        return
+    if name in step.successors and step.successors[name].incarnation == event.incarnation:
+        if name in step.state.rollout.under_way:
+            step.state.rollout.put_back(name)
+        step.state.must_stop_first = True
+        _stop(step, name, reason)
+        step.dispatch([to_successor_id(name)], SpawnFailed(event.incarnation, "the member ends first"))
+
+
+def judge_calls(step: Transition, event: CallsCounted) -> None:
+    """Fail the change if a new process fails clearly more calls than the old version. While in doubt, it waits."""
+    state, trial = step.state, step.state.trial
+    if event.change_number != trial.change_number or not trial.compares_error_rates:
+        return
+    state.calls, failures = failing_calls.compare(state.calls, event.poll, step.now, has_stopped_old=bool(trial.served))
+    for location, reason in failures.items():
+        successor = step.successors.get(location.member)
+        if successor is not None and successor.should_run and successor.incarnation == location.incarnation:
+            _stop(step, location.member, f"{reason}; the previous process keeps running")
+        trial.fail(location.member, reason)
+    trial.is_in_doubt = not failures and state.calls.is_in_doubt(step.now)
+    if failures:
+        step.follow_trial()
+
+
+def _stop(step: Transition, name: str, reason: str) -> None:
+    step.dispatch([to_successor_id(name)], StopRequested(reason))
+
+
+def forget_ended(step: Transition) -> None:
+    ended = [name for name, each in step.successors.items() if not each.should_run and each.state in TERMINAL_STATES]
+    step.retire(ended)
+    for name in ended:
+        del step.successors[name]
+
+
+def try_health_check(step: Transition) -> None:
+    """Try a changed health check on one healthy member, beside the previous one."""
+    if not step.state.trial.tries_health_check or step.successors:
+        return
+    members = [each for name, each in step.members.items() if name in step.state.configured]
+    if member := next((each for each in members if each.state in HEALTHY_STATES and each.process is not None), None):
+        check = Member(
+            member_id=to_successor_id(member.member_id),
+            state=MemberState.STARTING,
+            reason="testing the new health check",
+            since=step.now,
+            incarnation=member.incarnation,
+            process=member.process,
+            port=member.port,
+            foreign=True,  # Whatever the check finds, the process keeps running.
+            fingerprint=member.fingerprint,
+            deadline=step.now + step.rules.startup_deadline_s,
+        )
+        step.put(check)
+        step.effects.append(StartProbe(check.member_id, check.incarnation))
+    elif not any(map(is_serving_or_starting, members)):
+        # Nobody serves by the previous check, so the new one may be the remedy.
+        step.state.trial.is_proven = True
+
+
+def _judge_health_check(step: Transition, name: str) -> None:
+    member, check, trial = step.members.get(name), step.successors[name], step.state.trial
+    if member is None or member.process is None or check.process not in {None, member.process}:
+        _stop(step, name, "the test of the new health check is no longer needed")
+    elif not trial.tries_health_check:
+        is_right = trial.is_proven and trial.has_new_health_check
+        _stop(step, name, f"the health check {'is right' if is_right else 'need not be tried any more'}")
+    elif failure := find_failure(check):
+        step.fail_trial(name, f"the changed health check fails: {check.check or failure}")
+        _stop(step, name, "the previous health check continues")

@@ -8,481 +8,287 @@ the trial keeps the reason.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
-from collections.abc import Set as AbstractSet
-from dataclasses import field, replace
+from collections.abc import Container, Iterable, Iterator, Mapping
+from dataclasses import field
 from enum import IntEnum
-from types import MappingProxyType
 from typing import Annotated
 
 from quaestor_actors.core.agent.member_map import index_members
-from quaestor_actors.core.agent.rolling import CONFIGURATION_CHANGED_REASON
-from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, SupervisedMember, strip_successor_suffix
+from quaestor_actors.core.member.state import ENDING_STATES, HEALTHY_STATES, LIVE_STATES, Member, to_member_id
 from quaestor_actors.core.states import MemberState
-from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.drafts import draft, draftable, freeze
 from quaestor_actors.util.records import NOT_STORED, Key
+
+CONFIGURATION_CHANGED_REASON = "its configuration changed"
+
+_Members = Mapping[str, Member]
 
 
 class TrialStage(IntEnum):
-    """The stage up to which an agent may apply a configuration change.
-
-    State files hold the values.
-    """
+    """How far an agent may go with a change. State files hold the values."""
 
     WAIT = 0
     PROVE = 1
-    """One member tries the new specification, or a one-off step runs."""
+    """One member tries the new configuration, or a one-off step runs."""
     REPLACE = 2
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@draftable
 class Trial:
-    """The state of an agent's trial: which members have the new configuration, and whether it works."""
-
     change_number: Annotated[int, Key("number")] = 0
-    """The number of the configuration change, or 0 if there is none."""
-    new_fingerprints: Annotated[Mapping[str, str], NOT_STORED] = field(default_factory=lambda: MappingProxyType({}))
-    """The fingerprint of each member in the new specification."""
-    last_good_fingerprints: Annotated[Mapping[str, str] | None, NOT_STORED] = None
-    """The fingerprint of each member in the last good specification, which is empty for a new agent.
-
-    None means that no rollback is possible, so all members change.
-    """
+    """0 if no change has brought the configuration."""
+    new: Annotated[Mapping[str, str], NOT_STORED] = field(default_factory=dict)
+    """The members' fingerprints."""
+    last_good: Annotated[Mapping[str, str] | None, NOT_STORED] = None
+    """Empty for a new agent. None means that no rollback is possible, so all members change."""
     stage: TrialStage = TrialStage.REPLACE
-    members_stopped_for_conflict: Annotated[frozenset[str], Key("released")] = frozenset()
-    """The members that were stopped before the commit, because others need their ports or their data."""
+    released: frozenset[str] = frozenset()
+    """The members that stop before the commit, because others need their ports or their data."""
     max_members: Annotated[int | None, Key("most")] = None
-    """The maximum number of members that get the new specification, or None for all members."""
+    """The size of a canary."""
     has_new_health_check: Annotated[bool, NOT_STORED] = False
-    """Whether the configuration on trial changes the members' health check."""
-    switch_time_by_member: Annotated[Mapping[str, float], Key("taken")] = field(
-        default_factory=lambda: MappingProxyType({})
-    )
-    """The time at which each member was switched from the old to the new configuration, by member."""
-    switch_time_by_unproven_member: Annotated[Mapping[str, float], Key("attempts")] = field(
-        default_factory=lambda: MappingProxyType({})
-    )
-    """The switch times of the members that have not proven the new specification yet."""
-    members_serving_before_switch: Annotated[frozenset[str], Key("served")] = frozenset()
-    """The members whose healthy old process had to stop before the new one could start.
-
-    Since they served before, their new process must serve, too.
-    """
+    switched: Annotated[Mapping[str, float], Key("taken")] = field(default_factory=dict)
+    """The members that have the new configuration, and since when."""
+    unproven: Annotated[Mapping[str, float], Key("attempts")] = field(default_factory=dict)
+    """Those of `switched` that have yet to prove it."""
+    served: frozenset[str] = frozenset()
+    """The members whose healthy old process had to stop first. So their new process must serve, too."""
     is_proven: Annotated[bool, Key("proven")] = False
-    """Whether a member has served with the new specification for the settle time."""
-    seems_to_raise_error_rate: Annotated[bool, NOT_STORED] = False
-    """Whether a new process seems to have a higher call error rate than the old version.
-
-    If so, the change waits (`core.agent.failing_calls`).
-    """
-    change_stop_reason: Annotated[str, Key("stopped")] = ""
-    """The reason why the configuration change has stopped, or "" if it has not."""
+    is_in_doubt: Annotated[bool, NOT_STORED] = False
+    """A new process may fail more calls than the old version (`failing_calls.py`), so the change waits."""
+    stop_reason: Annotated[str, Key("stopped")] = ""
     is_rollback: Annotated[bool, NOT_STORED] = False
-    """Whether the new specification is an earlier one, to which an operator or a failed change returns."""
 
     @property
     def goes_back(self) -> bool:
-        """Whether the processes that start now have an earlier configuration."""
-        return self.is_rollback or bool(self.change_stop_reason)
+        """The processes that start now have an earlier configuration."""
+        return self.is_rollback or bool(self.stop_reason)
 
     @property
     def replacement_reason(self) -> str:
-        """The reason of a member that gets a process with other settings."""
         return "its configuration was rolled back" if self.goes_back else CONFIGURATION_CHANGED_REASON
 
     @property
-    def fingerprints_to_run_now(self) -> Mapping[str, str]:
+    def configured(self) -> Mapping[str, str]:
         """The members that have to run now, each with its fingerprint."""
-        if self.last_good_fingerprints is None:
-            return self.new_fingerprints
-        kept = {
-            name: old
-            for name, old in self.last_good_fingerprints.items()
-            if name not in self.members_stopped_for_conflict
-        }
-        now = kept | {
-            name: self.new_fingerprints[name] for name in self.switch_time_by_member if name in self.new_fingerprints
-        }
-        return MappingProxyType({name: now[name] for name in (*self.new_fingerprints, *kept) if name in now})
+        if self.last_good is None:
+            return self.new
+        kept = {name: old for name, old in self.last_good.items() if name not in self.released}
+        now = kept | {name: self.new[name] for name in self.switched if name in self.new}
+        return {name: now[name] for name in (*self.new, *kept) if name in now}
 
     @property
     def is_in_progress(self) -> bool:
-        """Whether the trial has begun and not stopped, so that members may get the new configuration."""
-        return self.last_good_fingerprints is not None and self.stage > TrialStage.WAIT and not self.change_stop_reason
+        return self.last_good is not None and self.stage > TrialStage.WAIT and not self.stop_reason
 
     @property
     def replaces_processes(self) -> bool:
-        """Whether the change replaces the process of any existing member."""
-        return any(map(self.is_member_new_or_changed, self.last_good_fingerprints or ()))
+        return any(map(self.changes, self.last_good or ()))
 
     @property
     def compares_error_rates(self) -> bool:
-        """Whether the trial checks that the new processes fail no more calls than the old ones.
-
-        A new agent has no old processes, so it is compared with members that the change removes.
-        """
-        return self.is_in_progress and (self.replaces_processes or not self.last_good_fingerprints)
+        """A new agent has no old processes, so it is compared with members that the change removes."""
+        return self.is_in_progress and (self.replaces_processes or not self.last_good)
 
     @property
     def keeps_old_health_check(self) -> bool:
-        """Whether members keep their old health check while the new one is on trial.
-
-        If the processes change too, the successor tests the new health check.
-        """
+        """If the processes change too, the successor tries the new check instead."""
         is_over = self.is_proven and self.stage is TrialStage.REPLACE and self.max_members is None
-        return (
-            self.has_new_health_check
-            and bool(self.last_good_fingerprints)
-            and not is_over
-            and not self.replaces_processes
-        )
+        return self.has_new_health_check and bool(self.last_good) and not is_over and not self.replaces_processes
 
     @property
-    def is_testing_new_health_check(self) -> bool:
-        """Whether the new health check has to be tested on a process that keeps running."""
+    def tries_health_check(self) -> bool:
         return self.is_in_progress and not self.is_proven and self.keeps_old_health_check
 
     @property
-    def new_or_changed_member_count(self) -> int:
-        """The number of members that the configuration on trial adds or replaces."""
-        if self.last_good_fingerprints is None:
-            return 0
-        return sum(map(self.is_member_new_or_changed, self.new_fingerprints))
+    def changed_count(self) -> int:
+        return 0 if self.last_good is None else sum(map(self.changes, self.new))
 
     @property
-    def free_canary_places(self) -> int | None:
-        """How many more members may get the new specification, or None if all may."""
-        if self.max_members is None:
-            return None
-        return max(0, self.max_members - sum(map(self.is_member_new_or_changed, self.switch_time_by_member)))
+    def _canary_room(self) -> int | None:
+        return None if self.max_members is None else max(0, self.max_members - sum(map(self.changes, self.switched)))
 
-    def is_member_new_or_changed(self, name: str) -> bool:
-        """Return whether the configuration on trial adds this member, or changes how it is started."""
-        if self.last_good_fingerprints is None or name not in self.new_fingerprints:
-            return False
-        return self.new_fingerprints[name] != self.last_good_fingerprints.get(name)
+    def changes(self, name: str) -> bool:
+        """Return whether the change adds a member, or starts it differently."""
+        return self.last_good is not None and name in self.new and self.new[name] != self.last_good.get(name)
 
-    def is_process_running_new_spec(self, process: SupervisedMember) -> bool:
-        """Return whether a process (or successor) of a changed member runs with the configuration on trial."""
-        name = strip_successor_suffix(process.member_id)
-        return self.is_member_new_or_changed(name) and process.fingerprint == self.new_fingerprints[name]
+    def tries(self, process: Member) -> bool:
+        """Return whether a process has the changed settings of its member."""
+        name = to_member_id(process.member_id)
+        return self.changes(name) and process.fingerprint == self.new[name]
 
-    def has_member_exited_before_proof(self, member: SupervisedMember) -> bool:
-        """Return whether a member that served before the change has exited normally without proving it."""
-        return (
-            member.completed
-            and member.member_id in self.members_serving_before_switch
-            and member.member_id in self.switch_time_by_unproven_member
-        )
+    def has_quit(self, member: Member) -> bool:
+        """Return whether a member that served before the change has exited normally, without proving it."""
+        return member.completed and member.member_id in self.served and member.member_id in self.unproven
 
-    def list_pending_members(self) -> list[str]:
-        """Return the members that have yet to get the new specification, now or at a later stage."""
-        if self.change_stop_reason or self.last_good_fingerprints is None or self.free_canary_places == 0:
+    def list_pending(self) -> list[str]:
+        """Return the members that have yet to switch, now or at a later stage."""
+        if self.stop_reason or self.last_good is None or self._canary_room == 0:
             return []
-        return [
-            name
-            for name in self.new_fingerprints
-            if name not in self.switch_time_by_member and self.is_member_new_or_changed(name)
-        ]
+        return [name for name in self.new if name not in self.switched and self.changes(name)]
+
+    def count_pending(self, members: _Members) -> int:
+        left = sum(_can_prove(members.get(name)) for name in self.list_pending())
+        return left if (room := self._canary_room) is None else min(left, room)
+
+    def choose_goals(self, members: _Members, *, begun: Container[str], blocked: Container[str]) -> Mapping[str, str]:
+        """Return the old or the new fingerprint for each member.
+
+        The members in `begun` have their successor already. Another member still has the new port of a `blocked` one.
+        """
+        left = self.list_pending()
+        if not left or not self.is_in_progress or self.tries_health_check:
+            return self.configured
+        under_way = [name for name in left if name in begun]
+        waiting = [name for name in left if name not in begun and name not in blocked and _can_prove(members.get(name))]
+        waiting.sort(key=lambda name: _rank(members.get(name)))
+        free = self.count_pending(members) - len(under_way)
+        staying = (member for name, member in members.items() if name in self.new)
+        is_risky = self.replaces_processes and any(map(is_serving_or_starting, staying))
+        if self.is_in_doubt:
+            free = 0
+        elif is_risky and not self.is_proven:
+            free = min(free, 1 - len(under_way) - len(self.unproven))
+        elif is_risky and self.stage is not TrialStage.REPLACE:
+            free = 0
+        chosen = {*under_way, *waiting[: max(0, free)]}
+        return {**self.configured, **{name: self.new[name] for name in left if name in chosen}}
+
+    def find_finished_stage(self, members: _Members) -> TrialStage:
+        if self.last_good is None:
+            needs_proof = bool(self.change_number) and any(index_members(members).select(_should_run_as_configured))
+        else:
+            tried = self.new if self.tries_health_check else filter(self.changes, self.new)
+            needs_proof = any(_can_prove(members.get(name)) for name in tried)
+        if (needs_proof and not self.is_proven) or self.unproven or self.is_in_doubt:
+            return TrialStage.WAIT
+        return min(self.stage, TrialStage.PROVE if self.count_pending(members) else TrialStage.REPLACE)
+
+    def find_settle_time(
+        self, members: _Members, successors: _Members, settle_s: float, unoffered: Container[str] = ()
+    ) -> float | None:
+        """Return when the first new process proves the change, if any is about to. An `unoffered` one cannot."""
+        if self.stop_reason or self.is_proven or self.is_in_doubt:
+            return None
+        times = self._list_settle_times(members, successors, settle_s)
+        return min((at for process, at in times if process not in unoffered), default=None)
+
+    def _list_settle_times(
+        self, members: _Members, successors: _Members, settle_s: float
+    ) -> Iterator[tuple[str, float]]:
+        for name, since in self.switched.items():
+            member, is_new = members.get(name), self.last_good is None or self.changes(name)
+            if member is None or not is_new or member.fingerprint != self.new.get(name):
+                continue
+            if member.state in HEALTHY_STATES:
+                yield name, max(member.since, since) + settle_s
+            elif member.completed:
+                yield name, member.since
+        for name, each in successors.items() if self.is_in_progress else ():
+            is_tried = self.tries_health_check if each.foreign else self.changes(name)
+            if is_tried and each.should_run and each.state in HEALTHY_STATES and each.fingerprint == self.new.get(name):
+                yield each.member_id, each.since + settle_s
+
+    def _find_failures(self, members: _Members) -> Iterator[tuple[str, str]]:
+        """Yield the members that have failed with the new configuration, and why.
+
+        Once all canaries have the change, their failures are ignored, because an operator compares them with the other
+        members. After the change has stopped, only members that have not proven it are rolled back.
+        """
+        goes_on = self.max_members is None or self.stage is not TrialStage.REPLACE or self.count_pending(members) > 0
+        is_watched = goes_on and not self.stop_reason
+        for name, since in self.switched.items():
+            member = members.get(name)
+            if member is not None and self.tries(member) and (is_watched or name in self.unproven):
+                has_ended = member.state is MemberState.FAILED or self.has_quit(member)
+                if failure := find_failure(member, since) or (member.reason if has_ended else ""):
+                    yield name, failure
+
+    def _owes_proof(self, name: str, member: Member | None) -> bool:
+        if member is None or member.completed or not member.should_run or name not in self.switched:
+            return False
+        serves = member.state in HEALTHY_STATES and member.fingerprint == self.new.get(name)
+        # `scale` may have given it to the last good configuration, too.
+        return self.changes(name) and not (serves and self.is_proven)
+
+    # These change a draft
+
+    def switch(self, names: Iterable[str], now: float) -> None:
+        times = dict.fromkeys(names, now)
+        self.switched, self.unproven = {**self.switched, **times}, {**self.unproven, **times}
+
+    def fail(self, name: str, reason: str) -> None:
+        """Stop the change, and roll this member back."""
+        self.switched = {other: at for other, at in self.switched.items() if other != name}
+        self.unproven = {other: at for other, at in self.unproven.items() if other != name}
+        self.stop_reason = self.stop_reason or f"{name}: {reason}"
+
+    def evaluate(
+        self, members: _Members, successors: _Members, now: float, settle_s: float, unoffered: Container[str]
+    ) -> None:
+        """Note the new processes that have failed, or served for the settle time."""
+        if self.last_good is None and (self.is_proven or not (self.switched or self.unproven)):
+            return
+        for name, failure in list(self._find_failures(members)):
+            self.fail(name, failure)
+        if self.stop_reason:
+            return
+        if (at := self.find_settle_time(members, successors, settle_s, unoffered)) is not None and at <= now:
+            self.is_proven = True
+        unproven = {name: since for name, since in self.unproven.items() if self._owes_proof(name, members.get(name))}
+        if unproven != self.unproven:
+            self.unproven = unproven
 
 
-def begin_trial(before: Trial, members: Mapping[str, SupervisedMember], incoming: Trial, now: float) -> Trial:
-    """Return the trial for a configuration that has just arrived, continued if it is the same change.
-
-    Args:
-        before: the last trial.
-        members: all members of the agent.
-        incoming: the new specification, and how far the agent may go with it.
-        now: monotonic seconds.
-    """
-    is_same = incoming.change_number == before.change_number
-    if incoming.last_good_fingerprints is None:
-        everyone = dict.fromkeys(incoming.new_fingerprints if incoming.change_number else (), now)
+def begin_trial(before: Trial, members: _Members, incoming: Trial, now: float) -> Trial:
+    """Return the trial for a configuration that has just arrived. If it is the same change, the last one goes on."""
+    trial, is_same = draft(incoming), incoming.change_number == before.change_number
+    if trial.last_good is None:
+        trial.switched = dict.fromkeys(trial.new if trial.change_number else (), now)
+        trial.is_proven = is_same and before.is_proven
         # Without a trial, `before` may be the same rollback.
-        restored = before.last_good_fingerprints or (before.new_fingerprints if before.is_rollback else None)
-        return replace(
-            incoming,
-            switch_time_by_member=MappingProxyType(everyone),
-            is_proven=is_same and before.is_proven,
-            is_rollback=incoming.new_fingerprints == restored,
-        )
-    if not is_same:
-        running = (
-            name
-            for name, member in members.items()
-            if member.process is not None and incoming.is_process_running_new_spec(member)
-        )
-        return record_switch_to_new_spec(incoming, running, now, is_proven=False)
-    # A canary's failures were the operator's to judge.
-    is_promoted = before.max_members is not None and incoming.max_members is None
-    return replace(
-        incoming,
+        trial.is_rollback = trial.new == (before.last_good or (before.new if before.is_rollback else None))
+    elif not is_same:
+        trial.switch([name for name, each in members.items() if each.process is not None and trial.tries(each)], now)
+    else:
         # A new root begins with the first step again.
-        stage=max(before.stage, incoming.stage),
-        members_stopped_for_conflict=before.members_stopped_for_conflict | incoming.members_stopped_for_conflict,
-        switch_time_by_member=MappingProxyType(
-            {
-                n: now if is_promoted else at
-                for n, at in before.switch_time_by_member.items()
-                if n in incoming.new_fingerprints
-            }
-        ),
-        switch_time_by_unproven_member=before.switch_time_by_unproven_member,
-        members_serving_before_switch=before.members_serving_before_switch,
-        is_proven=before.is_proven,
-        seems_to_raise_error_rate=before.seems_to_raise_error_rate,
-        change_stop_reason=before.change_stop_reason or incoming.change_stop_reason,
-    )
+        trial.stage = max(before.stage, trial.stage)
+        trial.released |= before.released
+        # A canary's failures were the operator's to judge.
+        is_promoted = before.max_members is not None and trial.max_members is None
+        trial.switched = {name: now if is_promoted else at for name, at in before.switched.items() if name in trial.new}
+        trial.unproven, trial.served = before.unproven, before.served
+        trial.is_proven, trial.is_in_doubt = before.is_proven, before.is_in_doubt
+        trial.stop_reason = before.stop_reason or trial.stop_reason
+    return freeze(trial, incoming)
 
 
-def is_serving_or_starting(member: SupervisedMember) -> bool:
-    """Return whether a member is healthy, or is starting or running without having failed."""
-    is_new = (
-        member.should_run and not member.consecutive_failures and member.state in LIVE_STATES | {MemberState.PENDING}
-    )
+def find_failure(member: Member, since: float = 0.0) -> str:
+    """Return why a process that was started after `since` has failed, if it has."""
+    if member.failed_at is not None and member.failed_at >= since:
+        return member.cause
+    is_unhealthy = member.state in ENDING_STATES and member.should_run and not member.is_restart_planned
+    return member.reason if is_unhealthy else ""
+
+
+def is_serving_or_starting(member: Member) -> bool:
+    """A start after a failure does not count."""
+    is_new = member.should_run and not member.failures and member.state in LIVE_STATES | {MemberState.PENDING}
     return member.state in HEALTHY_STATES or is_new
 
 
-def _is_stopped_by_operator(member: SupervisedMember | None) -> bool:
-    """Return whether an operator has stopped a member.
-
-    Such a member proves nothing, and gets the new specification at the commit.
-    """
-    return member is not None and member.is_stopped_by_operator
+def _can_prove(member: Member | None) -> bool:
+    """One that an operator has stopped gets the new configuration at the commit."""
+    return member is None or not member.is_stopped_by_operator
 
 
-def count_pending_members(trial: Trial, members: Mapping[str, SupervisedMember]) -> int:
-    """Return how many members have yet to be switched to the configuration on trial."""
-    left = sum(not _is_stopped_by_operator(members.get(name)) for name in trial.list_pending_members())
-    return left if (free := trial.free_canary_places) is None else min(left, free)
-
-
-def choose_old_or_new_fingerprints(
-    trial: Trial,
-    members: Mapping[str, SupervisedMember],
-    *,
-    with_successor: AbstractSet[str],
-    blocked_members: AbstractSet[str],
-) -> Mapping[str, str]:
-    """Choose for each member whether it runs the old or the new configuration now, as a fingerprint.
-
-    Args:
-        trial: the current trial.
-        members: all members of the agent.
-        with_successor: members whose successor has started already.
-        blocked_members: members whose new port another member still has.
-    """
-    left = trial.list_pending_members()
-    if not left or not trial.is_in_progress or trial.is_testing_new_health_check:
-        return trial.fingerprints_to_run_now
-    under_way = [name for name in left if name in with_successor]
-    waiting = [
-        name
-        for name in left
-        if name not in with_successor | blocked_members and not _is_stopped_by_operator(members.get(name))
-    ]
-    waiting.sort(key=lambda name: _compute_rollout_order(members.get(name)))
-    free = count_pending_members(trial, members) - len(under_way)
-    is_risky = trial.replaces_processes and any(
-        is_serving_or_starting(member) for name, member in members.items() if name in trial.new_fingerprints
-    )
-    if trial.seems_to_raise_error_rate:
-        free = 0
-    elif is_risky and not trial.is_proven:
-        free = min(free, 1 - len(under_way) - len(trial.switch_time_by_unproven_member))
-    elif is_risky and trial.stage is not TrialStage.REPLACE:
-        free = 0
-    chosen = {*under_way, *waiting[: max(0, free)]}
-    return MappingProxyType(
-        {**trial.fingerprints_to_run_now, **{name: trial.new_fingerprints[name] for name in left if name in chosen}}
-    )
-
-
-def _compute_rollout_order(member: SupervisedMember | None) -> int:
-    """Return a member's sort key for the order in which members get a new specification.
-
-    Members that do not serve come first, because clients lose nothing by their replacement.
-    """
+def _rank(member: Member | None) -> int:
+    """Members that do not serve switch first, because clients lose nothing by that."""
     if member is None or member.state not in HEALTHY_STATES:
         return 0
     # A drained member gets no successor, so it stops only after another one has proven the change.
     return 2 if member.state is MemberState.DRAINED else 1
 
 
-def record_switch_to_new_spec(trial: Trial, names: Iterable[str], now: float, *, is_proven: bool) -> Trial:
-    """Return the trial after members were switched to the new specification.
-
-    Args:
-        trial: the current trial.
-        names: the members.
-        now: monotonic seconds.
-        is_proven: whether they have proven it already.
-    """
-    new = dict.fromkeys(names, now)
-    trial = replace(trial, switch_time_by_member=MappingProxyType({**trial.switch_time_by_member, **new}))
-    return (
-        trial
-        if is_proven
-        else replace(
-            trial, switch_time_by_unproven_member=MappingProxyType({**trial.switch_time_by_unproven_member, **new})
-        )
-    )
-
-
-def find_process_failure(member: SupervisedMember, since: float = 0.0) -> str:
-    """Return why a process that was started after `since` has failed; empty if it has not."""
-    if member.failed_at is not None and member.failed_at >= since:
-        return member.cause
-    is_unhealthy = member.state in {MemberState.DRAINING, MemberState.STOPPING}
-    return member.reason if is_unhealthy and member.should_run and not member.is_restart_planned else ""
-
-
-def evaluate_trial(
-    trial: Trial,
-    members: Mapping[str, SupervisedMember],
-    successors: Mapping[str, SupervisedMember],
-    now: float,
-    settle_s: float,
-    *,
-    unconfirmed_ids: AbstractSet[str] = frozenset(),
-) -> Trial:
-    """Return the trial, updated with the new processes that have failed or served for the settle time.
-
-    The processes in `unconfirmed_ids`, which the balancers have not confirmed yet, cannot prove the change.
-    """
-    if trial.last_good_fingerprints is None and (
-        trial.is_proven or not (trial.switch_time_by_member or trial.switch_time_by_unproven_member)
-    ):
-        return trial
-    for name, failure in _find_failed_members(trial, members):
-        trial = fail_trial(trial, name, failure)
-    if trial.change_stop_reason:
-        return trial
-    if not trial.is_proven and not trial.seems_to_raise_error_rate:
-        own, second = (
-            {n: m for n, m in each.items() if m.member_id not in unconfirmed_ids} for each in (members, successors)
-        )
-        if any(at <= now for at in _iter_settle_times(trial, own, second, settle_s)):
-            trial = replace(trial, is_proven=True)
-    attempts = {
-        name: at
-        for name, at in trial.switch_time_by_unproven_member.items()
-        if _is_member_unproven(trial, name, members.get(name))
-    }
-    return (
-        trial
-        if attempts == trial.switch_time_by_unproven_member
-        else replace(trial, switch_time_by_unproven_member=MappingProxyType(attempts))
-    )
-
-
-def _is_member_unproven(trial: Trial, name: str, member: SupervisedMember | None) -> bool:
-    """Return whether a member that was switched to the new specification has yet to prove it."""
-    if member is None or member.completed or not member.should_run or name not in trial.switch_time_by_member:
-        return False
-    if not trial.is_member_new_or_changed(name):
-        # `scale` has given it to the last good specification, too.
-        return False
-    serves = member.state in HEALTHY_STATES and member.fingerprint == trial.new_fingerprints.get(name)
-    return not (serves and trial.is_proven)
-
-
-def _iter_settle_times(
-    trial: Trial, members: Mapping[str, SupervisedMember], successors: Mapping[str, SupervisedMember], settle_s: float
-) -> Iterator[float]:
-    """Yield the time at which each process with the new specification completes the settle time."""
-    for name, since in trial.switch_time_by_member.items():
-        member = members.get(name)
-        is_new = trial.last_good_fingerprints is None or trial.is_member_new_or_changed(name)
-        if member is None or not is_new or member.fingerprint != trial.new_fingerprints.get(name):
-            continue
-        if member.state in HEALTHY_STATES:
-            yield max(member.since, since) + settle_s
-        elif member.completed:
-            yield member.since
-    for name, second in successors.items() if trial.is_in_progress else ():
-        is_tried = (
-            trial.is_testing_new_health_check if second.has_foreign_process else trial.is_member_new_or_changed(name)
-        )
-        if (
-            is_tried
-            and second.should_run
-            and second.state in HEALTHY_STATES
-            and second.fingerprint == trial.new_fingerprints.get(name)
-        ):
-            yield second.since + settle_s
-
-
-def _find_failed_members(trial: Trial, members: Mapping[str, SupervisedMember]) -> Iterator[tuple[str, str]]:
-    """Yield the name and the failure of each member that has failed with the new configuration.
-
-    Once all canaries have the change, their failures are ignored, because an operator compares them with the other
-    members. After the change has stopped, only members that have not proven it are yielded, and so rolled back.
-    """
-    goes_on = (
-        trial.max_members is None or trial.stage is not TrialStage.REPLACE or count_pending_members(trial, members) > 0
-    )
-    is_watched = goes_on and not trial.change_stop_reason
-    for name, since in trial.switch_time_by_member.items():
-        member = members.get(name)
-        if (
-            member is None
-            or not trial.is_process_running_new_spec(member)
-            or not (is_watched or name in trial.switch_time_by_unproven_member)
-        ):
-            continue
-        has_ended = member.state is MemberState.FAILED or trial.has_member_exited_before_proof(member)
-        if failure := find_process_failure(member, since) or (member.reason if has_ended else ""):
-            yield name, failure
-
-
-def fail_trial(trial: Trial, name: str, reason: str) -> Trial:
-    """Return the trial marked as stopped, because a member's new process has failed.
-
-    The member is rolled back.
-    """
-    taken, attempts = (
-        {n: at for n, at in each.items() if n != name}
-        for each in (trial.switch_time_by_member, trial.switch_time_by_unproven_member)
-    )
-    stopped = trial.change_stop_reason or f"{name}: {reason}"
-    return replace(
-        trial,
-        switch_time_by_member=MappingProxyType(taken),
-        switch_time_by_unproven_member=MappingProxyType(attempts),
-        change_stop_reason=stopped,
-    )
-
-
-def find_settle_time(
-    trial: Trial, members: Mapping[str, SupervisedMember], successors: Mapping[str, SupervisedMember], settle_s: float
-) -> float | None:
-    """Return the earliest time at which a new process will have served for the whole settle time.
-
-    The result is None if no new process serves, or if the change is already proven.
-    """
-    if trial.change_stop_reason or trial.is_proven or trial.seems_to_raise_error_rate:
-        return None
-    return min(_iter_settle_times(trial, members, successors, settle_s), default=None)
-
-
-def _should_run_as_configured(member: SupervisedMember) -> bool:
+def _should_run_as_configured(member: Member) -> bool:
     return member.should_run and member.configured
-
-
-def find_last_finished_trial_stage(trial: Trial, members: Mapping[str, SupervisedMember]) -> TrialStage:
-    """Return the last trial stage that the agent has finished."""
-    if trial.last_good_fingerprints is None:
-        needs_proof = bool(trial.change_number) and any(index_members(members).select(_should_run_as_configured))
-    else:
-        tried = (
-            trial.new_fingerprints
-            if trial.is_testing_new_health_check
-            else filter(trial.is_member_new_or_changed, trial.new_fingerprints)
-        )
-        needs_proof = any(not _is_stopped_by_operator(members.get(name)) for name in tried)
-    if needs_proof and not trial.is_proven:
-        return TrialStage.WAIT
-    if trial.switch_time_by_unproven_member or trial.seems_to_raise_error_rate:
-        return TrialStage.WAIT
-    return min(trial.stage, TrialStage.PROVE if count_pending_members(trial, members) else TrialStage.REPLACE)

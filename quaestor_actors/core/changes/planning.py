@@ -12,7 +12,7 @@ from typing import Final
 
 from quaestor_actors.core.agent import one_off
 from quaestor_actors.core.agent.launch import build_launch_spec
-from quaestor_actors.core.agent.rules import explain_why_no_successors, must_end_before_other_settings_start
+from quaestor_actors.core.agent.rules import explain_why_no_successors, forbids_successor
 from quaestor_actors.core.changes import interim, plan, scaling
 from quaestor_actors.core.changes.conflicts import MemberConflict, find_conflicts, has_same_program
 from quaestor_actors.core.changes.order import AgentDowntimeRisk, build_ordered_change_steps
@@ -344,7 +344,7 @@ class _ChangePlanner:
             return self._conflicts_by_subject[member].reason
         if number > new.process_count:
             return ""
-        if must_end_before_other_settings_start(old):
+        if forbids_successor(old):
             return explain_why_no_successors(old)
         port = new.ports[number - 1] if new.ports else None
         running = self._members.get(member, RunningMember())

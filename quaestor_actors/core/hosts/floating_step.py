@@ -10,19 +10,19 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from quaestor_actors.core.agent import one_off
-from quaestor_actors.core.agent.state import Event, MemberEventReported, RestartMember, RollingRestartRequested
+from quaestor_actors.core.agent.state import Event, RestartMember, RollingRestartRequested, ToMember
 from quaestor_actors.core.hosts.grants import OneOffRunOutcome, OneOffRunPermission, OneOffRunRequest, OneOffRunResult
 from quaestor_actors.core.member import lifecycle
 from quaestor_actors.core.member.state import (
     LIVE_STATES,
     CompletedOnOtherHost,
+    Member,
     MemberEvent,
     MemberRules,
     ProcessExited,
     SpawnFailed,
     StartDeferred,
     StartRequested,
-    SupervisedMember,
 )
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.data_classes import dataclass
@@ -83,7 +83,7 @@ def decide_one_off_step_start(
 
 
 def apply_agent_events_to_one_off_step(
-    step: FloatingOneOffStepState, member: SupervisedMember, events: Iterable[Event], now: float, rules: MemberRules
+    step: FloatingOneOffStepState, member: Member, events: Iterable[Event], now: float, rules: MemberRules
 ) -> FloatingOneOffStepState:
     """Return the step's state, updated for operators' restarts and process exits among its agent's events.
 
@@ -91,12 +91,10 @@ def apply_agent_events_to_one_off_step(
     """
     for event in events:
         match event:
-            case RestartMember() | RollingRestartRequested() | MemberEventReported(fact=StartRequested()) if (
-                member.completed
-            ):
+            case RestartMember() | RollingRestartRequested() | ToMember(event=StartRequested()) if member.completed:
                 step = replace(step, is_rerun_forced=True)
-            case MemberEventReported(fact=ProcessExited() | SpawnFailed() as fact) if step.token is not None:
-                ended, _ = lifecycle.decide_member(member, fact, now, rules, 0.0)
+            case ToMember(event=ProcessExited() | SpawnFailed() as end) if step.token is not None:
+                ended, _ = lifecycle.decide_member(member, end, now, rules, 0.0)
                 if ended.state not in LIVE_STATES:
                     step = replace(
                         step,
@@ -108,9 +106,7 @@ def apply_agent_events_to_one_off_step(
     return step
 
 
-def _build_result_of_ended_run(
-    token: int, before: SupervisedMember, ended: SupervisedMember, rules: MemberRules
-) -> OneOffRunResult:
+def _build_result_of_ended_run(token: int, before: Member, ended: Member, rules: MemberRules) -> OneOffRunResult:
     if ended.completed:
         return OneOffRunResult(token=token, outcome=OneOffRunOutcome.SUCCEEDED)
     if before.should_run and not before.is_restart_planned:
@@ -121,7 +117,7 @@ def _build_result_of_ended_run(
 
 
 def drop_unneeded_run_request_or_claim(
-    step: FloatingOneOffStepState, permit: OneOffRunPermission, member: SupervisedMember | None
+    step: FloatingOneOffStepState, permit: OneOffRunPermission, member: Member | None
 ) -> FloatingOneOffStepState:
     """Return the step's state without a run request or an etcd claim that its member no longer needs.
 

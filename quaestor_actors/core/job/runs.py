@@ -1,6 +1,6 @@
 """Decides when a job runs, and what the outcome of each run is.
 
-A job is an agent with one member. `core.agent.group` keeps that member like any other, but starts it only for
+A job is an agent with one member. `core.agent.supervision` keeps that member like any other, but starts it only for
 `JobRunDue`. This state machine wraps the agent's state machine: it forwards events, and adds its own.
 
 A run is in the record before its process starts. So a supervisor that dies in between loses that run, and no run
@@ -14,17 +14,17 @@ from dataclasses import field, replace
 from datetime import datetime, tzinfo
 from typing import Final, assert_never
 
-from quaestor_actors.core.agent import group as groups
 from quaestor_actors.core.agent.one_off import describe_run_timeout
 from quaestor_actors.core.agent.state import (
     AgentRestartRequested,
     AgentState,
     Event,
     JobRunDue,
-    MemberEventReported,
     RestartMember,
     RollingRestartRequested,
+    ToMember,
 )
+from quaestor_actors.core.agent.supervision import decide_agent
 from quaestor_actors.core.job import coverage
 from quaestor_actors.core.job.record import MAX_KEPT_RUNS, DueRun, JobHistory, JobRun, JobRunOutcome
 from quaestor_actors.core.job.schedule import find_next_scheduled_time
@@ -32,11 +32,11 @@ from quaestor_actors.core.member.state import (
     LIVE_STATES,
     DrainRequested,
     Effect,
+    Member,
     MemberRules,
     ProcessExited,
     StartRequested,
     StopRequested,
-    SupervisedMember,
 )
 from quaestor_actors.core.spec import JobSpec, MissedRuns, OverlappingRuns
 from quaestor_actors.core.states import AgentPhase, MemberState
@@ -142,8 +142,8 @@ def decide_job(
 
 def is_operator_command(event: Event) -> bool:
     """Return whether an event is a command for the job, which only `decide_job` may handle."""
-    if isinstance(event, MemberEventReported):
-        return isinstance(event.fact, StartRequested | StopRequested | DrainRequested)
+    if isinstance(event, ToMember):
+        return isinstance(event.event, StartRequested | StopRequested | DrainRequested)
     return isinstance(event, JobRunDue | RestartMember | RollingRestartRequested)
 
 
@@ -187,7 +187,7 @@ class _JobTransitionBuilder:
         self.job = replace(self.job, history=record)
 
     @property
-    def _member(self) -> SupervisedMember | None:
+    def _member(self) -> Member | None:
         return self.agent_state.members.get(self._rules.member_id)
 
     @property
@@ -202,19 +202,17 @@ class _JobTransitionBuilder:
     @property
     def may_run_here(self) -> bool:
         agent = self.agent_state
-        return self._rules.member_id in agent.configured_fingerprints and agent.phase is not AgentPhase.STOPPING
+        return self._rules.member_id in agent.configured and agent.phase is not AgentPhase.STOPPING
 
     def _apply_events_to_agent_state(self, *events: Event) -> None:
         now = self._inputs
-        self.agent_state, effects = groups.apply_agent_events(
+        self.agent_state, effects = decide_agent(
             self.agent_state, events, now.monotonic, self._rules.member_rules, now.random_number
         )
         self.effects += effects
 
     def _stop_member(self, reason: str) -> None:
-        self._apply_events_to_agent_state(
-            MemberEventReported(member_id=self._rules.member_id, fact=StopRequested(reason=reason))
-        )
+        self._apply_events_to_agent_state(ToMember(self._rules.member_id, StopRequested(reason)))
 
     # Events
 
@@ -225,19 +223,19 @@ class _JobTransitionBuilder:
             match event:
                 case JobRunDue():
                     self._queue_or_skip_due_run(DueRun(at=None, reason=event.reason, is_patient=True))
-                case MemberEventReported(fact=StopRequested() as fact):
+                case ToMember(event=StopRequested(reason)):
                     if self._history.due is not None:
-                        self._add_run(JobRunOutcome.STOPPED, self._history.due, f"{fact.reason}, before it had started")
-                    self._history = replace(self._history, paused=fact.reason, due=None)
-                    self._cancel_pending_start(fact.reason)
+                        self._add_run(JobRunOutcome.STOPPED, self._history.due, f"{reason}, before it had started")
+                    self._history = replace(self._history, paused=reason, due=None)
+                    self._cancel_pending_start(reason)
                     passed.append(event)
-                case MemberEventReported(fact=StartRequested()) | RestartMember() | RollingRestartRequested():
+                case ToMember(event=StartRequested()) | RestartMember() | RollingRestartRequested():
                     # `restart all` must not run every job.
                     self._resume_schedule()
-                case MemberEventReported(fact=DrainRequested()) | AgentRestartRequested():
+                case ToMember(event=DrainRequested()) | AgentRestartRequested():
                     pass
-                case MemberEventReported(fact=ProcessExited() as fact) if event.member_id == self._rules.member_id:
-                    end = fact
+                case ToMember(event=ProcessExited() as exited) if event.member_id == self._rules.member_id:
+                    end = exited
                     passed.append(event)
                 case _:
                     passed.append(event)
@@ -261,7 +259,7 @@ class _JobTransitionBuilder:
         if self.job.is_awaiting_process_start and (run := self._history.current_run) is not None:
             self._end_run(replace(run, outcome=JobRunOutcome.STOPPED, reason=f"{reason}, before it had started"))
 
-    def _record_run_end(self, before: SupervisedMember | None, end: ProcessExited | None) -> None:
+    def _record_run_end(self, before: Member | None, end: ProcessExited | None) -> None:
         """Record the outcome of the current run if its process is gone."""
         run = self._history.current_run
         if run is None or self.job.is_awaiting_process_start:
@@ -287,12 +285,12 @@ class _JobTransitionBuilder:
         member = self._member
         if run.host != self._rules.host:
             return replace(run, outcome=JobRunOutcome.FAILED, reason=f"lost with its host {run.host}")
-        if member is None or member.incarnation == member.last_incarnation_before_removal:
+        if member is None or member.incarnation == member.retired:
             return replace(run, outcome=JobRunOutcome.FAILED, reason="lost when its host or the cluster went down")
         return replace(run, outcome=JobRunOutcome.UNKNOWN, reason="ended while no supervisor watched it")
 
     def _classify_run_end(
-        self, before: SupervisedMember | None, end: ProcessExited | None, duration_s: float
+        self, before: Member | None, end: ProcessExited | None, duration_s: float
     ) -> tuple[JobRunOutcome, str]:
         member, limit_s = self._member, self._rules.spec.max_run_s
         if before is not None and before.state is MemberState.STOPPING:

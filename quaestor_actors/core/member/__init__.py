@@ -1,4 +1,4 @@
-"""The lifecycle of one member: its state, its state machine, and the rlimit tag of its process.
+"""The decisions about one member: its lifecycle, its processes, and its output.
 
 A health check of your own returns a `Health`.
 """

@@ -15,60 +15,44 @@ from quaestor_actors.core.spec import BYTES_PER_MEGABYTE
 from quaestor_actors.util.data_classes import dataclass
 
 LAUNCHER_CGROUP_NAME: Final = "quaestor-launcher"
-"""The name of the cgroup for the launcher, its actors, and members without limits.
-
-The cgroups of the other members are its siblings.
+"""For the launcher, its actors, and members without limits. The cgroups of the other members are its siblings.
 
 The kernel gives controllers only to the children of a group that has no processes itself ("No Internal Process
 Constraint" in its cgroup-v2 document).
 """
 
 _CPU_PERIOD_US: Final = 100_000
-"""The length in microseconds of the period for a cgroup's CPU quota, which is the kernel's default.
-
-In each period a cgroup gets its quota of CPU time, and then waits.
-"""
-_MAX_MEMBER_LABEL_LENGTH: Final = 100
-_CGROUP_NAME_PATTERN: Final = re.compile(
-    r"member-.*-(?P<cluster>[0-9a-f]{8})-[0-9a-f]{8}-m(?P<memory>[0-9]+)-c(?P<quota>[0-9]+)"
-)
+"""The kernel's default. In each period a cgroup gets its quota of CPU time, and then waits."""
+_MAX_LABEL_LENGTH: Final = 100
+_NAME: Final = re.compile(r"member-.*-(?P<cluster>[0-9a-f]{8})-[0-9a-f]{8}-m(?P<memory>[0-9]+)-c(?P<quota>[0-9]+)")
 
 
 class CgroupController(StrEnum):
-    """A cgroup controller, which is the part of the kernel that enforces one kind of limit."""
-
     MEMORY = "memory"
     CPU = "cpu"
 
     @property
     def config_key(self) -> str:
-        """The configuration key of the agent setting that needs this controller."""
         return "memoryLimitMegabytes" if self is CgroupController.MEMORY else "cpuLimit"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CgroupLimits:
-    """The memory and CPU limits of one member with all its children, where 0 means no limit.
-
-    They are in the kernel's units.
-    """
+    """For one member with all its children. 0 means no limit."""
 
     memory_bytes: int = 0
     cpu_quota_us: int = 0
 
     @classmethod
     def from_spec_values(cls, memory_bytes: int | None, cpus: float | None) -> CgroupLimits:
-        """Return the cgroup limits for an agent's configured memory limit and number of CPUs."""
         return cls(memory_bytes=memory_bytes or 0, cpu_quota_us=round((cpus or 0) * _CPU_PERIOD_US))
 
     @property
     def controllers(self) -> tuple[CgroupController, ...]:
-        """The controllers that these limits need."""
         values = {CgroupController.MEMORY: self.memory_bytes, CgroupController.CPU: self.cpu_quota_us}
         return tuple(controller for controller, value in values.items() if value)
 
     def build_control_files(self, controller: CgroupController) -> dict[str, str]:
-        """Return the contents of the cgroup files that enforce one controller's limit, by file name."""
         if controller is CgroupController.CPU:
             return {"cpu.max": f"{self.cpu_quota_us} {_CPU_PERIOD_US}"}
         return {
@@ -81,37 +65,28 @@ class CgroupLimits:
 
 
 def build_cgroup_name(limits: CgroupLimits, *, cluster: str, member: str, environment_tag: str) -> str:
-    """Return the name of the cgroup for one process of a member.
-
-    Args:
-        limits: the limits of the member.
-        cluster: tells this cluster from others whose groups are in the same place.
-        member: its name, for people who list the groups.
-        environment_tag: tells this process from the member's others, such as its successor.
-    """
-    label = re.sub(r"[^A-Za-z0-9_]", "-", member)[-_MAX_MEMBER_LABEL_LENGTH:]
-    digests = f"{_compute_digest(cluster)}-{_compute_digest(environment_tag)}"
+    """Other clusters may have their groups in the same place, and a successor has its own. `member` is for people."""
+    label = re.sub(r"[^A-Za-z0-9_]", "-", member)[-_MAX_LABEL_LENGTH:]
+    digests = f"{_digest(cluster)}-{_digest(environment_tag)}"
     return f"member-{label}-{digests}-m{limits.memory_bytes}-c{limits.cpu_quota_us}"
 
 
 def parse_cgroup_name(name: str, *, cluster: str) -> CgroupLimits | None:
-    """Return the limits encoded in a cgroup's name, or None if it is not for a member of this cluster."""
-    found = _CGROUP_NAME_PATTERN.fullmatch(name)
-    if found is None or found["cluster"] != _compute_digest(cluster):
+    """Return None unless the group is of a member of this cluster."""
+    found = _NAME.fullmatch(name)
+    if found is None or found["cluster"] != _digest(cluster):
         return None
     return CgroupLimits(memory_bytes=int(found["memory"]), cpu_quota_us=int(found["quota"]))
 
 
-def _compute_digest(text: str) -> str:
+def _digest(text: str) -> str:
     return f"{zlib.crc32(text.encode(errors='replace')):08x}"
 
 
 def explain_oom_kill(limits: CgroupLimits, events: str) -> str | None:
     """Return the exit reason for a member that was killed at its own memory limit, else None.
 
-    Args:
-        limits: of its group.
-        events: the group's `memory.events`. `oom_kill` also counts the kills by a full machine, and `oom` does not.
+    `events` is the group's `memory.events`. `oom_kill` also counts the kills by a full machine, and `oom` does not.
     """
     counts = dict(line.partition(" ")[::2] for line in events.splitlines())
     if "0" in {counts.get("oom", "0"), counts.get("oom_kill", "0")}:

@@ -1,8 +1,9 @@
-"""Keeps the newest lines of several members within limits, and records what the limits have left out."""
+"""Keeps the newest lines of several members' logs within limits, and finds the gaps in them."""
 
 from __future__ import annotations
 
 import heapq
+import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from enum import StrEnum
@@ -12,9 +13,10 @@ from typing import Final
 from quaestor_actors.util.data_classes import dataclass
 
 _BYTES_AROUND_LINE: Final = 64
-"""The memory that a line takes beside its text, in bytes."""
-
+"""The memory that a line takes beside its text."""
 _HEAD_START_FRACTION: Final = 0.1
+_ROTATED_NAME: Final = re.compile(r"(.+\.log)[.-](?:\d[\d_-]*(?:\.\w+)?|gz|bz2|xz|zst)", re.ASCII)
+"""As quaestor and logrotate give them: `A-1.log.2`, `A-1.log.2.gz`, `A-1.log-20261222`."""
 
 _Place = tuple[float, str, int]
 """The place of some lines among those of all members: their time, their member, and their place in its log."""
@@ -26,12 +28,12 @@ class OutputLines:
 
     member: str
     written_at: float | None
-    """The time at which the lines were written, in seconds since the epoch, or None if unknown."""
+    """Seconds since the epoch, or None if unknown."""
     texts: Sequence[bytes]
 
 
 class GapCause(StrEnum):
-    """The reason why lines may be missing. The values travel between hosts as plain text."""
+    """The values travel between hosts as plain text."""
 
     COUNT = "count"
     """The member has given as many lines as were asked for."""
@@ -59,6 +61,20 @@ class OutputGap:
     """The newest file that was not read, if that is the cause."""
 
 
+def find_unread_file_names(names: Iterable[str]) -> dict[str, set[str]]:
+    """Return the rotated files of a directory that do not belong to the row `.1`, `.2` and so on, by their log."""
+    by_log: dict[str, set[str]] = {}
+    for name in names:
+        if found := _ROTATED_NAME.fullmatch(name):
+            by_log.setdefault(found[1], set()).add(name)
+    for log, rotated in by_log.items():
+        number = 1
+        while f"{log}.{number}" in rotated:
+            rotated.remove(f"{log}.{number}")
+            number += 1
+    return {log: rotated for log, rotated in by_log.items() if rotated}
+
+
 def round_up_to_range_end(at: float) -> int:
     """Return the end of a time range that a remark names for lines of this time."""
     return ceil(at)
@@ -80,11 +96,7 @@ def compute_time_share_s(limit_s: float, *, elapsed_s: float, members_left: int,
     That is an equal share of the time that is left, so that every member's newest lines are searched. It is more while
     the search is ahead of its schedule, so that a short delay does not cut a search that would end in time.
 
-    Args:
-        limit_s: the time for all members.
-        elapsed_s: the part of it that has passed.
-        members_left: including the next one.
-        fraction_of_bytes: the part of all logs that is searched after this member.
+    `members_left` includes the next member, and so does `fraction_of_bytes`, the searched part of all logs.
     """
     scheduled_s = limit_s * (_HEAD_START_FRACTION + (1 - _HEAD_START_FRACTION) * fraction_of_bytes)
     return max((limit_s - elapsed_s) / members_left, scheduled_s - elapsed_s)
@@ -94,12 +106,7 @@ class NewestLines:
     """The newest of the lines that were added. Each member's lines must be added from the newest to the oldest."""
 
     def __init__(self, *, limit: int | None, max_bytes: int) -> None:
-        """Create an empty collection.
-
-        Args:
-            limit: the greatest number of lines of all members together, or None for any number.
-            max_bytes: the most that `measure_lines` may give for them.
-        """
+        """Both limits hold for all members together. The bytes are those of `measure_lines`."""
         self._free_lines, self._free_bytes = inf if limit is None else limit, max_bytes
         self._heap: list[tuple[_Place, OutputLines]] = []
         self._last_places: dict[str, _Place] = {}
@@ -113,7 +120,6 @@ class NewestLines:
         return None if self._newest_dropped_place is None else self._newest_dropped_place[0] or None
 
     def add(self, found: OutputLines | OutputGap) -> None:
-        """Add a gap, or lines that are older than all lines of their member that were added before."""
         if isinstance(found, OutputGap):
             self._gaps.setdefault((found.member, found.cause), found)
             return
@@ -129,7 +135,6 @@ class NewestLines:
                 self._drop_oldest_lines()
 
     def extend(self, found: Iterable[OutputLines | OutputGap]) -> None:
-        """Add each of these in turn."""
         for each in found:
             self.add(each)
 

@@ -6,12 +6,12 @@ A message has lines such as `READY=1`. Unknown lines are ignored, as systemd ign
 from __future__ import annotations
 
 import re
-from dataclasses import replace
 from typing import Final
 
-from quaestor_actors.core.member.state import HEALTHY_STATES, Health, SupervisedMember
+from quaestor_actors.core.member.state import HEALTHY_STATES, Health, Member
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.drafts import draft, draftable, freeze
 
 _READY_DETAIL: Final = "it has sent READY=1"
 _NOT_READY_DETAIL: Final = "it has not sent READY=1"
@@ -22,7 +22,7 @@ _LONGEST_TIME_S: Final = 365 * 86400.0
 """What a longer time counts as. systemd's infinity would overflow a timer."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@draftable
 class NotifiedState:
     """What a process has said about itself."""
 
@@ -38,12 +38,12 @@ class NotifiedState:
 
     @property
     def watchdog_deadline(self) -> float | None:
-        """The time at which the process counts as hung without another message, or None if there is no such time."""
+        """When the process counts as hung without another message."""
         is_watched = self.watchdog_s and self.is_ready and not self.is_stopping
         return self.watchdog_reset_at + self.watchdog_s if is_watched else None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True)
 class Announcement:
     """The numbers in a message, each None if it is missing."""
 
@@ -53,21 +53,13 @@ class Announcement:
 
 
 def parse_announcement(message: str) -> Announcement:
-    """Return how a message wants its process to be supervised."""
     numbers = {name: int(digits) for name, digits in _NUMBER_PATTERN.findall(message)}
     times = {name: min(number / MICROSECONDS_PER_S, _LONGEST_TIME_S) for name, number in numbers.items()}
-    return Announcement(
-        main_pid=numbers.get("MAINPID"),
-        needed_s=times.get("EXTEND_TIMEOUT_USEC"),
-        watchdog_s=times.get("WATCHDOG_USEC"),
-    )
+    return Announcement(numbers.get("MAINPID"), times.get("EXTEND_TIMEOUT_USEC"), times.get("WATCHDOG_USEC"))
 
 
-def restore_notified_state(member: SupervisedMember, *, watchdog_s: float, now: float) -> NotifiedState:
-    """Return what a member's process has said so far, from the member's state.
-
-    The watchdog's time begins anew, because nobody may have listened.
-    """
+def restore_notified_state(member: Member, *, watchdog_s: float, now: float) -> NotifiedState:
+    """The watchdog's time begins anew, because nobody may have listened."""
     is_healthy = member.state in HEALTHY_STATES
     status = member.check if is_healthy and member.check != _READY_DETAIL else ""
     is_reloading = status.partition(": ")[0] == _RELOADING_DETAIL
@@ -81,40 +73,35 @@ def restore_notified_state(member: SupervisedMember, *, watchdog_s: float, now: 
     )
 
 
-def apply_notification(state: NotifiedState, message: str, now: float) -> NotifiedState:
-    """Return what a process has said, after one more message."""
+def apply_notification(before: NotifiedState, message: str, now: float) -> NotifiedState:  # noqa: C901 - a table
+    state = draft(before)
     for line in message.split("\n"):
         match line.partition("="):
             case "READY", _, "1":
-                reset_at = state.watchdog_reset_at if state.watchdog_deadline and not state.is_reloading else now
-                state = replace(state, is_ready=True, is_reloading=False, is_stopping=False, watchdog_reset_at=reset_at)
+                if state.is_reloading or not state.watchdog_deadline:
+                    state.watchdog_reset_at = now
+                state.is_ready, state.is_reloading, state.is_stopping = True, False, False
             case "RELOADING", _, "1":
-                state = replace(state, is_reloading=True)
+                state.is_reloading = True
             case "STOPPING", _, "1":
-                state = replace(state, is_stopping=True)
+                state.is_stopping = True
             case "STATUS", "=", text:
-                state = replace(state, status=text)
+                state.status = text
             case "WATCHDOG", _, "1":
-                state = replace(state, watchdog_reset_at=now, has_triggered_watchdog=False)
+                state.watchdog_reset_at, state.has_triggered_watchdog = now, False
             case "WATCHDOG", _, "trigger":
-                state = replace(state, has_triggered_watchdog=True)
-            case _:
-                pass
+                state.has_triggered_watchdog = True
     numbers = parse_announcement(message)
     if numbers.watchdog_s is not None:
-        state = replace(state, watchdog_s=numbers.watchdog_s, watchdog_reset_at=now)
+        state.watchdog_s, state.watchdog_reset_at = numbers.watchdog_s, now
     if numbers.needed_s is not None:
         # As in systemd, the watchdog waits that long, too.
-        reset_at = max(state.watchdog_reset_at, now + numbers.needed_s - state.watchdog_s)
-        state = replace(state, watchdog_reset_at=reset_at)
-    return state
+        state.watchdog_reset_at = max(state.watchdog_reset_at, now + numbers.needed_s - state.watchdog_s)
+    return freeze(state, before)
 
 
 def judge_health(state: NotifiedState, now: float) -> tuple[Health, str]:
-    """Return the health of a process, and the text that explains it.
-
-    A process that reloads keeps serving, as proxies and web servers do.
-    """
+    """A process that reloads keeps serving, as proxies and web servers do."""
     before_detail = f"{state.status}; " if state.status else ""
     if state.has_triggered_watchdog:
         return Health.NOT_SERVING, f"{before_detail}it has sent WATCHDOG=trigger"
@@ -130,7 +117,7 @@ def judge_health(state: NotifiedState, now: float) -> tuple[Health, str]:
     return Health.SERVING, state.status or _READY_DETAIL
 
 
-def choose_displayed_reason(member: SupervisedMember) -> str:
+def choose_displayed_reason(member: Member) -> str:
     """Return a notifying member's own status while it starts or serves, and otherwise its usual reason."""
     has_status = member.check not in {"", _READY_DETAIL, _NOT_READY_DETAIL} and member.process is not None
     return member.check if has_status and member.state in {MemberState.STARTING, MemberState.SERVING} else member.reason

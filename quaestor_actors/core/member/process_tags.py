@@ -16,22 +16,18 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util.data_classes import dataclass
 
 _PID_BITS = 22
-"""The number of bits that any pid fits in; see proc_sys_kernel(5), pid_max."""
+"""See pid_max in proc_sys_kernel(5)."""
 _INCARNATION_BITS = 8
 _MEMBER_SHIFT = _PID_BITS + _INCARNATION_BITS
 _LAYOUT_BIT = 1 << 32
 """The bit above a member's checksum. It is not set in the tags of 0.2.0, which have a checksum of the whole tag."""
-_AGENT_AND_MEMBER_PATTERN = re.compile(r"([^/]+)\.json (\1/[0-9]+) [0-9]+ [0-9]+", re.DOTALL)
-"""The pattern of the agent's state file, the member, its incarnation and its port."""
-_INCARNATION_AND_PORT_PATTERN = re.compile(r" ([0-9]{1,18}) [0-9]+\Z")
+_AGENT_AND_MEMBER = re.compile(r"([^/]+)\.json (\1/[0-9]+) [0-9]+ [0-9]+", re.DOTALL)
+"""An environment tag has the agent's state file, the member, its incarnation and its port."""
+_INCARNATION_AND_PORT = re.compile(r" ([0-9]{1,18}) [0-9]+\Z")
 
 
 def compute_rlimit_tag(pid: int, environment_tag: str) -> int:
-    """Return the number that identifies a member's main process, from its pid and its environment tag.
-
-    This number is the member's rlimit tag.
-    """
-    member_tag, incarnation = _split_environment_tag(environment_tag)
+    member_tag, incarnation = _split(environment_tag)
     return hash_member(member_tag) << _MEMBER_SHIFT | shorten_incarnation(incarnation) << _PID_BITS | pid
 
 
@@ -40,19 +36,19 @@ def shorten_incarnation(incarnation: int) -> int:
     return incarnation % (1 << _INCARNATION_BITS)
 
 
-def _split_environment_tag(environment_tag: str) -> tuple[str, int]:
+def _split(environment_tag: str) -> tuple[str, int]:
     """Return the part of a tag that all processes of its member share, and the incarnation."""
-    found = _INCARNATION_AND_PORT_PATTERN.search(environment_tag)
+    found = _INCARNATION_AND_PORT.search(environment_tag)
     return (environment_tag[: found.start()], int(found[1])) if found else (environment_tag, 0)
 
 
-def _compute_checksum(text: str) -> int:
+def _checksum(text: str) -> int:
     return zlib.crc32(text.encode(errors="replace"))
 
 
 def hash_member(member_tag: str) -> int:
     """Return the part of an rlimit tag that names the member, from an environment tag without incarnation and port."""
-    return _LAYOUT_BIT | _compute_checksum(member_tag)
+    return _LAYOUT_BIT | _checksum(member_tag)
 
 
 def is_rlimit_tag(limit: int) -> bool:
@@ -68,20 +64,13 @@ def strip_pid(rlimit_tag: int) -> int:
     return rlimit_tag >> _PID_BITS
 
 
-def is_pid_encoded_in_rlimit_tag(rlimit_tag: int, pid: int) -> bool:
-    """Return whether an rlimit tag, which identifies a member's main process, encodes this pid."""
+def encodes_pid(rlimit_tag: int, pid: int) -> bool:
     return rlimit_tag & ((1 << _PID_BITS) - 1) == pid
 
 
 def matches_environment_tag(rlimit_tag: int, environment_tag: str) -> bool:
-    """Return whether a process's rlimit tag was computed from a given environment tag.
-
-    That holds for the member with this environment tag, and for processes that have inherited its rlimit tag.
-    """
-    return rlimit_tag >> _PID_BITS in {
-        compute_rlimit_tag(0, environment_tag) >> _PID_BITS,
-        _compute_checksum(environment_tag),
-    }
+    """It does for the main process, and for all that have inherited its rlimit tag."""
+    return strip_pid(rlimit_tag) in {strip_pid(compute_rlimit_tag(0, environment_tag)), _checksum(environment_tag)}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -99,12 +88,7 @@ class MemberProcess:
     output_pipe: int = 0
 
     def belongs_to(self, member_tag: str, incarnation: int | None = None) -> bool:
-        """Return whether this is a process of a member.
-
-        Args:
-            member_tag: the member's environment tag without the incarnation and the port.
-            incarnation: that of the member's main process, or None for any.
-        """
+        """`member_tag` is an environment tag without the incarnation and the port. None means any incarnation."""
         is_same = incarnation is None or self.incarnation == shorten_incarnation(incarnation)
         return is_same and self.rlimit_tag >> _MEMBER_SHIFT == hash_member(member_tag)
 
@@ -128,25 +112,16 @@ class TaggedProcess:
 
     process: ProcessId
     environment_tag: str
-    """The text in the process's environment that identifies its member.
-
-    It ends with the member's name, incarnation and port.
-    """
     rlimit_tag: int
-    """The number in the process's resource limits that identifies its member's main process.
-
-    It may be any number if the process has no such tag, as when an older version has started the member.
-    """
+    """Any number if the process has no such tag, as when an older version has started the member."""
     command: tuple[bytes, ...]
 
     @property
-    def is_members_main_process(self) -> bool:
-        """Whether this is a member's main process, and not a descendant that has inherited its tags."""
-        return self.has_rlimit_tag and is_pid_encoded_in_rlimit_tag(self.rlimit_tag, self.process.pid)
+    def is_main(self) -> bool:
+        return self.has_rlimit_tag and encodes_pid(self.rlimit_tag, self.process.pid)
 
     @property
     def has_rlimit_tag(self) -> bool:
-        """Whether the process's rlimit tag, its own or an inherited one, matches its environment tag."""
         return matches_environment_tag(self.rlimit_tag, self.environment_tag)
 
 
@@ -162,38 +137,19 @@ def select_member_processes(processes: Iterable[TaggedProcess]) -> list[TaggedPr
     oldest: dict[str, TaggedProcess] = {}
     for each in by_age:
         oldest.setdefault(each.environment_tag, each)
-    started = [
-        each
-        for each in by_age
-        if each.is_members_main_process
-        or (each.environment_tag not in rlimit_tagged and oldest[each.environment_tag] is each)
-    ]
-    latest = {_strip_incarnation_and_port_from_tag(each): each for each in started}
-    return [
-        each
-        for each in started
-        if each.is_members_main_process
-        or _normalize_command(each) == _normalize_command(latest[_strip_incarnation_and_port_from_tag(each)])
-    ]
+    guessed = {each for tag, each in oldest.items() if tag not in rlimit_tagged}
+    started = [(_split(each.environment_tag)[0], each) for each in by_age if each.is_main or each in guessed]
+    latest = dict(started)
+    return [each for member, each in started if each.is_main or _without_port(each) == _without_port(latest[member])]
 
 
 def parse_agent_and_member(environment_tag: str) -> tuple[str, str]:
-    """Return the agent name and the member name in a process's environment tag.
-
-    Both are "" if the tag does not have the form that a supervisor writes. The names may contain spaces.
-    """
-    parts = _AGENT_AND_MEMBER_PATTERN.fullmatch(environment_tag)
+    """Both are empty if no supervisor has written the tag. They may contain spaces."""
+    parts = _AGENT_AND_MEMBER.fullmatch(environment_tag)
     return (parts[1], parts[2]) if parts else ("", "")
 
 
-def _strip_incarnation_and_port_from_tag(each: TaggedProcess) -> str:
-    return _split_environment_tag(each.environment_tag)[0]
-
-
-def _normalize_command(each: TaggedProcess) -> list[bytes]:
-    """Return a process's command line with its port replaced by `{Port}`.
-
-    The port may change with each start.
-    """
+def _without_port(each: TaggedProcess) -> list[bytes]:
+    """Return a command line without what may change with each start."""
     port = each.environment_tag.rpartition(" ")[2].encode()
     return [argument.replace(port, b"{Port}") for argument in each.command]

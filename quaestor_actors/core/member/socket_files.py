@@ -32,18 +32,13 @@ class SocketFile:
 
 def find_named_socket(files: Iterable[SocketFile], settings: str) -> str:
     """Return the path of a socket that a new process's settings name, and that it will therefore bind; or ""."""
-    return next(
-        (
-            each.path
-            for each in files
-            if any(re.search(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])", settings) for name in each.spellings)
-        ),
-        "",
-    )
+    for each in files:
+        if any(re.search(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])", settings) for name in each.spellings):
+            return each.path
+    return ""
 
 
 def list_spellings(bound_name: str, directory: str) -> tuple[str, ...]:
-    """Return `SocketFile.spellings` for the name that a process in a directory has bound."""
     return tuple({posixpath.normpath(bound_name), bound_name.removeprefix(f"{directory}/")})
 
 

@@ -15,66 +15,42 @@ from urllib.parse import quote
 from quaestor_actors.core.member.process_tags import parse_agent_and_member
 
 OTEL_ATTRIBUTES_VARIABLE: Final = "OTEL_RESOURCE_ATTRIBUTES"
-OTEL_SERVICE_NAME_VARIABLE: Final = "OTEL_SERVICE_NAME"
-"""The environment variable that holds OpenTelemetry's service name.
+_SERVICE_VARIABLE: Final = "OTEL_SERVICE_NAME"
+"""It takes precedence over the attribute `service.name`."""
+UNTRACED_VARIABLE: Final = "OTEL_PYTHON_GRPC_EXCLUDED_SERVICES"
 
-It takes precedence over the attribute `service.name`.
-"""
-OTEL_UNTRACED_SERVICES_ENV_VARIABLE: Final = "OTEL_PYTHON_GRPC_EXCLUDED_SERVICES"
-
-_NEEDS_QUOTING_PATTERN: Final = re.compile(r"[^\w./~-]", re.ASCII)
-_SERVICE_ATTRIBUTE: Final = "service.name"
+_NEEDS_QUOTING: Final = re.compile(r"[^\w./~-]", re.ASCII)
 _MEMBER_ATTRIBUTE: Final = "quaestor.member"
-_MEMBER_RESOURCE_ATTRIBUTES: Final = (
-    "service.namespace",
-    "service.instance.id",
-    "host.name",
-    _MEMBER_ATTRIBUTE,
-    "quaestor.incarnation",
-)
+_OURS: Final = ("service.namespace", "service.instance.id", "host.name", _MEMBER_ATTRIBUTE, "quaestor.incarnation")
 _UNTRACED_SERVICES: Final = (
     "grpc.health.v1.Health",
     "Quaestor.LoadReporting.LoadReportingGrpc",
     "xds.service.orca.v3.OpenRcaService",
 )
-"""The gRPC services whose calls are excluded from a member's traces.
+"""Clusters, balancers and gRPC's clients call these all the time, and nobody searches traces for them.
 
-Clusters, balancers and gRPC's clients call them all the time, and nobody searches traces for them. Some of their
-methods would fail, because the interceptors for Python take every stream for a generator.
+Some of their methods would fail, because the interceptors for Python take every stream for a generator.
 """
 
 
-def build_telemetry_variables(
-    environment: Mapping[str, str], environment_tag: str, *, host: str, instance: str
-) -> dict[str, str]:
-    """Return the OpenTelemetry environment variables that identify a member.
-
-    Attributes that the environment already has stay as they are.
-
-    Args:
-        environment: the environment of the member.
-        environment_tag: the member's environment tag; nothing is known of a process with another kind of tag.
-        host: the name of the machine.
-        instance: a text that no other process has.
-    """
+def build_telemetry_variables(environment: Mapping[str, str], tag: str, *, host: str, instance: str) -> dict[str, str]:
+    """Attributes that the environment already has stay. `instance` is a text that no other process has."""
     # The directory of the cluster, then what its supervisors write.
-    directory, _, of_member = environment_tag.rpartition("/agents/")
+    directory, _, of_member = tag.rpartition("/agents/")
     agent, member = parse_agent_and_member(of_member)
     if not member:
         return {}
     given = environment.get(OTEL_ATTRIBUTES_VARIABLE, "")
     template, has_service_name = _build_attribute_template(given)
     values = (directory.rpartition("/")[2], instance, host, member, of_member.rsplit(" ", 2)[1])
-    needs_quoting = _NEEDS_QUOTING_PATTERN.search("".join(values))
+    needs_quoting = _NEEDS_QUOTING.search("".join(values))
     named = {
         OTEL_ATTRIBUTES_VARIABLE: template.format(given, *(map(quote, values) if needs_quoting else values)),
-        OTEL_UNTRACED_SERVICES_ENV_VARIABLE: _add_untraced_services(
-            environment.get(OTEL_UNTRACED_SERVICES_ENV_VARIABLE, "")
-        ),
+        UNTRACED_VARIABLE: _add_untraced_services(environment.get(UNTRACED_VARIABLE, "")),
     }
     # An empty variable counts as unset.
-    if not has_service_name and not environment.get(OTEL_SERVICE_NAME_VARIABLE):
-        named[OTEL_SERVICE_NAME_VARIABLE] = agent
+    if not has_service_name and not environment.get(_SERVICE_VARIABLE):
+        named[_SERVICE_VARIABLE] = agent
     return named
 
 
@@ -83,8 +59,8 @@ def build_telemetry_variables(
 def _build_attribute_template(given: str) -> tuple[str, bool]:
     """Return a format for the given attributes and the member's values, and whether the service is named already."""
     known = {item.partition("=")[0].strip() for item in given.split(",")}
-    own = [f"{key}={{{number}}}" for number, key in enumerate(_MEMBER_RESOURCE_ATTRIBUTES, 1) if key not in known]
-    return ",".join(["{0}", *own] if given else own), _SERVICE_ATTRIBUTE in known
+    own = [f"{key}={{{number}}}" for number, key in enumerate(_OURS, 1) if key not in known]
+    return ",".join(["{0}", *own] if given else own), "service.name" in known
 
 
 @lru_cache(maxsize=16)
@@ -93,19 +69,13 @@ def _add_untraced_services(given: str) -> str:
 
 
 def strip_member_attributes(environment: Mapping[str, str]) -> Mapping[str, str]:
-    """Return an environment without the OpenTelemetry attributes that identify a member.
-
-    This cluster may have inherited such attributes, if it was launched by a member of another cluster.
-    """
+    """A cluster inherits them if a member of another cluster has launched it."""
     if OTEL_ATTRIBUTES_VARIABLE not in environment:
         return environment
     items = environment[OTEL_ATTRIBUTES_VARIABLE].split(",")
     if not any(item.startswith(f"{_MEMBER_ATTRIBUTE}=") for item in items):
         return environment
-    left = ",".join(item for item in items if item.partition("=")[0].strip() not in _MEMBER_RESOURCE_ATTRIBUTES)
-    others = {
-        key: value
-        for key, value in environment.items()
-        if key not in {OTEL_ATTRIBUTES_VARIABLE, OTEL_SERVICE_NAME_VARIABLE}
-    }
+    left = ",".join(item for item in items if item.partition("=")[0].strip() not in _OURS)
+    dropped = {OTEL_ATTRIBUTES_VARIABLE, _SERVICE_VARIABLE}
+    others = {key: value for key, value in environment.items() if key not in dropped}
     return {**others, OTEL_ATTRIBUTES_VARIABLE: left} if left else others

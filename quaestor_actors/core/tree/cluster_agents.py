@@ -12,13 +12,12 @@ from itertools import chain
 from types import MappingProxyType
 from typing import assert_never
 
-from quaestor_actors.core.agent import one_off, trial
-from quaestor_actors.core.agent.member_map import index_members
-from quaestor_actors.core.agent.rolling import list_outdated_members
+from quaestor_actors.core.agent import one_off
+from quaestor_actors.core.agent.member_map import index_members, list_outdated
 from quaestor_actors.core.agent.state import AgentState, Dependencies
 from quaestor_actors.core.agent.trial import TrialStage
 from quaestor_actors.core.chunked_map import ChunkedMap
-from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, TERMINAL_STATES, SupervisedMember
+from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, TERMINAL_STATES, Member
 from quaestor_actors.core.restart import AutoShutdown, Intensity, Strategy
 from quaestor_actors.core.spec import KEY_VALUE_STORE, ActorSpec, AgentSpec, ClusterSpec, Condition
 from quaestor_actors.core.states import AgentPhase, MemberState
@@ -206,12 +205,12 @@ def _configure_user_actor(spec: ActorSpec, known: TrackedAgent | None) -> Tracke
 def build_agent_report(group: AgentState, *, is_one_off: bool = False) -> AgentReport:
     """Return what an agent reports to the root about its members."""
     report = _build_basic_agent_report(group, is_one_off=is_one_off)
-    if group.phase is AgentPhase.WAITING or (not group.configured_fingerprints and group.trial.list_pending_members()):
+    if group.phase is AgentPhase.WAITING or (not group.configured and group.trial.list_pending()):
         # Any members are left over from before, and the configured ones may not be known yet.
         return replace(report, is_away=True)
-    members, configured = index_members(group.members), group.configured_fingerprints
+    members, configured = index_members(group.members), group.configured
 
-    def is_true_for_none(test: Callable[[SupervisedMember, Mapping[str, str]], bool]) -> bool:
+    def is_true_for_none(test: Callable[[Member, Mapping[str, str]], bool]) -> bool:
         return not any(members.select_by_configuration(test, configured))
 
     reached = {
@@ -232,77 +231,67 @@ def build_agent_report(group: AgentState, *, is_one_off: bool = False) -> AgentR
     )
 
 
-def _has_yet_to_start(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
-    has_started = member.process is not None or member.has_foreign_process or member.counts_as_completed
+def _has_yet_to_start(member: Member, configured: Mapping[str, str]) -> bool:
+    has_started = member.has_process or member.counts_as_completed
     return not has_started and member.member_id in configured
 
 
-def _has_yet_to_serve(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
+def _has_yet_to_serve(member: Member, configured: Mapping[str, str]) -> bool:
     return member.state is not MemberState.SERVING and member.member_id in configured
 
 
-def _has_yet_to_complete(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
+def _has_yet_to_complete(member: Member, configured: Mapping[str, str]) -> bool:
     return not member.counts_as_completed and member.member_id in configured
 
 
-def _is_away(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
+def _is_away(member: Member, configured: Mapping[str, str]) -> bool:
     return member.state not in HEALTHY_STATES and _has_yet_to_complete(member, configured)
 
 
-def _is_unfinished_step(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
+def _is_unfinished_step(member: Member, configured: Mapping[str, str]) -> bool:
     is_tried_again = member.is_excused and member.state not in TERMINAL_STATES
     return is_tried_again or _has_yet_to_complete(member, configured)
 
 
-def _is_failing(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
-    has_failed = member.state in {MemberState.DEGRADED, MemberState.FAILED} or member.consecutive_failures > 0
+def _is_failing(member: Member, configured: Mapping[str, str]) -> bool:
+    has_failed = member.state in {MemberState.DEGRADED, MemberState.FAILED} or member.failures > 0
     return has_failed and member.state is not MemberState.STOPPED and _is_away(member, configured)
 
 
-def _is_halted(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
+def _is_halted(member: Member, configured: Mapping[str, str]) -> bool:
     return member.state in TERMINAL_STATES and _has_yet_to_complete(member, configured)
 
 
-def _has_or_awaits_process(member: SupervisedMember) -> bool:
+def _has_or_awaits_process(member: Member) -> bool:
     return member.state in LIVE_STATES or member.state is MemberState.BACKING_OFF
 
 
 def _build_basic_agent_report(group: AgentState, *, is_one_off: bool) -> AgentReport:
     change = group.trial
-    left = (
-        change.list_pending_members()
-        if change.max_members is None and (change.is_in_progress or not is_one_off)
-        else []
-    )
+    left = change.list_pending() if change.max_members is None and (change.is_in_progress or not is_one_off) else []
     coming = (name for name in left if name in group.members and not group.members[name].is_stopped_by_operator)
-    old = [] if is_one_off else list_outdated_members(group.members, group.configured_fingerprints)
-    to_replace = {*group.rollout.remaining_members, *group.rollout.restarting_members, *old, *coming}
-    on_trial = () if change.last_good_fingerprints is None else group.members.values()
+    old = [] if is_one_off else list_outdated(group.members, group.configured)
+    to_replace = {*group.rollout.left, *group.rollout.under_way, *old, *coming}
+    on_trial = () if change.last_good is None else group.members.values()
     if is_one_off:
-        finished = one_off.find_last_completed_change_stage(change)
-    elif change.is_in_progress and any(
-        map(change.is_member_new_or_changed, group.pending_balancer_offers.members_not_yet_offered)
-    ):
+        finished = one_off.find_finished_stage(change)
+    elif change.is_in_progress and any(map(change.changes, group.unoffered)):
         finished = TrialStage.WAIT
     else:
-        finished = (
-            change.stage
-            if group.phase is AgentPhase.DONE
-            else trial.find_last_finished_trial_stage(change, group.members)
-        )
+        finished = change.stage if group.phase is AgentPhase.DONE else change.find_finished_stage(group.members)
     return AgentReport(
         phase=group.phase,
         reason=group.reason,
         to_replace=tuple(name for name in group.members if name in to_replace) if to_replace else (),
         rollout_abort_reason=group.rollout.abort_reason,
-        rolling_restart_count=group.rollout.rolling_restart_count,
+        rolling_restart_count=group.rollout.number,
         change=change.change_number,
-        change_stopped=change.change_stop_reason,
+        change_stopped=change.stop_reason,
         finished=finished,
         canary_count=change.max_members,
         has_processes=any(group.select_processes(_has_or_awaits_process)),
-        members_affected_by_change=change.new_or_changed_member_count,
-        changed=sum(map(change.is_process_running_new_spec, on_trial)),
+        members_affected_by_change=change.changed_count,
+        changed=sum(map(change.tries, on_trial)),
         settles_at=None if is_one_off else group.settles_at,
         is_one_off=is_one_off,
     )

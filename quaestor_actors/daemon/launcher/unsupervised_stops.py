@@ -13,8 +13,8 @@ from pathlib import Path
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.membership import list_member_processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
-from quaestor_actors.core.agent.stop_command import build_stop_command_launch
-from quaestor_actors.core.member import leftovers
+from quaestor_actors.core.agent.launch import build_stop_launch
+from quaestor_actors.core.member import orphans
 from quaestor_actors.core.member.process_tags import MemberProcess, group_by_member, hash_member
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.process_id import ProcessId
@@ -59,7 +59,7 @@ class UnsupervisedStop:
                 self._command = self._start_command()
                 return
         is_for_group = self.record.signal_target == StopSignalTarget.GROUP
-        if first := leftovers.split_pipeline(found if is_for_group else (), self._main.pid, self._main.pid):
+        if first := orphans.split_pipeline(found if is_for_group else (), self._main.pid, self._main.pid):
             self.record = replace(self.record, signal_target=StopSignalTarget.MAIN.value)
         for process in [each.process for each in first] or [self._main]:
             self._ask_to_exit(process, asked)
@@ -74,12 +74,12 @@ class UnsupervisedStop:
 
     def ask_others(self, found: Sequence[MemberProcess], asked: set[int]) -> None:
         """Send the stop signal to those of the member's remaining processes whose turn it is."""
-        for each in leftovers.select_next(found):
+        for each in orphans.select_next(found):
             self._ask_to_exit(each.process, asked, each.group)
 
     def kill(self, found: Sequence[MemberProcess]) -> None:
         """Kill the main process's group, and these processes."""
-        self.killed = self.killed or leftovers.name_processes(found)
+        self.killed = self.killed or orphans.name_processes(found)
         for process in (self._main, *(each.process for each in found)):
             _send(
                 process,
@@ -95,7 +95,7 @@ class UnsupervisedStop:
         name, port = MemberName.parse(self.name), int(self.environment_tag.rpartition(" ")[2])
         agent = self.record.build_agent_spec(name.agent)
         return processes.spawn(
-            build_stop_command_launch(self.record.command, agent, name.number, port=port, pid=self.pid),
+            build_stop_launch(self.record.command, agent, name.number, port=port, pid=self.pid),
             member=f"{self._agents_directory}/{self.environment_tag}",
             port=port,
             environment=os.environ,

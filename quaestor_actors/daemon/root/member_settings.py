@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from quaestor_actors.actors.messages.member_settings import MemberSettings, MemberSettingsReply, MemberSettingsRequest
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.adapters.machine.inheritance import read_rlimits, read_umask
-from quaestor_actors.core.agent.xds_variables import add_xds_bootstrap
+from quaestor_actors.core.agent.launch import add_xds_bootstrap
 from quaestor_actors.core.hosts.member_choice import choose_member
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import HostView
     from quaestor_actors.adapters.output.member_output import OutputPosition
     from quaestor_actors.adapters.output.newest_output import OutputSelection
-    from quaestor_actors.core.member.log_pattern import LogPattern
+    from quaestor_actors.core.member.log_search import LogPattern
 
 FIRST_OUTPUT_TIMEOUT_S = 3.0
 """The seconds in which a host must send its members' last lines. A thousand logs take it half a second."""

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import NotRequired, TypedDict
 
 from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView, map_loads_to_members
-from quaestor_actors.core.agent.rolling import CONFIGURATION_CHANGED_REASON
+from quaestor_actors.core.agent.trial import CONFIGURATION_CHANGED_REASON
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.states import (

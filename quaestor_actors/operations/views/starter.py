@@ -7,7 +7,7 @@ import re
 import shlex
 from collections.abc import Sequence
 
-from quaestor_actors.core.agent.program_needs import ProgramNeeds
+from quaestor_actors.core.agent.known_programs import ProgramNeeds
 from quaestor_actors.core.placeholders import MEMBER_NUMBER_PLACEHOLDER, PORT_PLACEHOLDER
 from quaestor_actors.util.data_classes import dataclass
 

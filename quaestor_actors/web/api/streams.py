@@ -23,7 +23,7 @@ from starlette.responses import Response, StreamingResponse
 from quaestor_actors.adapters.output.changed_files import FileChangeDispatcher, FileChangeSubscription
 from quaestor_actors.adapters.output.member_output import OutputPosition
 from quaestor_actors.adapters.output.search_process import SearchProcess, TooManySearchesError
-from quaestor_actors.core.member.log_pattern import MAX_PATTERN_CHARS, InvalidPatternError, LogPattern
+from quaestor_actors.core.member.log_search import MAX_PATTERN_CHARS, InvalidPatternError, LogPattern
 from quaestor_actors.core.member.newest_lines import OutputLines
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.periods import Period, build_period, parse_time_argument

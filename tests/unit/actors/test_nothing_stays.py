@@ -15,7 +15,7 @@ from support import simple_environment
 from support.census import find_mentions
 from support.simple_tree import SimpleTree, agent
 
-from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
+from quaestor_actors.actors.agent.host_watch import HostWatch
 from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
@@ -61,8 +61,8 @@ def test__removed_agent__its_idle_log_is_no_longer_watched(start: Start, monkeyp
             supervisor, path = tree.actors[f"agent/{name[:-2]}"], tree.directory / "logs" / f"{name}.log"
             assert isinstance(supervisor, CarriedActor)
             path.touch()
-            monitor = supervisor.get_shared_part(SharedHostMonitor)
-            assert monitor.notify_on_file_change(supervisor, path, (path.stat().st_ino, 0), lambda: None)
+            host = supervisor.get_shared_part(HostWatch)
+            assert host.watch_file(supervisor, path, (path.stat().st_ino, 0), lambda: None)
         stays, gone = tree.spec.agents
         for agents, left in (((stays, replace(gone, process_count=1, ports=(6001,))), 2), ((stays,), 1)):
             tree.reload(replace(tree.spec, agents=agents))
@@ -77,7 +77,7 @@ def test__removed_member__no_actor_keeps_it_beyond_the_next_change(start: Start)
         tree.pass_time(90.0)
     kept = [found for actor in tree.actors.values() for found in find_mentions(actor, "Worker/3")]
     # If the member comes back, it continues with the next incarnation.
-    kept = [each for each in kept if ".retired_incarnations" not in each]
+    kept = [each for each in kept if ".retired" not in each]
     assert not kept, "\n".join(kept)
 
 

@@ -9,7 +9,7 @@ import pytest
 from quaestor_actors.cli.doctor.configuration import check_configuration
 from quaestor_actors.config import CLUSTER_FILE, LoadedClusterConfig, load_cluster
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
-from quaestor_actors.core.agent.rules import compute_max_concurrent_successors
+from quaestor_actors.core.agent.rules import compute_max_surge
 from quaestor_actors.core.changes.differences import diff_specs
 from quaestor_actors.errors import ConfigError
 
@@ -36,7 +36,7 @@ def load(directory: Path, agents: str, *, defaults: str = "") -> LoadedClusterCo
 )
 def test__never_run_twice__allows_no_successor(tmp_path: Path, keys: str, defaults: str, surge: int) -> None:
     (agent,) = load(tmp_path, f"Db: {{executablePath: sh, {keys}}}", defaults=defaults).spec.agents
-    assert compute_max_concurrent_successors(agent) == surge
+    assert compute_max_surge(agent) == surge
 
 
 def test__never_run_twice__with_max_surge__is_an_error(tmp_path: Path) -> None:

@@ -415,4 +415,4 @@ def test__max_busy_seconds__is_in_the_rules_of_the_agent(
 ) -> None:
     spec = with_agent(tmp_path, keys).spec
     rules = build_member_rules(spec.agents[0], spec, cpu_count=1)
-    assert (rules.max_busy_s, rules.can_distinguish_busy_from_hung) == expected
+    assert (rules.max_busy_s, rules.detects_hangs) == expected

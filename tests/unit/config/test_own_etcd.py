@@ -58,7 +58,7 @@ def test__one_key__gives_an_etcd_that_requires_certificates_on_both_ports(
     assert flags["listen-client-urls"] == "https://127.0.0.1:2379"
     assert (found.use_tls, found.tls.client_certificate) == (True, flags["cert-file"])
     assert find_certificate_directory(agent) == flags["data-dir"] == str(tmp_path / "quaestor" / "c" / "etcd-2379")
-    assert build_member_rules(agent, loaded.spec, cpu_count=1).needs_members_on_other_hosts is (count > 1)
+    assert build_member_rules(agent, loaded.spec, cpu_count=1).needs_other_hosts is (count > 1)
     assert not (tmp_path / "quaestor").exists()
 
 

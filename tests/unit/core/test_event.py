@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.core.agent.events import list_state_change_events
+from quaestor_actors.core.agent.events import list_events
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.event import Event, EventKind, decode_event, encode_event
-from quaestor_actors.core.member.state import SupervisedMember
+from quaestor_actors.core.member.state import Member
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.states import AgentPhase, MemberState
 
@@ -20,19 +20,19 @@ EVENT = Event(
 )
 
 
-def group(*members: SupervisedMember, phase: AgentPhase = AgentPhase.RUNNING, reason: str = "") -> AgentState:
+def group(*members: Member, phase: AgentPhase = AgentPhase.RUNNING, reason: str = "") -> AgentState:
     return AgentState(members=MappingProxyType({each.member_id: each for each in members}), phase=phase, reason=reason)
 
 
-def member(state: MemberState, **fields: Any) -> SupervisedMember:
-    return SupervisedMember(member_id="W/1", state=state, reason="why", **fields)
+def member(state: MemberState, **fields: Any) -> Member:
+    return Member(member_id="W/1", state=state, reason="why", **fields)
 
 
 def test__new_state_of_a_member__is_an_event_with_its_reason() -> None:
     process = ProcessId(pid=7, start_ticks=1)
     before = group(member(MemberState.STARTING, incarnation=2))
     after = group(member(MemberState.SERVING, incarnation=2, process=process))
-    assert list_state_change_events(before, after, agent="W", at=1.0) == [
+    assert list_events(before, after, agent="W", at=1.0) == [
         Event(
             at=1.0,
             kind=EventKind.MEMBER,
@@ -49,24 +49,24 @@ def test__new_state_of_a_member__is_an_event_with_its_reason() -> None:
 
 def test__immediate_restart__is_an_event_although_the_state_is_the_same() -> None:
     before, after = (group(member(MemberState.STARTING, incarnation=number)) for number in (1, 2))
-    assert [event.incarnation for event in list_state_change_events(before, after, agent="W", at=1.0)] == [2]
+    assert [event.incarnation for event in list_events(before, after, agent="W", at=1.0)] == [2]
 
 
 def test__new_deadline_alone__is_no_event() -> None:
-    before = group(member(MemberState.SERVING, state_deadline=1.0))
-    after = group(member(MemberState.SERVING, state_deadline=2.0))
-    assert list_state_change_events(before, after, agent="W", at=1.0) == []
+    before = group(member(MemberState.SERVING, deadline=1.0))
+    after = group(member(MemberState.SERVING, deadline=2.0))
+    assert list_events(before, after, agent="W", at=1.0) == []
 
 
 def test__removed_member__has_a_last_event() -> None:
-    [event] = list_state_change_events(group(member(MemberState.STOPPED)), group(), agent="W", at=1.0)
+    [event] = list_events(group(member(MemberState.STOPPED)), group(), agent="W", at=1.0)
     assert (event.subject, event.before, event.after) == ("W/1", "stopped", "gone")
 
 
 def test__agent_that_gives_up__has_its_event_after_those_of_its_members() -> None:
     before = group(member(MemberState.SERVING))
     after = group(member(MemberState.STOPPING), phase=AgentPhase.GAVE_UP, reason="too many restarts")
-    events = list_state_change_events(before, after, agent="W", at=1.0)
+    events = list_events(before, after, agent="W", at=1.0)
     assert [(event.kind, event.after, event.reason) for event in events] == [
         (EventKind.MEMBER, "stopping", "why"),
         (EventKind.AGENT, "gave_up", "too many restarts"),

@@ -14,14 +14,14 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 from support.agent_story import create_agent_state
 from support.profiles import examples
 
-from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.state import (
     AgentSpecChanged,
     AgentStartRequested,
     DeadlineCheckDue,
     Event,
-    MemberEventReported,
+    ToMember,
 )
+from quaestor_actors.core.agent.supervision import decide_agent, resume_agent
 from quaestor_actors.core.member.state import (
     Effect,
     Health,
@@ -35,11 +35,12 @@ from quaestor_actors.core.member.state import (
     StartRequested,
     TerminateProcess,
 )
+from quaestor_actors.core.member_name import list_member_names
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import Backoff, Intensity, Strategy
 from quaestor_actors.core.states import AgentPhase, MemberState
 
-NAMES = group.list_member_names("W", 3)
+NAMES = list_member_names("W", 3)
 WANTED = dict.fromkeys(NAMES, "f1")
 PERIOD_S, STABLE_S = 10.0, 8.0
 PAUSES_S = (0.0, 0.5, 1.0, 1.5)
@@ -157,7 +158,7 @@ class RestartMachine(RuleBasedStateMachine):
         self.feed(AgentStartRequested())
 
     def feed(self, *events: Event) -> None:
-        self.group, effects = group.apply_agent_events(self.group, events, self.now, self.rules, 0.5)
+        self.group, effects = decide_agent(self.group, events, self.now, self.rules, 0.5)
         self.answer(effects)
 
     def answer(self, effects: Iterable[Effect]) -> None:
@@ -178,18 +179,18 @@ class RestartMachine(RuleBasedStateMachine):
             if isinstance(watched, StartProbe):
                 self.predicted.serve(watched.member_id, self.now)
                 health = HealthReported(incarnation=watched.incarnation, health=Health.SERVING, detail="serves")
-                self.feed(MemberEventReported(member_id=watched.member_id, fact=health))
+                self.feed(ToMember(watched.member_id, health))
 
-    def started(self, spawn: SpawnProcess, *, fails: bool) -> MemberEventReported:
+    def started(self, spawn: SpawnProcess, *, fails: bool) -> ToMember:
         incarnation = spawn.incarnation
         process = ProcessId(pid=1000 * NAMES.index(spawn.member_id) + incarnation, start_ticks=1)
         fact = ProcessSpawned(incarnation=incarnation, process=process, port=5161)
         failed = SpawnFailed(incarnation=incarnation, reason="no such file")
-        return MemberEventReported(member_id=spawn.member_id, fact=failed if fails else fact)
+        return ToMember(spawn.member_id, failed if fails else fact)
 
-    def end(self, name: str) -> MemberEventReported:
+    def end(self, name: str) -> ToMember:
         exited = ProcessExited(incarnation=self.group.members[name].incarnation, reason="exited")
-        return MemberEventReported(member_id=name, fact=exited)
+        return ToMember(name, exited)
 
     # Events
 
@@ -208,9 +209,9 @@ class RestartMachine(RuleBasedStateMachine):
     def processes_end_while_their_supervisor_is_replaced(self, names: list[str]) -> None:
         living = [name for name in self.up(NAMES) if name not in names]
         self.predicted.fail(self.up(names), self.now)
-        self.group, effects = group.resume_agent_state(self.group, living, self.now, self.rules, 0.5)
+        self.group, effects = resume_agent(self.group, living, self.now, self.rules, 0.5)
         self.answer(effects)
-        self.feed(AgentSpecChanged(configured_fingerprints=WANTED), AgentStartRequested(is_fresh_launch=False))
+        self.feed(AgentSpecChanged(WANTED), AgentStartRequested(is_fresh_launch=False))
 
     @rule(name=st.sampled_from(NAMES))
     def start_by_hand(self, name: str) -> None:
@@ -218,7 +219,7 @@ class RestartMachine(RuleBasedStateMachine):
         names = NAMES if self.predicted.given_up else [name]
         for each in names:
             self.predicted.start_by_hand(each, self.now)
-        self.feed(*(MemberEventReported(member_id=each, fact=StartRequested(reason="by hand")) for each in names))
+        self.feed(*(ToMember(each, StartRequested(reason="by hand")) for each in names))
 
     @rule(seconds=st.sampled_from([0.25, 1.0, 2.0, 4.0, STABLE_S, 3600.0]))
     def time_passes(self, seconds: float) -> None:
@@ -251,7 +252,7 @@ class RestartMachine(RuleBasedStateMachine):
         assert [n for n, m in members.items() if m.state is MemberState.SERVING] == self.up(NAMES)
         failed = [name for name, each in predicted.items() if not each.is_up and each.due is None]
         assert [n for n, m in members.items() if m.state is MemberState.FAILED] == failed
-        pauses = {n: m.state_deadline for n, m in members.items() if m.state is MemberState.BACKING_OFF}
+        pauses = {n: m.deadline for n, m in members.items() if m.state is MemberState.BACKING_OFF}
         assert pauses == {name: each.due for name, each in predicted.items() if (each.due or 0.0) > self.now}
 
 

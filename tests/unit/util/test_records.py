@@ -31,7 +31,7 @@ from quaestor_actors.core.hosts.list_edit import ListedHost
 from quaestor_actors.core.hosts.list_versions import HostVersion
 from quaestor_actors.core.hosts.step_record import RecordedOneOffRun
 from quaestor_actors.core.job.record import DueRun, JobHistory, JobRun
-from quaestor_actors.core.member.state import SupervisedMember
+from quaestor_actors.core.member.state import Member
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.restart import Takeovers
@@ -128,7 +128,7 @@ RELEASED_KEYS = {
     SavedLeaseTerm: "term margin_s agents",
     SavedReceiver: "incidents letters",
     SilenceView: "agent host until by comment changed_at replaced_until",
-    SupervisedMember: """member_id state reason since incarnation retired process port foreign fingerprint configured
+    Member: """member_id state reason since incarnation retired process port foreign fingerprint configured
         wanted planned forced afterwards drained completed cause failures failed_starts failed_checks health check
         check_pending deadline recycle_at due idle_watched busy_since failed_at failing_since crashed_at has_failed_run
         load_unknown watchdog""",

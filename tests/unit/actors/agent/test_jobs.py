@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 from support.simple_tree import agent
 
-from quaestor_actors.actors.agent.job_runs import JobRunManager
+from quaestor_actors.actors.agent.job_runs import JobRuns
 from quaestor_actors.actors.alerts.alert_conditions import LatestClusterViews, find_host_alert_conditions
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.adapters.records import job_file
@@ -76,14 +76,14 @@ def work(tree, seconds, *, step_s=10):
 def test__time_that_passes_while_the_supervisor_works__is_not_lost(start, monkeypatch):
     tree = start(job())
     tree.pass_time(99)
-    write_events = JobRunManager.log_started_and_ended_runs
+    write_events = JobRuns.record_runs
 
     def slowly(*arguments):
         monkeypatch.undo()
         tree.clock.jump(2)
         write_events(*arguments)
 
-    monkeypatch.setattr(JobRunManager, "log_started_and_ended_runs", slowly)
+    monkeypatch.setattr(JobRuns, "record_runs", slowly)
     tree.command(MemberCommand.START, "Backup")
     tree.pass_time(0.1)
     assert len(tree.spawned) == 1

@@ -13,13 +13,13 @@ from support.simple_tree import SimpleTree, agent, cluster, simple_tree
 from support.tree_changes import TreeChanges
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.agent.registrations import AgentRegistrations
-from quaestor_actors.actors.agent.specifications import AgentSpecifications
+from quaestor_actors.actors.agent.registrations import Registrations
+from quaestor_actors.actors.agent.specifications import Specifications
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.messages.agent import AgentPlan, MemberCommand
+from quaestor_actors.actors.messages.agent import AgentPlan, MemberCommand, RegistryAvailable
 from quaestor_actors.core.agent.rules import build_registrations
 from quaestor_actors.core.agent.state import AgentState
-from quaestor_actors.core.member.state import Health, MemberRules, SupervisedMember
+from quaestor_actors.core.member.state import Health, Member, MemberRules
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, RecyclingSpec
 from quaestor_actors.core.states import MemberState
 
@@ -80,13 +80,14 @@ def test__successor_on_a_shared_port__is_no_new_location_for_the_balancers(tmp_p
     sent: list[Any] = []
     owner, registry = TreeActor(), ActorAddress(None)
     owner.send = lambda _, message: sent.append(message.registrations)
-    member = SupervisedMember(member_id="Web/1", state=MemberState.SERVING, port=5001)
+    member = Member(member_id="Web/1", state=MemberState.SERVING, port=5001)
     old, new = (AgentState(members={"Web/1": replace(member, incarnation=incarnation)}) for incarnation in (1, 2))
-    specs = AgentSpecifications(AgentPlan(spec=FREE, member_rules=MemberRules(), heartbeat_interval_s=1), tmp_path)
-    owner.specs, owner.plan = specs, specs.plan
-    registrations = AgentRegistrations(owner)
-    registrations.attach_registry(registry, 1, old)
-    registrations.switch_to_successor("Web/1")
-    registrations.sync_registrations(new)
-    registrations.attach_registry(registry, 2, new)
+    specs = Specifications(AgentPlan(spec=FREE, member_rules=MemberRules(), heartbeat_interval_s=1), tmp_path)
+    owner.specs, owner.plan, owner.state = specs, specs.plan, old
+    registrations = Registrations(owner)
+    registrations.attach(RegistryAvailable(registry=registry, registry_connection_number=1))
+    owner.state = new
+    registrations.promote("Web/1")
+    registrations.sync()
+    registrations.attach(RegistryAvailable(registry=registry, registry_connection_number=2))
     assert sent == [build_registrations(FREE, 5001, 1)] * 2

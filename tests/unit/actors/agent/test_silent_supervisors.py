@@ -122,7 +122,7 @@ def test__supervisor_that_keeps_crashing__is_an_incident_of_its_agent_alone(star
     tree = start(agent(count=1), OTHER, notify=(receiver(),))
     people = Receivers(tree.world, tree.directory / "logs")
     with monkeypatch.context() as patch:
-        patch.delattr(AgentSupervisor, "_start_agent")
+        patch.delattr(AgentSupervisor, "_start")
         tree.send(tree.address_of("agent/Worker"), ConfigureAgent(plan=None))
         tree.pass_time(120.0)
         assert tree.states == {"Worker/1": "unknown", "Other/1": "serving"}

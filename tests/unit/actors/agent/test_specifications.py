@@ -7,12 +7,12 @@ from dataclasses import replace
 import pytest
 from support.simple_tree import agent, cluster
 
-from quaestor_actors.actors.agent.specifications import AgentSpecifications
+from quaestor_actors.actors.agent.specifications import Specifications
 from quaestor_actors.actors.messages.agent import AgentPlan
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.agent.rules import build_member_rules
 from quaestor_actors.core.agent.state import AgentState
-from quaestor_actors.core.member.state import SupervisedMember
+from quaestor_actors.core.member.state import Member
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.process_id import ProcessId
 
@@ -30,10 +30,10 @@ def plan(spec, former=None):
 
 @pytest.mark.parametrize("then", [plan(release(1)), plan(release(3), former=release(1))], ids=["abort", "next change"])
 def test__canary_whose_change_has_ended__keeps_its_own_health_check(tmp_path, then):
-    specs = AgentSpecifications(plan(release(2), former=release(1)), tmp_path)
+    specs = Specifications(plan(release(2), former=release(1)), tmp_path)
     fingerprint = compute_launch_fingerprints(specs.plan.spec)["Worker/1"]
-    canary = SupervisedMember(member_id="Worker/1", process=ProcessId(pid=1, start_ticks=1), fingerprint=fingerprint)
-    specs.remember_spec_of_running_members({"Worker/1": canary}, specs.plan.spec)
-    specs.apply_plan(then)
-    found = specs.select_probe_plan(canary, AgentState())
+    canary = Member(member_id="Worker/1", process=ProcessId(pid=1, start_ticks=1), fingerprint=fingerprint)
+    specs.remember({"Worker/1": canary}, specs.plan.spec)
+    specs.apply(then)
+    found = specs.choose_probe(canary, AgentState())
     assert (found.probe, found.timeout_s) == (release(2).probe, 2.0)

@@ -12,7 +12,7 @@ from quaestor_actors.actors.messages.view import ConfigurationView, HostView, Lo
 from quaestor_actors.actors.metrics.families import BuildInfo, HostMeasurements, build_metric_families
 from quaestor_actors.adapters.machine.host_usage import HostUsage
 from quaestor_actors.adapters.members.usage import Usage
-from quaestor_actors.core.agent.restart_kind import RESTART_KINDS, RestartKind
+from quaestor_actors.core.agent.events import RESTART_KINDS, RestartKind
 from quaestor_actors.core.metrics.counter_files import (
     COUNTERS_PER_RPC_METHOD,
     DISCOVER_LATENCY_BUCKETS,

@@ -22,7 +22,7 @@ from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.adapters.records.term_file import LeaseTermFile, SavedLeaseTerm
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.hosts.grants import HostLease
-from quaestor_actors.core.member.state import SupervisedMember
+from quaestor_actors.core.member.state import Member
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.states import MemberState
@@ -57,11 +57,11 @@ class Place:
         """Save a process in the state file as an agent's first member."""
         ticks = read_start_ticks(process.pid)
         assert ticks is not None
-        member = SupervisedMember(
+        member = Member(
             member_id=f"{agent}/1",
             state=MemberState.SERVING,
             process=ProcessId(pid=process.pid, start_ticks=ticks),
-            has_foreign_process=foreign,
+            foreign=foreign,
         )
         AgentStateFile(self.directory / f"{agent}.json").save(
             AgentState(members=MappingProxyType({f"{agent}/1": member}))

@@ -24,7 +24,7 @@ from quaestor_actors.adapters.members.floating_processes import FloatingMemberKi
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.agent.state import AgentState
-from quaestor_actors.core.member.state import SupervisedMember
+from quaestor_actors.core.member.state import Member
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.peers.etcd_process import find_running_etcd
@@ -115,7 +115,7 @@ def test__actor_system_of_0_2_0__is_known_by_its_title(
 def test__member__is_not_adopted_or_killed(tmp_path: Path, stored: tuple[ProcessId, str]) -> None:
     path, member = (
         tmp_path / "Cron.json",
-        SupervisedMember(member_id="Cron/1", state=MemberState.SERVING, process=stored[0]),
+        Member(member_id="Cron/1", state=MemberState.SERVING, process=stored[0]),
     )
     AgentStateFile(path).save(AgentState(members=MappingProxyType({"Cron/1": member})))
     path.write_text(path.read_text().replace(read_boot_id(), stored[1]))

@@ -14,9 +14,8 @@ from quaestor_actors.adapters.output.log_search import MAX_SEARCHED_LINE_BYTES
 from quaestor_actors.adapters.output.newest_output import OutputSelection, collect_newest_output
 from quaestor_actors.adapters.output.rotation import rotate
 from quaestor_actors.adapters.output.search_process import SearchProcess, TooManySearchesError
-from quaestor_actors.core.member.log_pattern import LogPattern
+from quaestor_actors.core.member.log_search import MAX_CONCURRENT_SEARCHES, LogPattern
 from quaestor_actors.core.member.newest_lines import GapCause, NewestLines, OutputLines
-from quaestor_actors.core.member.search_places import MAX_CONCURRENT_SEARCHES
 from quaestor_actors.errors import OperationError
 
 

@@ -17,13 +17,13 @@ from hypothesis import strategies as st
 from quaestor_actors.adapters.records.state_file import MAX_OUTDATED_LINES, AgentStateFile
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import AgentState
-from quaestor_actors.core.member.state import Health, SupervisedMember
+from quaestor_actors.core.member.state import Health, Member
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.states import AgentPhase, MemberState
 
 TIMES = st.floats(allow_nan=False, allow_infinity=False)
 MEMBERS = st.builds(
-    SupervisedMember,
+    Member,
     member_id=st.sampled_from(["Worker/1", "Worker/2", "Worker/3", "Ä \u2028/1"]),
     state=st.sampled_from(MemberState),
     reason=st.text(max_size=50),
@@ -32,10 +32,10 @@ MEMBERS = st.builds(
     process=st.none() | st.builds(ProcessId, pid=st.integers(1, 2**22), start_ticks=st.integers(0, 2**40)),
     port=st.none() | st.integers(1, 65535),
     should_run=st.booleans(),
-    has_foreign_process=st.booleans(),
+    foreign=st.booleans(),
     health=st.none() | st.sampled_from(Health),
-    consecutive_failures=st.integers(0, 1000),
-    state_deadline=st.none() | TIMES,
+    failures=st.integers(0, 1000),
+    deadline=st.none() | TIMES,
     due=st.none() | st.text(max_size=10),
 )
 GROUPS = st.builds(
@@ -44,27 +44,25 @@ GROUPS = st.builds(
     phase=st.sampled_from(AgentPhase),
     reason=st.text(max_size=20),
     restart_times=st.lists(TIMES, max_size=3).map(tuple),
-    held_members=st.frozensets(st.sampled_from(["Worker/1", "Worker/2"])),
+    held=st.frozensets(st.sampled_from(["Worker/1", "Worker/2"])),
     rollout=st.builds(
         Rollout,
         reason=st.text(max_size=20),
-        remaining_members=st.lists(st.sampled_from(["Worker/1", "Worker/2"]), max_size=2).map(tuple),
+        left=st.lists(st.sampled_from(["Worker/1", "Worker/2"]), max_size=2).map(tuple),
         abort_reason=st.text(max_size=20),
-        rolling_restart_count=st.integers(0, 9),
+        number=st.integers(0, 9),
     ),
-    retired_incarnations=st.dictionaries(st.sampled_from(["Worker/1", "Worker/2"]), st.integers(0, 9)).map(
-        MappingProxyType
-    ),
+    retired=st.dictionaries(st.sampled_from(["Worker/1", "Worker/2"]), st.integers(0, 9)).map(MappingProxyType),
 )
 FIELDS_OF_VERSION_0_1_0 = """
 member_id state reason since incarnation retired process port foreign fingerprint configured wanted planned forced
 afterwards drained completed cause failures failed_starts failed_checks health check check_pending deadline recycle_at
 due idle_watched
 """
-EXAMPLE = SupervisedMember(member_id="Worker/1", process=ProcessId(pid=1, start_ticks=2), port=5161)
+EXAMPLE = Member(member_id="Worker/1", process=ProcessId(pid=1, start_ticks=2), port=5161)
 
 
-def group_of(*members: SupervisedMember) -> AgentState:
+def group_of(*members: Member) -> AgentState:
     return AgentState(members=MappingProxyType({member.member_id: member for member in members}))
 
 
@@ -82,7 +80,7 @@ def test__last_saved_group__is_loaded(tmp_path_factory: pytest.TempPathFactory, 
 
 
 # Each decision derives `is_excused` from the successful runs, which have their own file.
-@pytest.mark.parametrize("name", [field.name for field in fields(SupervisedMember) if field.name != "is_excused"])
+@pytest.mark.parametrize("name", [field.name for field in fields(Member) if field.name != "is_excused"])
 def test__each_field_of_a_member__is_saved_and_loaded(path: Path, name: str) -> None:
     others = {"state": MemberState.FAILED, "afterwards": MemberState.FAILED, "health": Health.BUSY, "process": None}
     others |= {"drained": "by hand", "due": "too old"}

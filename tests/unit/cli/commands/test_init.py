@@ -16,7 +16,7 @@ from testbed.command_line import Answer, quaestor
 
 from quaestor_actors.cli.commands.init import build_initial_config
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster
-from quaestor_actors.core.agent.rules import compute_max_concurrent_successors
+from quaestor_actors.core.agent.rules import compute_max_surge
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.operations.views.starter import render_initial_config
@@ -89,7 +89,7 @@ def test__well_known_program__gets_its_stop_and_its_probe(
 ) -> None:
     agent = first_agent(quaestor("init", "--", *shlex.split(command)))
     assert (f"{agent.stop.signal} {agent.stop.signal_target}", agent.probe.kind) == (stop, probe)
-    assert bool(compute_max_concurrent_successors(agent)) == has_successors
+    assert bool(compute_max_surge(agent)) == has_successors
 
 
 @pytest.mark.parametrize(

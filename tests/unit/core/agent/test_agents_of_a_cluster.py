@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from support.agent_story import create_agent_state
 
-from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.state import AgentStartRequested
-from quaestor_actors.core.member.state import MemberRules, SupervisedMember
+from quaestor_actors.core.agent.supervision import decide_agent
+from quaestor_actors.core.member.state import Member, MemberRules
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import AutoShutdown, Intensity, Strategy
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Condition
@@ -122,7 +122,7 @@ def test__report__of_an_unknown_agent__changes_nothing() -> None:
 # The report of an agent
 
 
-def report(*members: SupervisedMember, phase: AgentPhase = AgentPhase.RUNNING) -> AgentReport:
+def report(*members: Member, phase: AgentPhase = AgentPhase.RUNNING) -> AgentReport:
     state = create_agent_state({each.member_id: "f1" for each in members})
     return cluster_agents.build_agent_report(
         replace(state, phase=phase, members={each.member_id: each for each in members})
@@ -130,9 +130,9 @@ def report(*members: SupervisedMember, phase: AgentPhase = AgentPhase.RUNNING) -
 
 
 UP = {"process": ProcessId(pid=1, start_ticks=1)}
-SERVES = SupervisedMember(member_id="W/1", state=MemberState.SERVING, process=UP["process"])
-STARTS = SupervisedMember(member_id="W/2", state=MemberState.STARTING, process=UP["process"])
-DONE = SupervisedMember(member_id="W/3", state=MemberState.STOPPED, completed=True, should_run=False)
+SERVES = Member(member_id="W/1", state=MemberState.SERVING, process=UP["process"])
+STARTS = Member(member_id="W/2", state=MemberState.STARTING, process=UP["process"])
+DONE = Member(member_id="W/3", state=MemberState.STOPPED, completed=True, should_run=False)
 
 
 def test__report_of__group__all_members_must_have_reached_it() -> None:
@@ -144,7 +144,7 @@ def test__report_of__group__all_members_must_have_reached_it() -> None:
 
 
 def test__report_of__foreign_process_of_another_user__has_started() -> None:
-    assert STARTED in report(replace(SERVES, process=None, has_foreign_process=True)).met_conditions
+    assert STARTED in report(replace(SERVES, process=None, foreign=True)).met_conditions
 
 
 def test__report_of__waiting_group__has_reached_nothing() -> None:
@@ -152,9 +152,7 @@ def test__report_of__waiting_group__has_reached_nothing() -> None:
 
 
 def test__report_of__group_that_gave_up__carries_its_reason() -> None:
-    state = group.apply_agent_events(
-        create_agent_state({"W/1": "f1"}), [AgentStartRequested()], 0.0, MemberRules(), 0.5
-    )[0]
+    state = decide_agent(create_agent_state({"W/1": "f1"}), [AgentStartRequested()], 0.0, MemberRules(), 0.5)[0]
     found = cluster_agents.build_agent_report(replace(state, phase=AgentPhase.GAVE_UP, reason="too many restarts"))
     assert (found.phase, found.reason) == (AgentPhase.GAVE_UP, "too many restarts")
 

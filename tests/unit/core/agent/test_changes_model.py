@@ -8,7 +8,7 @@ import pytest
 from support.profiles import examples, seeds
 from unit.core.agent.test_group_model import NAMES, GroupMachine
 
-from quaestor_actors.core.agent.state import MemberEventReported
+from quaestor_actors.core.agent.state import ToMember
 from quaestor_actors.core.member.state import LIVE_STATES, Health, MemberRules, ProcessExited, to_successor_id
 from quaestor_actors.core.restart import Backoff
 from quaestor_actors.core.states import MemberState
@@ -58,7 +58,7 @@ class Walk:
         if live := sorted(set(self.agent.live) - unanswered):
             name = self.random.choice([*live, *(each for each in live if each not in NAMES)])
             fact = ProcessExited(incarnation=self.agent.ends(name), reason="exited")
-            self.agent.feed(MemberEventReported(member_id=name, fact=fact))
+            self.agent.feed(ToMember(name, fact))
 
     def verdict(self) -> None:
         if checkable := self.agent.checkable():
@@ -88,7 +88,7 @@ class Walk:
         self.agent.a_member_at_rest_has_no_process_and_did_not_fail_by_being_stopped()
         self.agent.everything_has_a_reason()
         both = [each for each in self.agent.group.all_processes if each.member_id in {"W/1", to_successor_id("W/1")}]
-        numbers = [each.incarnation for each in both if each.state in LIVE_STATES and not each.has_foreign_process]
+        numbers = [each.incarnation for each in both if each.state in LIVE_STATES and not each.foreign]
         assert len(numbers) == len(set(numbers)), "two processes of a member have one number"
 
 

@@ -13,16 +13,16 @@ from support.profiles import examples
 
 from quaestor_actors.core.agent import failing_calls
 from quaestor_actors.core.agent.failing_calls import (
-    CALL_COUNT_POLL_INTERVAL_S,
-    MAX_WAIT_FOR_MORE_CALLS_S,
-    CallCountSnapshot,
-    CallMonitorState,
+    MORE_CALLS_WAIT_S,
+    POLL_INTERVAL_S,
+    CallMonitor,
+    CallPoll,
     LocationVersion,
     MonitoredLocation,
 )
 from quaestor_actors.core.agent.trial import Trial
 from quaestor_actors.core.balancing.ejection import CallCounts
-from quaestor_actors.core.member.state import SupervisedMember
+from quaestor_actors.core.member.state import Member
 from quaestor_actors.core.offer_question import LocationCallCounts
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.states import MemberState
@@ -38,7 +38,7 @@ class Balancers:
     def __init__(self, *sources: str, is_from_server: bool = False) -> None:
         self.sources = sources or ("a1",)
         self.totals = defaultdict[tuple[str, str], CallCounts](CallCounts)
-        self.watch, self.now = CallMonitorState(), 100.0
+        self.watch, self.now = CallMonitor(), 100.0
         self.failure = ""
         self.has_affinity = False
         self._is_from_server = is_from_server
@@ -49,7 +49,7 @@ class Balancers:
             self.totals[source, address] = self.totals[source, address].add(calls)
 
     def look(self, new: MonitoredLocation = NEW, *, ejected: tuple[str, ...] = ()) -> None:
-        self.now += CALL_COUNT_POLL_INTERVAL_S
+        self.now += POLL_INTERVAL_S
         counted = tuple(
             LocationCallCounts(
                 service="Web",
@@ -63,8 +63,8 @@ class Balancers:
             for source in self.sources
             for address in ("old:1", "new:1")
         )
-        look = CallCountSnapshot(monitored_locations=(OLD, new), call_counts=counted)
-        self.watch, failures = failing_calls.compare_error_rates(self.watch, look, self.now, has_stopped_old=False)
+        look = CallPoll((OLD, new), counted)
+        self.watch, failures = failing_calls.compare(self.watch, look, self.now, has_stopped_old=False)
         self.failure = self.failure or failures.get(new, "")
 
     def run(self, looks: int, *, old: CallCounts = GOOD, new: CallCounts = GOOD) -> None:
@@ -75,7 +75,7 @@ class Balancers:
 
     @property
     def has_doubt(self) -> bool:
-        return failing_calls.should_wait_for_more_calls(self.watch, self.now)
+        return self.watch.is_in_doubt(self.now)
 
 
 @pytest.mark.parametrize(("is_from_server", "calls"), [(False, 300), (True, 150)], ids=["clients", "server"])
@@ -107,7 +107,7 @@ def test__doubt_without_enough_calls__holds_the_change_up_only_for_a_while() -> 
     balancers = Balancers()
     balancers.run(1, old=CallCounts(4, 0), new=CallCounts(4, 4))
     assert balancers.has_doubt
-    balancers.run(round(MAX_WAIT_FOR_MORE_CALLS_S / CALL_COUNT_POLL_INTERVAL_S), old=CallCounts(), new=CallCounts())
+    balancers.run(round(MORE_CALLS_WAIT_S / POLL_INTERVAL_S), old=CallCounts(), new=CallCounts())
     assert (balancers.has_doubt, balancers.failure) == (False, "")
 
 
@@ -123,26 +123,26 @@ def test__shared_port__the_agent_waits_for_calls_of_the_first_new_process_alone(
     doubts = []
     for version in (LocationVersion.BOTH, LocationVersion.NEW_SOON, LocationVersion.NEW):
         balancers.add("a1", old=GOOD, new=GOOD)
-        balancers.look(NEW._replace(old_or_new_version=version))
+        balancers.look(NEW._replace(version=version))
         doubts.append(balancers.has_doubt)
     assert doubts == [False, True, True]
     balancers.run(2)
-    balancers.look(NEW._replace(old_or_new_version=LocationVersion.NEW_SOON, incarnation=3))
+    balancers.look(NEW._replace(version=LocationVersion.NEW_SOON, incarnation=3))
     assert not balancers.has_doubt
 
 
 def test__shared_port__an_ejection_that_begins_with_the_successor_is_its_own() -> None:
     balancers = Balancers()
-    balancers.look(NEW._replace(old_or_new_version=LocationVersion.BOTH))
+    balancers.look(NEW._replace(version=LocationVersion.BOTH))
     for version in (LocationVersion.BOTH, LocationVersion.NEW_SOON, *[LocationVersion.NEW] * 14):
         balancers.add("a1", old=GOOD, new=CallCounts())
-        balancers.look(NEW._replace(old_or_new_version=version), ejected=("new:1",))
+        balancers.look(NEW._replace(version=version), ejected=("new:1",))
     assert balancers.failure
 
 
 def test__looks_of_a_supervisor_are_lost__the_next_one_waits_for_calls_but_not_for_ever() -> None:
     balancers = Balancers()
-    balancers.watch = CallMonitorState(were_call_counts_lost_in_restart=True)
+    balancers.watch = CallMonitor(has_lost_counts=True)
     balancers.run(9, old=CallCounts(), new=CallCounts())
     assert balancers.has_doubt
     balancers.run(2, old=CallCounts(), new=CallCounts())
@@ -182,10 +182,10 @@ def test__failures_that_only_the_clients_of_one_host_see__count() -> None:
 
 def test__shared_port__the_errors_and_the_ejection_of_the_old_process_do_not_count() -> None:
     balancers = Balancers()
-    balancers.watch = CallMonitorState()
+    balancers.watch = CallMonitor()
     for version in (LocationVersion.BOTH, LocationVersion.BOTH, LocationVersion.NEW):
         balancers.add("a1", old=GOOD, new=BAD)
-        balancers.look(NEW._replace(old_or_new_version=version), ejected=("new:1",))
+        balancers.look(NEW._replace(version=version), ejected=("new:1",))
     for _ in range(40):
         balancers.add("a1", old=GOOD, new=CallCounts())
         balancers.look(ejected=("new:1",))
@@ -207,11 +207,9 @@ def test__ejected_process_without_further_calls__fails_unless_the_old_version_is
 
 
 def test__two_processes_on_one_port__are_of_neither_version() -> None:
-    change = Trial(
-        new_fingerprints={"Web/1": "new", "Web/2": "new"}, last_good_fingerprints={"Web/1": "old", "Web/2": "old"}
-    )
+    change = Trial(new={"Web/1": "new", "Web/2": "new"}, last_good={"Web/1": "old", "Web/2": "old"})
     process = ProcessId(pid=7, start_ticks=1)
-    first = SupervisedMember(member_id="Web/1", state=MemberState.SERVING, fingerprint="old", port=1, process=process)
+    first = Member(member_id="Web/1", state=MemberState.SERVING, fingerprint="old", port=1, process=process)
     second, successor = replace(first, member_id="Web/2", port=2), replace(first, member_id="Web/1+", fingerprint="new")
     found = failing_calls.list_processes_to_compare(change, [first, second, successor])
     assert found == [(second, LocationVersion.OLD), (successor, LocationVersion.BOTH)]

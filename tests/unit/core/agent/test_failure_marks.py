@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from support.agent_story import RULES, Story, by_name
 
-from quaestor_actors.core.agent.events import list_state_change_events
+from quaestor_actors.core.agent.events import list_events
 from quaestor_actors.core.agent.state import (
     AgentRestartRequested,
     AgentSpecChanged,
@@ -24,7 +24,7 @@ CALM = replace(RULES, backoff=replace(RULES.backoff, stable_s=30.0))
 
 def marks(story: Story) -> tuple[str, float | None, float | None, int]:
     member = story.member()
-    return member.cause, member.failed_at, member.failing_since, member.consecutive_failures
+    return member.cause, member.failed_at, member.failing_since, member.failures
 
 
 def test__ends_in_a_row__the_first_and_the_last_time_are_known() -> None:
@@ -62,14 +62,14 @@ def test__restart_by_hand__is_a_new_beginning(by_hand: Event) -> None:
 
 def test__start_by_hand__while_it_waits__is_a_new_beginning() -> None:
     story = Story(CALM).exited().spawned(1).exited()
-    assert (story.states, story.member().consecutive_failures) == ([MemberState.BACKING_OFF], 2)
+    assert (story.states, story.member().failures) == ([MemberState.BACKING_OFF], 2)
     assert marks(story.fact(1, StartRequested())) == ("", None, None, 0)
 
 
 def test__restart_for_other_reasons__keeps_the_marks() -> None:
     failed = ("exited", 100.0, 100.0, 1)
     assert marks(Story(CALM).exited().serving().feed(AgentRestartRequested(reason="Other has restarted"))) == failed
-    outdated = AgentSpecChanged(configured_fingerprints=by_name("f2", 1))
+    outdated = AgentSpecChanged(by_name("f2", 1))
     assert marks(Story(CALM).exited().serving().feed(outdated)) == failed
 
 
@@ -77,7 +77,7 @@ def test__event__says_that_the_member_has_failed() -> None:
     story = Story(CALM)
     before = story.group
     failed, restarted = story.exited().group, story.serving().group
-    assert [each.failed for each in list_state_change_events(before, failed, agent="W", at=0)] == [True]
-    assert [each.failed for each in list_state_change_events(failed, restarted, agent="W", at=0)] == [None]
+    assert [each.failed for each in list_events(before, failed, agent="W", at=0)] == [True]
+    assert [each.failed for each in list_events(failed, restarted, agent="W", at=0)] == [None]
     by_hand = story.feed(RestartMember(member_id="W/1", reason="restarted by hand")).group
-    assert [each.failed for each in list_state_change_events(restarted, by_hand, agent="W", at=0)] == [None]
+    assert [each.failed for each in list_events(restarted, by_hand, agent="W", at=0)] == [None]

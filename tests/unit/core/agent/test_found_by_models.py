@@ -7,17 +7,18 @@ from types import MappingProxyType
 import pytest
 from support.agent_story import create_agent_state
 
-from quaestor_actors.core.agent import adoption, group
-from quaestor_actors.core.agent.adoption import TaggedMemberProcess
-from quaestor_actors.core.agent.state import AgentStartRequested, AgentState, MemberEventReported
+from quaestor_actors.core.agent import adoption
+from quaestor_actors.core.agent.adoption import FoundProcess
+from quaestor_actors.core.agent.state import AgentStartRequested, AgentState, ToMember
+from quaestor_actors.core.agent.supervision import decide_agent, resume_agent
 from quaestor_actors.core.member.state import (
     Health,
     HealthReported,
+    Member,
     MemberRules,
     ProcessExited,
     ProcessSpawned,
     SpawnProcess,
-    SupervisedMember,
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import Backoff, Intensity, Strategy
@@ -45,23 +46,19 @@ BACKOFF = Backoff(initial_s=0.5, jitter=0.0, stable_s=10.0)
 
 def serving(rules: MemberRules, names: list[str], now: float = 0.0) -> AgentState:
     """Return a group whose members all serve since then."""
-    state, _ = group.apply_agent_events(
-        create_agent_state(dict.fromkeys(names, "f1")), [AgentStartRequested()], now, rules, 0.5
-    )
+    state, _ = decide_agent(create_agent_state(dict.fromkeys(names, "f1")), [AgentStartRequested()], now, rules, 0.5)
     for name in names:
         process = ProcessId(pid=1, start_ticks=1)
         told = [
             ProcessSpawned(incarnation=1, process=process, port=5161),
             HealthReported(incarnation=1, health=Health.SERVING, detail="serves"),
         ]
-        state, _ = group.apply_agent_events(
-            state, [MemberEventReported(member_id=name, fact=fact) for fact in told], now, rules, 0.5
-        )
+        state, _ = decide_agent(state, [ToMember(name, fact) for fact in told], now, rules, 0.5)
     return state
 
 
-def exited(name: str, incarnation: int = 1) -> MemberEventReported:
-    return MemberEventReported(member_id=name, fact=ProcessExited(incarnation=incarnation, reason="exited"))
+def exited(name: str, incarnation: int = 1) -> ToMember:
+    return ToMember(name, ProcessExited(incarnation=incarnation, reason="exited"))
 
 
 @pytest.mark.parametrize("order", [("W/1", "W/2"), ("W/2", "W/1")])
@@ -70,23 +67,21 @@ def test__rest_for_one__two_end_at_once__count_as_one_restart_in_whatever_order_
 ) -> None:
     rules = MemberRules(strategy=Strategy.REST_FOR_ONE, intensity=Intensity(limit=1, period_s=60), backoff=BACKOFF)
     before = serving(rules, ["W/1", "W/2", "W/3"])
-    after, _ = group.apply_agent_events(before, [exited(name) for name in order], 1.0, rules, 0.5)
+    after, _ = decide_agent(before, [exited(name) for name in order], 1.0, rules, 0.5)
     assert (after.phase, len(after.restart_times)) == (AgentPhase.RUNNING, 1)
 
 
 def test__end_after_a_stable_time__told_before_anybody_looked_at_the_clock__is_a_first_failure() -> None:
     rules = MemberRules(backoff=BACKOFF)
-    state, _ = group.apply_agent_events(serving(rules, ["W/1"]), [exited("W/1")], 1.0, rules, 0.5)
+    state, _ = decide_agent(serving(rules, ["W/1"]), [exited("W/1")], 1.0, rules, 0.5)
     told = [
         ProcessSpawned(incarnation=2, process=ProcessId(pid=2, start_ticks=2), port=5161),
         HealthReported(incarnation=2, health=Health.SERVING, detail="serves"),
     ]
-    state, _ = group.apply_agent_events(
-        state, [MemberEventReported(member_id="W/1", fact=fact) for fact in told], 2.0, rules, 0.5
-    )
-    assert state.members["W/1"].consecutive_failures == 1
-    state, _ = group.apply_agent_events(state, [exited("W/1", incarnation=2)], 12.0, rules, 0.5)
-    assert (state.members["W/1"].state, state.members["W/1"].consecutive_failures) == (MemberState.STARTING, 1)
+    state, _ = decide_agent(state, [ToMember("W/1", fact) for fact in told], 2.0, rules, 0.5)
+    assert state.members["W/1"].failures == 1
+    state, _ = decide_agent(state, [exited("W/1", incarnation=2)], 12.0, rules, 0.5)
+    assert (state.members["W/1"].state, state.members["W/1"].failures) == (MemberState.STARTING, 1)
 
 
 @pytest.mark.parametrize(
@@ -101,14 +96,12 @@ def test__end_after_a_stable_time__told_before_anybody_looked_at_the_clock__is_a
 def test__process_that_a_member_left_behind__with_its_environment__is_no_member(
     state: MemberState, noted: ProcessId | None
 ) -> None:
-    member = SupervisedMember(member_id="W/1", state=state, incarnation=3, process=noted, port=5161, should_run=False)
-    left = TaggedMemberProcess(member_id="W/1", incarnation=3, port=5161, process=ProcessId(pid=11, start_ticks=2))
+    member = Member(member_id="W/1", state=state, incarnation=3, process=noted, port=5161, should_run=False)
+    left = FoundProcess(member_id="W/1", incarnation=3, port=5161, process=ProcessId(pid=11, start_ticks=2))
     known = AgentState(members=MappingProxyType({"W/1": member}))
-    adopted = adoption.plan_adoption(
-        known, {"W/1": "f1"}, alive_members=(), found_processes=[left], now=100.0, rules=MemberRules()
-    )
-    assert adopted.agent_state.members["W/1"] == member
-    assert adopted.duplicate_processes == (), "it is nobody's second process"
+    adopted = adoption.plan_adoption(known, {"W/1": "f1"}, alive=(), found=[left], now=100.0, rules=MemberRules())
+    assert adopted.state.members["W/1"] == member
+    assert adopted.duplicates == (), "it is nobody's second process"
 
 
 def told(*events: tuple[float, Event]) -> tuple[SupervisorState, list[CreateChild]]:
@@ -180,18 +173,16 @@ def test__restart_of_all__one_had_restarted_already_unwritten__the_others_do_not
     noted = AgentState(
         members=MappingProxyType(
             {
-                "W/1": SupervisedMember(member_id="W/1", state=MemberState.PENDING, reason="restarted", incarnation=1),
-                "W/2": SupervisedMember(member_id="W/2", state=MemberState.PENDING, reason="restarted", incarnation=1),
+                "W/1": Member(member_id="W/1", state=MemberState.PENDING, reason="restarted", incarnation=1),
+                "W/2": Member(member_id="W/2", state=MemberState.PENDING, reason="restarted", incarnation=1),
             }
         ),
-        configured_fingerprints=MappingProxyType({"W/1": "f1", "W/2": "f1"}),
+        configured=MappingProxyType({"W/1": "f1", "W/2": "f1"}),
         phase=AgentPhase.RUNNING,
-        held_members=frozenset({"W/1", "W/2"}),
+        held=frozenset({"W/1", "W/2"}),
     )
-    unwritten = TaggedMemberProcess(member_id="W/1", incarnation=2, port=5161, process=ProcessId(pid=11, start_ticks=2))
-    adopted = adoption.plan_adoption(
-        noted, noted.configured_fingerprints, alive_members=(), found_processes=[unwritten], now=100.0, rules=rules
-    )
-    resumed, effects = group.resume_agent_state(adopted.agent_state, ["W/1"], 100.0, rules, 0.5)
+    unwritten = FoundProcess(member_id="W/1", incarnation=2, port=5161, process=ProcessId(pid=11, start_ticks=2))
+    adopted = adoption.plan_adoption(noted, noted.configured, alive=(), found=[unwritten], now=100.0, rules=rules)
+    resumed, effects = resume_agent(adopted.state, ["W/1"], 100.0, rules, 0.5)
     assert resumed.members["W/1"].state is MemberState.SERVING
     assert SpawnProcess(member_id="W/2", incarnation=2) in effects

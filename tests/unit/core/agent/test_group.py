@@ -8,7 +8,6 @@ from typing import Self
 import pytest
 from support.agent_story import AgentStory, by_name
 
-from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.state import (
     AgentRestartRequested,
     AgentSpecChanged,
@@ -16,10 +15,11 @@ from quaestor_actors.core.agent.state import (
     AgentStopRequested,
     DeadlineCheckDue,
     Event,
-    MemberEventReported,
     MemberStartsAllowed,
     RestartMember,
+    ToMember,
 )
+from quaestor_actors.core.agent.supervision import resume_agent
 from quaestor_actors.core.member.state import (
     DeregisterMember,
     DrainRequested,
@@ -37,8 +37,9 @@ from quaestor_actors.core.member.state import (
     StartRequested,
     StopRequested,
     TerminateProcess,
-    WatchForIdleProcess,
+    WatchIdle,
 )
+from quaestor_actors.core.member_name import list_member_names
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType
 from quaestor_actors.core.states import AgentPhase, MemberState
 
@@ -57,7 +58,7 @@ class Story(AgentStory):
 
     def resume(self, *alive: int) -> Self:
         names = [f"W/{number}" for number in alive]
-        self.group, self.effects = group.resume_agent_state(self.group, names, self.now, self.rules, self.draw)
+        self.group, self.effects = resume_agent(self.group, names, self.now, self.rules, self.draw)
         return self
 
     def exited(self, *numbers: int) -> Self:
@@ -70,7 +71,7 @@ class Story(AgentStory):
 
 
 def test__member_names__count_from_one() -> None:
-    assert group.list_member_names("Worker", 3) == ["Worker/1", "Worker/2", "Worker/3"]
+    assert list_member_names("Worker", 3) == ["Worker/1", "Worker/2", "Worker/3"]
 
 
 # Starting
@@ -131,7 +132,7 @@ def test__start_all__fresh__also_starts_what_rested() -> None:
     story = Story(FRAGILE).serving(1, 2).fact(1, StopRequested()).exited(1, 2)
     assert story.states == [STOPPED, FAILED]
     assert story.feed(AgentStartRequested(is_fresh_launch=False)).states == [STOPPED, FAILED]
-    story.group = group.mark_agent_unsupervised(story.group)
+    story.group = replace(story.group, is_supervised=False)
     assert story.feed(AgentStartRequested()).states == [STARTING, STARTING]
 
 
@@ -164,7 +165,7 @@ def test__stop_all__asks_every_member_at_once() -> None:
     story = Story(members=3).serving(1, 2, 3).feed(AgentStopRequested(reason="cluster stop"))
     assert story.of(TerminateProcess) == ["W/1", "W/2", "W/3"]
     assert story.group.phase is AgentPhase.STOPPING
-    assert not group.are_all_members_stopped(story.group)
+    assert not story.group.is_at_rest
 
 
 def test__stop_all__by_force__kills_also_what_was_asked_before() -> None:
@@ -175,26 +176,26 @@ def test__stop_all__by_force__kills_also_what_was_asked_before() -> None:
 def test__stop_all__then_every_end__leaves_all_stopped_and_nothing_to_wait_for() -> None:
     story = Story().serving(1, 2).feed(AgentStopRequested(reason="cluster stop"))
     for number in (1, 2):
-        assert not group.are_all_members_stopped(story.group)
+        assert not story.group.is_at_rest
         assert story.exited(number).of(SpawnProcess) == []
-    assert group.are_all_members_stopped(story.group)
-    assert group.find_next_agent_deadline(story.group) is None
+    assert story.group.is_at_rest
+    assert story.group.next_deadline is None
 
 
 @pytest.mark.parametrize(
     "event",
     [
-        MemberEventReported(member_id="W/1", fact=StartRequested()),
+        ToMember("W/1", StartRequested()),
         RestartMember(member_id="W/1", reason="by hand"),
         AgentRestartRequested(reason="afresh"),
-        AgentSpecChanged(configured_fingerprints=by_name("f2", 3)),
+        AgentSpecChanged(by_name("f2", 3)),
         MemberStartsAllowed(),
     ],
 )
 def test__stopping__nothing_but_a_fresh_start_starts_anything(event: Event) -> None:
     story = Story().serving(1, 2).feed(AgentStopRequested(reason="cluster stop")).exited(1).feed(event).exited(2)
     assert story.of(SpawnProcess) == []
-    assert group.are_all_members_stopped(story.group)
+    assert story.group.is_at_rest
 
 
 # By hand
@@ -203,7 +204,7 @@ def test__stopping__nothing_but_a_fresh_start_starts_anything(event: Event) -> N
 def test__fact__about_a_stranger__changes_nothing() -> None:
     story = Story()
     before = story.group
-    assert story.feed(MemberEventReported(member_id="W/9", fact=StartRequested())).group == before
+    assert story.feed(ToMember("W/9", StartRequested())).group == before
     assert story.feed(RestartMember(member_id="W/9", reason="by hand")).group == before
 
 
@@ -247,7 +248,7 @@ def test__replace_all__gave_up__runs_again_with_no_restarts_counted() -> None:
 
 
 def test__scale_up__touches_nobody_else() -> None:
-    story = Story(members=1).serving(1).feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 3)))
+    story = Story(members=1).serving(1).feed(AgentSpecChanged(by_name("f1", 3)))
     assert (story.states, story.of(SpawnProcess)) == ([SERVING, STARTING, STARTING], ["W/2", "W/3"])
     assert story.reason(3) == "added to the configuration"
 
@@ -255,12 +256,12 @@ def test__scale_up__touches_nobody_else() -> None:
 def test__scale_up__behind_a_closed_gate__waits_since_it_was_added() -> None:
     story = Story(members=1, start=AgentStartRequested(can_start_members=False))
     story.now += 7
-    story.feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 2)))
+    story.feed(AgentSpecChanged(by_name("f1", 2)))
     assert (story.states, story.group.members["W/2"].since) == ([PENDING, PENDING], story.now)
 
 
 def test__scale_down__members_end_and_are_forgotten() -> None:
-    story = Story(members=3).serving(1, 2, 3).feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 1)))
+    story = Story(members=3).serving(1, 2, 3).feed(AgentSpecChanged(by_name("f1", 1)))
     assert story.states == [SERVING, STOPPING, STOPPING]
     assert list(story.exited(2, 3).group.members) == ["W/1"]
 
@@ -268,45 +269,38 @@ def test__scale_down__members_end_and_are_forgotten() -> None:
 @pytest.mark.parametrize("drain_s", [0, 10])
 def test__scale_down_and_up__while_stopping__the_member_comes_back(drain_s: float) -> None:
     story = Story(replace(RULES, drain_s=drain_s)).serving(1, 2)
-    story.feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 1))).feed(
-        AgentSpecChanged(configured_fingerprints=by_name("f1", 2))
-    )
+    story.feed(AgentSpecChanged(by_name("f1", 1))).feed(AgentSpecChanged(by_name("f1", 2)))
     assert story.exited(2).states == [SERVING, STARTING]
 
 
 def test__scale_down_and_up__stopped_by_hand_meanwhile__stays_stopped() -> None:
-    story = (
-        Story()
-        .serving(1, 2)
-        .feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 1)))
-        .feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 2)))
-    )
+    story = Story().serving(1, 2).feed(AgentSpecChanged(by_name("f1", 1))).feed(AgentSpecChanged(by_name("f1", 2)))
     assert story.fact(2, StopRequested(reason="by hand")).exited(2).states == [SERVING, STOPPED]
 
 
 def test__scale_down_and_up__late_facts_of_the_old_process__are_dropped() -> None:
-    story = Story().serving(1, 2).feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 1))).exited(2)
-    story.feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 2))).serving(2)
+    story = Story().serving(1, 2).feed(AgentSpecChanged(by_name("f1", 1))).exited(2)
+    story.feed(AgentSpecChanged(by_name("f1", 2))).serving(2)
     story.fact(2, ProcessExited(incarnation=1, reason="late"))
     assert story.states == [SERVING, SERVING]
     assert story.group.members["W/2"].restarts == 0
 
 
 def test__scale_down_and_up__member_that_waits_for_its_start__keeps_its_last_incarnation() -> None:
-    story = Story().serving(1, 2).feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 1))).exited(2)
+    story = Story().serving(1, 2).feed(AgentSpecChanged(by_name("f1", 1))).exited(2)
     story.feed(AgentStartRequested(can_start_members=False, is_fresh_launch=False))
-    story.feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 2)))
+    story.feed(AgentSpecChanged(by_name("f1", 2)))
     assert (story.member(2).state, story.member(2).incarnation) == (PENDING, 1)
 
 
 def test__scale_up__gave_up__new_members_start() -> None:
-    story = Story(FRAGILE).serving(1, 2).exited(1, 2).feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 3)))
+    story = Story(FRAGILE).serving(1, 2).exited(1, 2).feed(AgentSpecChanged(by_name("f1", 3)))
     assert (story.group.phase, story.states[2]) == (AgentPhase.RUNNING, STARTING)
 
 
 def test__scale_up__done__nothing_waits() -> None:
     rules = replace(RULES, restart=RestartType.TEMPORARY, auto_shutdown=AutoShutdown.ANY_SIGNIFICANT)
-    story = Story(rules).serving(1, 2).exited(1, 2).feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 3)))
+    story = Story(rules).serving(1, 2).exited(1, 2).feed(AgentSpecChanged(by_name("f1", 3)))
     assert (story.group.phase, story.states) == (AgentPhase.DONE, [STOPPED] * 3)
 
 
@@ -316,7 +310,7 @@ def test__scale_up__done__nothing_waits() -> None:
 def test__clock__moves_only_the_members_that_are_due() -> None:
     story = Story(members=1).spawned(1)
     before = story.group
-    assert group.find_next_agent_deadline(before) == story.now + 8.0
+    assert before.next_deadline == story.now + 8.0
     assert story.feed(DeadlineCheckDue(), after_s=7.9).group == before
     assert story.feed(DeadlineCheckDue(), after_s=0.1).states == [STOPPING]
 
@@ -342,7 +336,7 @@ def test__resume__stopping__is_asked_again(deadline_s: float, end: type[Effect])
 
 def test__resume__draining__is_watched_again() -> None:
     story = Story(replace(RULES, drain_s=10)).serving(1, 2).fact(1, StopRequested()).resume(1, 2)
-    assert (story.states, story.of(WatchForIdleProcess)) == ([DRAINING, SERVING], ["W/1"])
+    assert (story.states, story.of(WatchIdle)) == ([DRAINING, SERVING], ["W/1"])
 
 
 def test__resume__died_while_spawning__counts_as_a_failed_start() -> None:
@@ -364,7 +358,7 @@ def test__resume__degraded__is_made_undiscoverable_and_checked() -> None:
 
 def test__resume__foreign_of_another_user__is_checked_again() -> None:
     story = Story(members=1).fact(
-        1, ForeignProcessFound(incarnation=1, process=None, port=5161, process_description="somebody")
+        1, ForeignProcessFound(incarnation=1, process=None, port=5161, description="somebody")
     )
     story.health(Health.SERVING, 1).resume()
     assert (story.states, story.of(StartProbe), story.of(SpawnProcess)) == ([SERVING], ["W/1"], [])

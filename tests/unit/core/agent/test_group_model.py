@@ -13,8 +13,8 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from support.agent_story import create_agent_state
 from support.profiles import examples
 
-from quaestor_actors.core.agent import adoption, group, rolling
-from quaestor_actors.core.agent.adoption import TaggedMemberProcess
+from quaestor_actors.core.agent import adoption, replacing
+from quaestor_actors.core.agent.adoption import FoundProcess
 from quaestor_actors.core.agent.state import (
     AgentRestartRequested,
     AgentSpecChanged,
@@ -23,10 +23,12 @@ from quaestor_actors.core.agent.state import (
     AgentStopRequested,
     DeadlineCheckDue,
     Event,
-    MemberEventReported,
     MemberStartsAllowed,
     RestartMember,
+    ToMember,
 )
+from quaestor_actors.core.agent.supervision import decide_agent, resume_agent
+from quaestor_actors.core.agent.trial import CONFIGURATION_CHANGED_REASON
 from quaestor_actors.core.member.state import (
     LIVE_STATES,
     DeregisterMember,
@@ -35,6 +37,7 @@ from quaestor_actors.core.member.state import (
     Health,
     HealthReported,
     KillProcess,
+    Member,
     MemberEvent,
     MemberRules,
     MemoryMeasured,
@@ -49,17 +52,17 @@ from quaestor_actors.core.member.state import (
     StartRequested,
     StopProbe,
     StopRequested,
-    SupervisedMember,
     TerminateProcess,
-    WatchForIdleProcess,
-    strip_successor_suffix,
+    WatchIdle,
+    to_member_id,
     to_successor_id,
 )
+from quaestor_actors.core.member_name import list_member_names
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy
 from quaestor_actors.core.states import AgentPhase, MemberState
 
-NAMES = group.list_member_names("W", 4)
+NAMES = list_member_names("W", 4)
 names = st.sampled_from(NAMES)
 PORT, ROUNDS = 5161, 60
 WAITING = {*LIVE_STATES, MemberState.BACKING_OFF} - {MemberState.SERVING}
@@ -102,7 +105,7 @@ class GroupMachine(RuleBasedStateMachine):
         self.configured = configured
         self.good = configured
         """The last specification that has passed its trial."""
-        self.reconfiguration = AgentSpecChanged(configured_fingerprints=configured)
+        self.reconfiguration = AgentSpecChanged(configured)
         self.gate_open = gate_open
         self.pids, self.changes = 1000, 0
         # The cluster's processes by member, each with its incarnation; the processes that got a signal; the foreign
@@ -115,7 +118,7 @@ class GroupMachine(RuleBasedStateMachine):
         self.idle_watched: set[tuple[str, int]] = set()
         self.stopped_by_hand: set[str] = set()
         self.restarts: list[float] = []
-        self.history: list[MemberEventReported] = []
+        self.history: list[ToMember] = []
         self.dies_after: int | None = None
         self.group = create_agent_state(configured)
         self.feed(AgentStartRequested(can_start_members=gate_open))
@@ -126,7 +129,7 @@ class GroupMachine(RuleBasedStateMachine):
     def feed(self, *events: Event) -> None:
         """Decide, write the state, and perform the effects; or die in between."""
         before = self.group
-        self.group, effects = group.apply_agent_events(before, events, self.now, self.kept_by, self.draw)
+        self.group, effects = decide_agent(before, events, self.now, self.kept_by, self.draw)
         self.watch_step(before, self.group)
         after, self.dies_after = self.dies_after, None
         self.perform(effects[:after])
@@ -149,7 +152,7 @@ class GroupMachine(RuleBasedStateMachine):
                     self.registered.add((effect.member_id, effect.incarnation))
                 case DeregisterMember():
                     self.registered.discard((effect.member_id, effect.incarnation))
-                case WatchForIdleProcess():
+                case WatchIdle():
                     self.idle_watched.add((effect.member_id, effect.incarnation))
                 case PromoteSuccessor():
                     self.processes_switch(effect.member_id)
@@ -171,34 +174,26 @@ class GroupMachine(RuleBasedStateMachine):
         again = WAITING | {MemberState.PENDING}
         kept = [(name, old, after.members[name]) for name, old in before.members.items() if name in after.members]
         failed = [
-            name
-            for name, old, new in kept
-            if new.consecutive_failures > old.consecutive_failures and new.state in again and new.should_run
+            name for name, old, new in kept if new.failures > old.failures and new.state in again and new.should_run
         ]
-        failed = [name for name in failed if not before.trial.is_process_running_new_spec(before.members[name])]
+        failed = [name for name in failed if not before.trial.tries(before.members[name])]
         alone = self.kept_by.strategy is Strategy.ONE_FOR_ONE
-        counted = failed if alone else [name for name in failed if name not in before.held_members][:1]
+        counted = failed if alone else [name for name in failed if name not in before.held][:1]
         self.restarts += [self.now for _ in counted]
         going = [new for _, old, new in kept if old.state is MemberState.SERVING and new.state in GOING]
         well = [each for each in going if each.health in {None, Health.SERVING}]
-        on_purpose = [
-            each for each in well if each.reason.startswith((rolling.CONFIGURATION_CHANGED_REASON, "recycled: "))
-        ]
+        on_purpose = [each for each in well if each.reason.startswith((CONFIGURATION_CHANGED_REASON, "recycled: "))]
         away = [
-            n
-            for n, m in after.members.items()
-            if n in after.configured_fingerprints and m.state in rolling.UNAVAILABLE_STATES
+            n for n, m in after.members.items() if n in after.configured and m.state in replacing.UNAVAILABLE_STATES
         ]
         assert not on_purpose or len(away) <= self.kept_by.max_unavailable
-        changed = [each for each in on_purpose if each.reason.startswith(rolling.CONFIGURATION_CHANGED_REASON)]
+        changed = [each for each in on_purpose if each.reason.startswith(CONFIGURATION_CHANGED_REASON)]
         assert not (changed and self.kept_by.max_surge), "ended before its successor served"
 
     def take_over(self) -> None:
         """Replace the supervisor as its actor does: adopt, resume, apply the configuration, register."""
         found = [
-            TaggedMemberProcess(
-                member_id=strip_successor_suffix(name), incarnation=incarnation, port=PORT, process=process
-            )
+            FoundProcess(member_id=to_member_id(name), incarnation=incarnation, port=PORT, process=process)
             for name, (incarnation, process) in self.live.items()
         ]
         self.unanswered.clear()
@@ -209,19 +204,19 @@ class GroupMachine(RuleBasedStateMachine):
         plan = adoption.plan_adoption(
             self.group,
             self.configured,
-            alive_members=alive,
-            found_processes=found,
+            alive=alive,
+            found=found,
             now=self.now,
             rules=self.kept_by,
-            change=change,
+            trial=change,
         )
-        assert not plan.duplicate_processes
-        alive = [each.member_id for each in plan.agent_state.all_processes if each.process in everybody]
-        owners = {each.process: each.member_id for each in plan.agent_state.all_processes}
+        assert not plan.duplicates
+        alive = [each.member_id for each in plan.state.all_processes if each.process in everybody]
+        owners = {each.process: each.member_id for each in plan.state.all_processes}
         self.live = {owners.get(process, name): (number, process) for name, (number, process) in self.live.items()}
         self.asked.clear()
-        before = plan.agent_state
-        self.group, effects = group.resume_agent_state(before, alive, self.now, self.kept_by, self.draw)
+        before = plan.state
+        self.group, effects = resume_agent(before, alive, self.now, self.kept_by, self.draw)
         self.watch_step(before, self.group)
         self.perform(effects)
         serving = [each for each in self.group.all_processes if each.state is MemberState.SERVING]
@@ -229,7 +224,7 @@ class GroupMachine(RuleBasedStateMachine):
         self.feed(self.reconfiguration, AgentStartRequested(is_fresh_launch=False, can_start_members=self.gate_open))
 
     def fact(self, name: str, fact: MemberEvent) -> None:
-        self.history.append(MemberEventReported(member_id=name, fact=fact))
+        self.history.append(ToMember(name, fact))
         self.feed(self.history[-1])
 
     @rule(after=st.integers(0, 4))
@@ -262,9 +257,7 @@ class GroupMachine(RuleBasedStateMachine):
             process = self.strangers[name] if self.strangers[name].pid % 2 else None
             self.fact(
                 name,
-                ForeignProcessFound(
-                    incarnation=incarnation, process=process, port=PORT, process_description="somebody"
-                ),
+                ForeignProcessFound(incarnation=incarnation, process=process, port=PORT, description="somebody"),
             )
         elif answer == "failed":
             del self.live[name]
@@ -295,7 +288,7 @@ class GroupMachine(RuleBasedStateMachine):
             data.draw(st.lists(st.sampled_from(answered), unique=True, min_size=1), label="ending") if answered else []
         )
         ends = {n: ProcessExited(incarnation=self.ends(n), reason="exited", is_normal=normal) for n in ending}
-        told = [MemberEventReported(member_id=name, fact=fact) for name, fact in ends.items()]
+        told = [ToMember(name, fact) for name, fact in ends.items()]
         self.history += told
         self.feed(*told)
 
@@ -305,11 +298,11 @@ class GroupMachine(RuleBasedStateMachine):
         if process and user and user.process == process:
             self.fact(name, ProcessExited(incarnation=user.incarnation, reason="ended"))
 
-    def checkable(self) -> list[SupervisedMember]:
-        up = [each for each in self.group.all_processes if each.process is not None or each.has_foreign_process]
+    def checkable(self) -> list[Member]:
+        up = [each for each in self.group.all_processes if each.process is not None or each.foreign]
         return up if self.kept_by.has_health_check else []
 
-    def check(self, each: SupervisedMember, health: Health) -> None:
+    def check(self, each: Member, health: Health) -> None:
         fact = HealthReported(incarnation=each.incarnation, health=health, detail="checked")
         self.fact(each.member_id, fact)
 
@@ -323,7 +316,7 @@ class GroupMachine(RuleBasedStateMachine):
         if each := self.group.members.get(name):
             before, dies = self.group, self.dies_after is not None
             late = HealthReported(incarnation=each.incarnation - age, health=health, detail="late")
-            self.feed(MemberEventReported(member_id=name, fact=late))
+            self.feed(ToMember(name, late))
             assert dies or self.group == before
 
     @precondition(lambda self: self.history)
@@ -363,14 +356,14 @@ class GroupMachine(RuleBasedStateMachine):
     def start_by_hand(self, name: str, restart: bool) -> None:  # noqa: FBT001 - by name
         if self.group.phase is not AgentPhase.STOPPING:
             self.stopped_by_hand.discard(name)
-        fact = MemberEventReported(member_id=name, fact=StartRequested(reason="by hand"))
+        fact = ToMember(name, StartRequested(reason="by hand"))
         self.feed(RestartMember(member_id=name, reason="by hand") if restart else fact)
 
     @rule(name=names, force=st.booleans())
     def stop_by_hand(self, name: str, force: bool) -> None:  # noqa: FBT001 - by name
-        if name in self.group.configured_fingerprints:
+        if name in self.group.configured:
             self.stopped_by_hand.add(name)
-        self.feed(MemberEventReported(member_id=name, fact=StopRequested(reason="by hand", force=force)))
+        self.feed(ToMember(name, StopRequested(reason="by hand", force=force)))
 
     @rule(
         configured=specifications,
@@ -382,20 +375,20 @@ class GroupMachine(RuleBasedStateMachine):
         self, *, configured: dict[str, str], is_on_trial: bool, most: int | None, has_new_check: bool = False
     ) -> None:
         # A member that comes back into the configuration starts.
-        self.stopped_by_hand &= set(self.good if is_on_trial else configured) & set(self.group.configured_fingerprints)
+        self.stopped_by_hand &= set(self.good if is_on_trial else configured) & set(self.group.configured)
         self.configured = configured
         self.changes += 1
         if is_on_trial:
             self.reconfiguration = AgentSpecChanged(
-                configured_fingerprints=configured,
+                configured,
                 change_number=self.changes,
-                last_good_fingerprints=self.good,
+                last_good=self.good,
                 max_members=most,
                 has_new_health_check=has_new_check,
             )
         else:
             self.good = configured
-            self.reconfiguration = AgentSpecChanged(configured_fingerprints=configured)
+            self.reconfiguration = AgentSpecChanged(configured)
         self.feed(self.reconfiguration)
 
     @rule()
@@ -422,7 +415,7 @@ class GroupMachine(RuleBasedStateMachine):
     @invariant()
     def starting_stays_within_its_limit(self) -> None:
         # A changed health check is tried on a process that has started long ago.
-        tried = [each for each in self.group.successors.values() if each.has_foreign_process]
+        tried = [each for each in self.group.successors.values() if each.foreign]
         starting = [
             each for each in self.group.all_processes if each.state is MemberState.STARTING and each not in tried
         ]
@@ -438,10 +431,10 @@ class GroupMachine(RuleBasedStateMachine):
     def every_waiting_state_has_a_deadline(self) -> None:
         for each in self.group.all_processes:
             name = each.member_id
-            assert each.state not in WAITING or each.state_deadline is not None
+            assert each.state not in WAITING or each.deadline is not None
             if each.state is MemberState.PENDING and self.group.phase is AgentPhase.RUNNING:
                 ahead = [other for other in self.group.all_processes if other.member_id != name]
-                assert any(other.state_deadline is not None for other in ahead), "it waits for nobody"
+                assert any(other.deadline is not None for other in ahead), "it waits for nobody"
             assert each.state is not MemberState.PENDING or self.group.phase in {AgentPhase.RUNNING, AgentPhase.WAITING}
 
     @invariant()
@@ -497,14 +490,12 @@ class GroupMachine(RuleBasedStateMachine):
             return False
         # A member that was given up is away, so others may have to wait for their replacement.
         is_whole = all(each.state is MemberState.SERVING for each in known.values())
-        return not is_whole or all(
-            each.has_foreign_process or each.fingerprint == self.configured[n] for n, each in known.items()
-        )
+        return not is_whole or all(each.foreign or each.fingerprint == self.configured[n] for n, each in known.items())
 
     def change_ends(self) -> None:
         """Wait for the verdict on a change, as the launcher does, and commit it or go back."""
-        self.comes_to(lambda: bool(self.group.trial.change_stop_reason))
-        goes_back = self.group.trial.change_stop_reason or self.reconfiguration.max_members is not None
+        self.comes_to(lambda: bool(self.group.trial.stop_reason))
+        goes_back = self.group.trial.stop_reason or self.reconfiguration.max_members is not None
         self.reconfigure(configured=self.good if goes_back else self.configured, is_on_trial=False, most=None)
 
     def teardown(self) -> None:
@@ -516,9 +507,9 @@ class GroupMachine(RuleBasedStateMachine):
         self.change_ends()
         assert self.comes_to(self.is_settled), self.group
         self.feed(AgentStopRequested(reason="cluster stop"))
-        assert self.comes_to(lambda: group.are_all_members_stopped(self.group)), self.group
+        assert self.comes_to(lambda: self.group.is_at_rest), self.group
         assert not self.live
-        assert group.find_next_agent_deadline(self.group) is None
+        assert self.group.next_deadline is None
 
 
 TestGroup = GroupMachine.TestCase

@@ -50,7 +50,7 @@ def test__fingerprint__is_the_one_that_state_files_hold(agent: AgentSpec, record
 
 def test__new_field__changes_the_fingerprint_only_where_it_is_set(monkeypatch: pytest.MonkeyPatch) -> None:
     spec = build_launch_spec(PLAIN, 1)
-    monkeypatch.setattr(launch, "_FIELDS_HASHED_WITHOUT_THEIR_NAME", frozenset())
+    monkeypatch.setattr(launch, "_HASHED_WITHOUT_NAME", frozenset())
     with_release = replace(spec, release="/srv/1")
     assert spec.fingerprint == "d946c80fe0d779e1427f4fb9117988af"
     assert with_release.fingerprint != spec.fingerprint

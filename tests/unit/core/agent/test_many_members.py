@@ -9,9 +9,7 @@ import pytest
 from support.agent_story import RULES, AgentStory
 
 from quaestor_actors.core.agent import start_slots
-from quaestor_actors.core.agent.events import list_state_change_events
-from quaestor_actors.core.agent.group import are_all_members_stopped, find_next_agent_deadline
-from quaestor_actors.core.agent.restart_kind import list_restarts
+from quaestor_actors.core.agent.events import list_events, list_restarts
 from quaestor_actors.core.agent.state import AgentStopRequested
 from quaestor_actors.core.member.state import ProcessExited
 from quaestor_actors.core.states import MemberState
@@ -31,11 +29,10 @@ def count_calls(members: int, *, is_stopping: bool) -> int:
     for step in steps:
         before = story.group
         step()
-        assert list_state_change_events(before, story.group, agent="Worker", at=0) or step is steps[2]
+        assert list_events(before, story.group, agent="Worker", at=0) or step is steps[2]
         list_restarts(before, story.group)
         build_agent_report(story.group)
-        find_next_agent_deadline(story.group)
-        are_all_members_stopped(story.group)
+        _ = story.group.next_deadline, story.group.is_at_rest
         start_slots.list_start_times(story.group)
         start_slots.is_waiting_for_slot(story.group)
         # The first queries visit all members.

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 from support.agent_story import RULES, AgentStory
 
-from quaestor_actors.core.agent.group import resume_agent_state
 from quaestor_actors.core.agent.state import AgentSpecChanged
+from quaestor_actors.core.agent.supervision import resume_agent
 from quaestor_actors.core.agent.trial import TrialStage
 from quaestor_actors.core.member.state import ProcessExited, SpawnProcess, TerminateProcess
 from quaestor_actors.core.restart import RestartType
@@ -16,11 +16,11 @@ from quaestor_actors.core.spec import Condition
 from quaestor_actors.core.tree.cluster_agents import build_agent_report
 
 OLD, NEW = {"W/1": "f1"}, {"W/1": "new"}
-BACK = AgentSpecChanged(configured_fingerprints=OLD)
+BACK = AgentSpecChanged(OLD)
 
 
 def change(number=1, stage=TrialStage.PROVE):
-    return AgentSpecChanged(configured_fingerprints=NEW, change_number=number, last_good_fingerprints=OLD, stage=stage)
+    return AgentSpecChanged(NEW, change_number=number, last_good=OLD, stage=stage)
 
 
 class Step(AgentStory):
@@ -90,8 +90,8 @@ def test__run_under_way__is_interrupted_neither_by_a_change_nor_by_going_back():
 
 def test__exit_code_is_lost__the_step_runs_again():
     story = Step().ends().feed(change()).spawned(1)
-    group, effects = resume_agent_state(story.group, [], story.now, story.rules, 0.5)
-    assert (group.trial.change_stop_reason, effects[-1]) == ("", SpawnProcess(member_id="W/1", incarnation=3))
+    group, effects = resume_agent(story.group, [], story.now, story.rules, 0.5)
+    assert (group.trial.stop_reason, effects[-1]) == ("", SpawnProcess(member_id="W/1", incarnation=3))
     story.fact(1, ProcessExited(incarnation=2, reason="ended"))
     assert (story.report.change_stopped, story.of(SpawnProcess)) == ("", ["W/1"])
 

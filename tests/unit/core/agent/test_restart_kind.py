@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.agent.restart_kind import RestartKind, classify_restart, list_restarts
+from quaestor_actors.core.agent.events import RestartKind, classify_restart, list_restarts
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.member import lifecycle
 from quaestor_actors.core.member.state import (
     DeadlinePassed,
     Health,
     HealthReported,
+    Member,
     MemberEvent,
     MemberRules,
     ProcessExited,
@@ -20,7 +21,6 @@ from quaestor_actors.core.member.state import (
     StartAdmitted,
     StartRequested,
     StopRequested,
-    SupervisedMember,
 )
 from quaestor_actors.core.process_id import ProcessId
 
@@ -32,7 +32,7 @@ ENDS = ProcessExited(incarnation=1, reason="exited with code 1")
 
 def kinds(*facts: MemberEvent) -> list[RestartKind]:
     """Return the restarts that are counted after these facts."""
-    member, found = SupervisedMember(member_id="W/1"), []
+    member, found = Member(member_id="W/1"), []
     for fact in facts:
         before = member
         member, _ = lifecycle.decide_member(member, fact, 100.0 * isinstance(fact, DeadlinePassed), RULES, 0.5)
@@ -79,21 +79,19 @@ def test__given_up__is_not_counted() -> None:
     again = (StartAdmitted(), SpawnFailed(incarnation=1, reason="x"), StartAdmitted(), StartRequested())
     failed = (StartAdmitted(), SpawnFailed(incarnation=2, reason="x"))
     assert kinds(*again[:2], StartRequested(), *failed[:1], failed[1]) == [RestartKind.START_FAILED] * 2
-    member, _ = lifecycle.decide_member(
-        SupervisedMember(member_id="W/1", failed_starts=1), StartAdmitted(), 0.0, RULES, 0.5
-    )
+    member, _ = lifecycle.decide_member(Member(member_id="W/1", failed_starts=1), StartAdmitted(), 0.0, RULES, 0.5)
     after, _ = lifecycle.decide_member(member, SpawnFailed(incarnation=1, reason="x"), 0.0, RULES, 0.5)
     assert classify_restart(member, after) is None
 
 
 def test__in_one_step__end_and_next_start_count_once() -> None:
-    before = SupervisedMember(member_id="W/1")
+    before = Member(member_id="W/1")
     for fact in (*STARTED, SERVES):
         before, _ = lifecycle.decide_member(before, fact, 0.0, RULES, 0.5)
     after, _ = lifecycle.decide_member(before, ENDS, 0.0, RULES, 0.5)
     after, _ = lifecycle.decide_member(after, StartAdmitted(), 0.0, RULES, 0.5)
     groups = (
         AgentState(members={"W/1": before}),
-        AgentState(members={"W/1": after, "W/2": SupervisedMember(member_id="W/2")}),
+        AgentState(members={"W/1": after, "W/2": Member(member_id="W/2")}),
     )
     assert list_restarts(*groups) == [("W/1", RestartKind.EXITED)]

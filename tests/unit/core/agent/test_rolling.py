@@ -35,7 +35,7 @@ from quaestor_actors.core.member.state import (
     StopProbe,
     StopRequested,
     TerminateProcess,
-    WatchForIdleProcess,
+    WatchIdle,
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.states import MemberState
@@ -49,14 +49,14 @@ def draining() -> Story:
 
 def test__drain__stop_of_a_serving_member__waits_for_its_requests() -> None:
     story = draining()
-    assert (story.states, story.member().state_deadline) == ([DRAINING], 110.0)
-    assert story.kinds == [DeregisterMember, StopProbe, WatchForIdleProcess]
+    assert (story.states, story.member().deadline) == ([DRAINING], 110.0)
+    assert story.kinds == [DeregisterMember, StopProbe, WatchIdle]
 
 
 def test__drain__idle__is_asked_to_end() -> None:
     story = draining().idle()
     assert (story.states, story.kinds) == ([STOPPING], [TerminateProcess])
-    assert story.member().state_deadline == story.now + 45.0
+    assert story.member().deadline == story.now + 45.0
 
 
 def test__drain__idle_of_an_older_incarnation__goes_on_draining() -> None:
@@ -71,12 +71,12 @@ def test__drain__deadline__is_asked_to_end_and_says_what_still_ran() -> None:
 
 def test__drain__exit__is_stopped() -> None:
     story = draining().exited()
-    assert (story.states, story.member().state_deadline) == ([STOPPED], None)
+    assert (story.states, story.member().deadline) == ([STOPPED], None)
 
 
 def test__drain__exit_while_replaced__starts_the_next() -> None:
     story = Story(DRAINED).fact(1, ReplaceRequested(reason="recycled")).exited()
-    assert (story.states, story.member().consecutive_failures, story.member().reason) == ([STARTING], 0, "recycled")
+    assert (story.states, story.member().failures, story.member().reason) == ([STARTING], 0, "recycled")
 
 
 def test__drain__force__kills() -> None:
@@ -120,7 +120,7 @@ def test__recycling__age__varies_by_a_tenth(draw: float) -> None:
     member = Story(replace(RULES, recycling_interval_s=1000), draw=draw).member()
     assert member.recycle_at is not None
     assert abs(member.recycle_at - 1100) <= 1000 * RECYCLING_JITTER
-    assert member.recycle_at == member.state_deadline
+    assert member.recycle_at == member.deadline
 
 
 def test__recycling__age__members_that_started_together_are_not_old_together() -> None:
@@ -130,7 +130,7 @@ def test__recycling__age__members_that_started_together_are_not_old_together() -
 
 def test__recycling__old_enough__is_due_and_goes_on_serving_until_idle() -> None:
     story = Story(replace(RULES, recycling_interval_s=7200)).time(8000)
-    assert (story.states, story.kinds) == ([SERVING], [WatchForIdleProcess])
+    assert (story.states, story.kinds) == ([SERVING], [WatchIdle])
     assert story.member().due == "it is older than 2 h"
 
 
@@ -157,20 +157,20 @@ def test__recycling__switched_off__is_due_no_longer(state: MemberState) -> None:
     if state is DEGRADED:
         story.health(Health.UNREACHABLE)
     story.rules = RULES
-    story.feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 1))).health(Health.SERVING).time(1000)
-    assert (story.member().due, story.member().recycle_at, story.member().state_deadline) == (None, None, None)
+    story.feed(AgentSpecChanged(by_name("f1", 1))).health(Health.SERVING).time(1000)
+    assert (story.member().due, story.member().recycle_at, story.member().deadline) == (None, None, None)
 
 
 def test__recycling__shorter_interval__counts_from_the_time_it_serves() -> None:
     story = Story()
     story.rules = replace(RULES, recycling_interval_s=10)
-    story.feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 1)), after_s=1000).time(0)
+    story.feed(AgentSpecChanged(by_name("f1", 1)), after_s=1000).time(0)
     assert story.member().due is not None
 
 
 def test__recycling__foreign_process__is_never_due() -> None:
     story = Story(replace(LARGE, recycling_interval_s=60)).exited()
-    story.fact(1, ForeignProcessFound(incarnation=2, process=None, port=5161, process_description="somebody")).health(
+    story.fact(1, ForeignProcessFound(incarnation=2, process=None, port=5161, description="somebody")).health(
         Health.SERVING
     )
     assert story.large(1).time(1000).member().due is None
@@ -181,11 +181,11 @@ def test__recycling__foreign_process__is_never_due() -> None:
 
 def test__recycling__idle_only__is_replaced_and_says_why() -> None:
     story = Story(LARGE).large(1)
-    assert (story.states, story.kinds) == ([SERVING], [WatchForIdleProcess])
+    assert (story.states, story.kinds) == ([SERVING], [WatchIdle])
     story.idle()
     assert (story.states, story.kinds) == ([STOPPING], [DeregisterMember, StopProbe, TerminateProcess])
     assert story.exited().member().reason == "recycled: it uses 612 MB of memory, limit 500"
-    assert (story.states, story.member().consecutive_failures) == ([STARTING], 0)
+    assert (story.states, story.member().failures) == ([STARTING], 0)
 
 
 def test__recycling__idle_but_not_due__goes_on_serving() -> None:
@@ -193,7 +193,7 @@ def test__recycling__idle_but_not_due__goes_on_serving() -> None:
 
 
 def test__recycling__watched_for_idleness__is_not_watched_twice() -> None:
-    assert WatchForIdleProcess not in Story(LARGE).large(1).large(1).kinds
+    assert WatchIdle not in Story(LARGE).large(1).large(1).kinds
 
 
 def test__recycling__max_unavailable__the_next_goes_when_the_replacement_serves() -> None:
@@ -201,7 +201,7 @@ def test__recycling__max_unavailable__the_next_goes_when_the_replacement_serves(
     assert story.idle(2).states == [STOPPING, SERVING, SERVING]
     assert story.exited(1).idle(3).states == [STARTING, SERVING, SERVING]
     story.serving(1)
-    assert story.kinds.count(WatchForIdleProcess) == 2
+    assert story.kinds.count(WatchIdle) == 2
     assert story.idle(2).states == [SERVING, STOPPING, SERVING]
 
 
@@ -213,7 +213,7 @@ def test__recycling__max_unavailable_two__two_go_at_once() -> None:
 def test__recycling__another_one_is_away_unexpectedly__waits() -> None:
     story = Story(LARGE, members=2).large(1).exited(2)
     assert story.idle(1).states == [SERVING, STARTING]
-    assert WatchForIdleProcess in story.serving(2).kinds
+    assert WatchIdle in story.serving(2).kinds
 
 
 def test__recycling__another_one_was_stopped_by_hand__does_not_wait_for_it() -> None:
@@ -225,32 +225,30 @@ def test__recycling__another_one_was_stopped_by_hand__does_not_wait_for_it() -> 
 
 
 def test__changed__serving_members__are_replaced_one_by_one() -> None:
-    story = Story(members=3).feed(AgentSpecChanged(configured_fingerprints=by_name("f2", 3)))
+    story = Story(members=3).feed(AgentSpecChanged(by_name("f2", 3)))
     for number in (1, 2, 3):
         assert [state is STOPPING for state in story.states] == [number == n for n in (1, 2, 3)]
         assert story.member(number).reason == "its configuration changed"
         story.exited(number).serving(number)
     assert story.states == [SERVING] * 3
     assert {member.fingerprint for member in story.group.members.values()} == {"f2"}
-    assert [member.consecutive_failures for member in story.group.members.values()] == [0, 0, 0]
+    assert [member.failures for member in story.group.members.values()] == [0, 0, 0]
 
 
 def test__changed__max_unavailable_two__two_by_two() -> None:
-    story = Story(replace(RULES, max_unavailable=2), members=3).feed(
-        AgentSpecChanged(configured_fingerprints=by_name("f2", 3))
-    )
+    story = Story(replace(RULES, max_unavailable=2), members=3).feed(AgentSpecChanged(by_name("f2", 3)))
     assert story.states == [STOPPING, STOPPING, SERVING]
 
 
 def test__changed__only_one_member__touches_no_other() -> None:
-    story = Story(members=2).feed(AgentSpecChanged(configured_fingerprints={"W/1": "f1", "W/2": "f2"}))
+    story = Story(members=2).feed(AgentSpecChanged({"W/1": "f1", "W/2": "f2"}))
     assert story.states == [SERVING, STOPPING]
 
 
 def test__changed__nothing__touches_nobody() -> None:
     story = Story(members=2)
     before = story.group
-    assert story.feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 2))).group == before
+    assert story.feed(AgentSpecChanged(by_name("f1", 2))).group == before
     assert story.effects == ()
 
 
@@ -259,7 +257,7 @@ def test__changed__members_that_do_not_serve__go_at_once(verdict: Health | None)
     story = Story(members=3)
     for number in (1, 2):
         _ = story.health(verdict, number) if verdict else story.exited(number).spawned(number)
-    assert story.feed(AgentSpecChanged(configured_fingerprints=by_name("f2", 3))).states == [
+    assert story.feed(AgentSpecChanged(by_name("f2", 3))).states == [
         STOPPING,
         STOPPING,
         SERVING,
@@ -267,7 +265,7 @@ def test__changed__members_that_do_not_serve__go_at_once(verdict: Health | None)
 
 
 def test__changed__while_spawning__goes_as_soon_as_it_is_known() -> None:
-    story = Story().exited().feed(AgentSpecChanged(configured_fingerprints=by_name("f2", 1)))
+    story = Story().exited().feed(AgentSpecChanged(by_name("f2", 1)))
     assert story.states == [STARTING]
     assert story.spawned(1).states == [STOPPING]
     assert story.exited().member().fingerprint == "f2"
@@ -276,29 +274,29 @@ def test__changed__while_spawning__goes_as_soon_as_it_is_known() -> None:
 def test__changed__backing_off__starts_at_once() -> None:
     story = Story().exited().serving(1).exited()
     assert story.states == [BACKING_OFF]
-    assert story.feed(AgentSpecChanged(configured_fingerprints=by_name("f2", 1))).states == [STARTING]
+    assert story.feed(AgentSpecChanged(by_name("f2", 1))).states == [STARTING]
 
 
 def test__changed__given_up__starts_at_once_and_afresh() -> None:
     story = Story(replace(RULES, startup_retries=1)).exited()
     story.fact(1, SpawnFailed(incarnation=2, reason="no such file"))
     assert story.states == [MemberState.FAILED]
-    story.feed(AgentSpecChanged(configured_fingerprints=by_name("f2", 1)))
-    assert (story.states, story.member().consecutive_failures) == ([STARTING], 0)
+    story.feed(AgentSpecChanged(by_name("f2", 1)))
+    assert (story.states, story.member().failures) == ([STARTING], 0)
 
 
 def test__changed__stopped_by_hand__stays_stopped() -> None:
-    story = Story().fact(1, StopRequested()).exited().feed(AgentSpecChanged(configured_fingerprints=by_name("f2", 1)))
+    story = Story().fact(1, StopRequested()).exited().feed(AgentSpecChanged(by_name("f2", 1)))
     assert story.states == [STOPPED]
 
 
 def test__changed__foreign_process__is_kept() -> None:
     story = Story().exited()
     process = ProcessId(pid=77, start_ticks=1)
-    story.fact(
-        1, ForeignProcessFound(incarnation=2, process=process, port=5161, process_description="somebody")
-    ).health(Health.SERVING)
-    assert story.feed(AgentSpecChanged(configured_fingerprints=by_name("f2", 1))).states == [SERVING]
+    story.fact(1, ForeignProcessFound(incarnation=2, process=process, port=5161, description="somebody")).health(
+        Health.SERVING
+    )
+    assert story.feed(AgentSpecChanged(by_name("f2", 1))).states == [SERVING]
 
 
 def test__restart_by_hand__serving__is_replaced_whatever_else_is_away() -> None:

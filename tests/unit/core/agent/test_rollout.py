@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from support.agent_story import RULES, SERVING, STARTING, STOPPED, STOPPING, Story
 
-from quaestor_actors.core.agent.events import list_state_change_events
+from quaestor_actors.core.agent.events import list_events
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import AgentSpecChanged, AgentStopRequested, RollingRestartRequested
 from quaestor_actors.core.member.state import DrainRequested, Health, SpawnFailed, StopRequested
@@ -33,11 +33,7 @@ def begun(*, members: int = 3) -> Story:
 def news(story: Story, *events: RollingRestartRequested) -> list[str]:
     before = story.group
     story.feed(*events)
-    return [
-        event.reason
-        for event in list_state_change_events(before, story.group, agent="W", at=0.0)
-        if event.subject == "W"
-    ]
+    return [event.reason for event in list_events(before, story.group, agent="W", at=0.0) if event.subject == "W"]
 
 
 def test__members__go_one_by_one_when_the_replacement_serves() -> None:
@@ -49,13 +45,13 @@ def test__members__go_one_by_one_when_the_replacement_serves() -> None:
         story.serving(number)
     assert story.states == [SERVING] * 3
     assert [member.incarnation for member in story.group.members.values()] == [2, 2, 2]
-    assert story.group.rollout == Rollout(rolling_restart_count=1)
+    assert story.group.rollout == Rollout(number=1)
 
 
 def test__only_those_that_were_named__go() -> None:
     story = rolling(Story(members=3), 2)
     assert story.states == [SERVING, STOPPING, SERVING]
-    assert story.exited(2).serving(2).group.rollout == Rollout(rolling_restart_count=1)
+    assert story.exited(2).serving(2).group.rollout == Rollout(number=1)
 
 
 def test__max_unavailable_two__two_by_two() -> None:
@@ -76,7 +72,7 @@ def test__report__says_who_is_still_to_go() -> None:
 
 
 def test__changed_configuration__is_reported_likewise() -> None:
-    story = Story(members=2).feed(AgentSpecChanged(configured_fingerprints={"W/1": "f2", "W/2": "f2"}))
+    story = Story(members=2).feed(AgentSpecChanged({"W/1": "f2", "W/2": "f2"}))
     assert cluster.build_agent_report(story.group).to_replace == names(1, 2)
     assert cluster.build_agent_report(story.exited(1).serving(1).group).to_replace == names(2)
 
@@ -86,7 +82,7 @@ def test__stopped_before_its_turn__stays_stopped() -> None:
     for number in (1, 2):
         story.exited(number).serving(number)
     assert story.states == [SERVING, SERVING, STOPPED]
-    assert story.group.rollout == Rollout(rolling_restart_count=1)
+    assert story.group.rollout == Rollout(number=1)
 
 
 @pytest.mark.parametrize("ending", ["exit", "time"])
@@ -158,7 +154,7 @@ def test__drained_member__goes_at_once_and_comes_back_drained() -> None:
 
 
 def test__member_leaves_the_configuration__is_left_out() -> None:
-    story = begun(members=2).feed(AgentSpecChanged(configured_fingerprints={"W/1": "f1"})).exited(1).serving(1)
+    story = begun(members=2).feed(AgentSpecChanged({"W/1": "f1"})).exited(1).serving(1)
     assert not story.group.rollout.is_active
 
 
@@ -179,17 +175,9 @@ def test__events__say_what_becomes_of_it() -> None:
     assert news(story, RollingRestartRequested(members=names(1, 2))) == ["of W/1, W/2"]
     before = story.group
     story.exited(1).spawned(1).exited(1)
-    told = [
-        event.reason
-        for event in list_state_change_events(before, story.group, agent="W", at=0.0)
-        if event.subject == "W"
-    ]
+    told = [event.reason for event in list_events(before, story.group, agent="W", at=0.0) if event.subject == "W"]
     assert told == [f"aborted: {story.group.rollout.abort_reason}"]
     before = rolling(story.serving(1), 1).group
     story.exited(1).serving(1)
-    told = [
-        event.reason
-        for event in list_state_change_events(before, story.group, agent="W", at=0.0)
-        if event.subject == "W"
-    ]
+    told = [event.reason for event in list_events(before, story.group, agent="W", at=0.0) if event.subject == "W"]
     assert told == ["every member serves again"]

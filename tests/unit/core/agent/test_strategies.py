@@ -8,7 +8,7 @@ from typing import Self
 import pytest
 from support.agent_story import AgentStory
 
-from quaestor_actors.core.agent.state import Dependencies, MemberEventReported
+from quaestor_actors.core.agent.state import Dependencies, ToMember
 from quaestor_actors.core.member.state import (
     DeregisterMember,
     Health,
@@ -46,9 +46,9 @@ class Story(AgentStory):
     def __init__(self, rules: MemberRules = RULES, *, members: int = 1, draw: float = 0.5) -> None:
         super().__init__(rules, members=members, draw=draw)
 
-    def end(self, number: int, reason: str = "killed by SIGKILL", *, normal: bool = False) -> MemberEventReported:
+    def end(self, number: int, reason: str = "killed by SIGKILL", *, normal: bool = False) -> ToMember:
         fact = ProcessExited(incarnation=self.member(number).incarnation, reason=reason, is_normal=normal)
-        return MemberEventReported(member_id=f"W/{number}", fact=fact)
+        return ToMember(f"W/{number}", fact)
 
     def exited(self, number: int = 1, reason: str = "killed by SIGKILL", *, normal: bool = False) -> Self:
         return self.feed(self.end(number, reason, normal=normal))
@@ -143,16 +143,16 @@ def test__news__of_an_older_incarnation__changes_nothing(late: MemberEvent) -> N
 
 def test__second_failure_in_a_row__backs_off_and_the_third_waits_longer() -> None:
     story = Story().serving().exited().serving().exited()
-    assert (story.states, story.member().state_deadline) == ([BACKING_OFF], 100.5)
+    assert (story.states, story.member().deadline) == ([BACKING_OFF], 100.5)
     assert "failure 2 in a row, next try after 0.5 s" in story.member().reason
     assert story.time(0.5).effects == (SpawnProcess(member_id="W/1", incarnation=3),)
-    assert story.serving().exited().member().state_deadline == story.now + 1.0
+    assert story.serving().exited().member().deadline == story.now + 1.0
 
 
 @pytest.mark.parametrize("draw", [0.0, 0.3, 0.999])
 def test__backoff__jitter__stays_within_its_part(draw: float) -> None:
     story = Story(replace(RULES, backoff=replace(RULES.backoff, jitter=0.1)), draw=draw).serving().exited().exited()
-    deadline = story.serving().exited().member().state_deadline
+    deadline = story.serving().exited().member().deadline
     assert deadline is not None
     assert 0.45 <= deadline - story.now <= 0.55
 
@@ -167,7 +167,7 @@ def test__backoff__many_failures__stays_at_the_cap() -> None:
 
 def test__stable_period_of_serving__forgives_failures() -> None:
     story = Story().serving().exited().serving().time(30).exited()
-    assert (story.states, story.member().consecutive_failures) == ([STARTING], 1)
+    assert (story.states, story.member().failures) == ([STARTING], 1)
 
 
 def failed_for_good(rules: MemberRules = RULES, *, members: int = 1) -> Story:
@@ -183,7 +183,7 @@ def test__failed_starts__reach_the_limit__member_is_given_up_alone_with_a_senten
     story = failed_for_good(members=2)
     assert (story.states, story.group.phase) == ([FAILED, SERVING], AgentPhase.RUNNING)
     assert story.member().reason == "no such file; given up after 3 failed starts in a row"
-    assert story.member().state_deadline is None
+    assert story.member().deadline is None
 
 
 def test__failed_starts__one_less_than_the_limit__is_not_given_up() -> None:
@@ -193,13 +193,13 @@ def test__failed_starts__one_less_than_the_limit__is_not_given_up() -> None:
 
 def test__serving__after_failed_starts__forgives_them() -> None:
     story = Story().failed_to_spawn().serving()
-    assert (story.member().failed_starts, story.member().consecutive_failures) == (0, 1)
+    assert (story.member().failed_starts, story.member().failures) == (0, 1)
 
 
 def test__start_by_hand__failed__starts_again_with_a_clean_slate() -> None:
     story = failed_for_good().fact(1, StartRequested())
     assert story.states == [STARTING]
-    assert (story.member().failed_starts, story.member().consecutive_failures) == (0, 0)
+    assert (story.member().failed_starts, story.member().failures) == (0, 0)
 
 
 def test__start_by_hand__backing_off__starts_at_once() -> None:
@@ -212,7 +212,7 @@ def test__start_by_hand__backing_off__starts_at_once() -> None:
 def test__one_for_one__exit__touches_nobody_else() -> None:
     story = Story(members=3).serving(1, 2, 3).exited(2)
     assert story.states == [SERVING, STARTING, SERVING]
-    assert story.group.held_members == frozenset()
+    assert story.group.held == frozenset()
 
 
 def test__one_for_all__exit__stops_all_others_in_reverse_order() -> None:
@@ -227,8 +227,8 @@ def test__one_for_all__all_have_ended__start_together_in_order() -> None:
     assert story.of(SpawnProcess) == []
     story.exited(2)
     assert story.of(SpawnProcess) == ["W/1", "W/2", "W/3"]
-    assert story.group.held_members == frozenset()
-    assert [member.consecutive_failures for member in story.group.members.values()] == [1, 0, 0]
+    assert story.group.held == frozenset()
+    assert [member.failures for member in story.group.members.values()] == [1, 0, 0]
 
 
 def test__rest_for_one__exit__stops_only_those_after_it() -> None:

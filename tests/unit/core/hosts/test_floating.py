@@ -6,10 +6,10 @@ from dataclasses import replace
 
 from support.agent_story import create_agent_state
 
-from quaestor_actors.core.agent.group import apply_agent_events
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.agent.rules import build_member_rules, build_spec_changed_event
 from quaestor_actors.core.agent.state import AgentSpecChanged, AgentStartRequested
+from quaestor_actors.core.agent.supervision import decide_agent
 from quaestor_actors.core.hosts.floating import (
     find_grant_applied_by_all_agents,
     limit_spec_to_granted_members,
@@ -58,15 +58,15 @@ def test__floating_members_that_come_and_go__have_reasons_of_their_own() -> None
         build_spec_changed_event(replace(SPEC.agents[0], floating=None)),
         build_spec_changed_event(SPEC.agents[0]),
     )
-    assert (pinned.reason_for_added_members, pinned.reason_for_removed_members) == (
+    assert (pinned.added_reason, pinned.removed_reason) == (
         "added to the configuration",
         "no longer configured",
     )
-    assert (floating.reason_for_added_members, floating.reason_for_removed_members) == (
+    assert (floating.added_reason, floating.removed_reason) == (
         "placed on this host",
         "no longer placed on this host",
     )
-    assert floating.configured_fingerprints == {}
+    assert floating.configured == {}
 
 
 def test__slots__are_those_of_the_given_agents() -> None:
@@ -89,5 +89,5 @@ def test__first_member_that_a_host_takes_over__is_not_explained_by_the_cluster_s
     ):
         events: list[AgentStartRequested | AgentSpecChanged] = [AgentStartRequested(), build_spec_changed_event(agent)]
         rules = build_member_rules(agent, SPEC, cpu_count=2)
-        state, _ = apply_agent_events(create_agent_state({}), events, 0.0, rules, 0.5)
+        state, _ = decide_agent(create_agent_state({}), events, 0.0, rules, 0.5)
         assert [member.reason for member in state.members.values()] == [reason]

@@ -20,7 +20,7 @@ def done() -> AgentStory:
 
 @pytest.mark.parametrize(("fingerprint", "incarnation"), [("f1", 1), ("f2", 2)])
 def test__job_that_is_done__runs_again_when_it_has_changed(fingerprint: str, incarnation: int) -> None:
-    story = done().feed(AgentSpecChanged(configured_fingerprints=by_name(fingerprint, 1)))
+    story = done().feed(AgentSpecChanged(by_name(fingerprint, 1)))
     assert story.member().incarnation == incarnation
     assert story.member().completed is (incarnation == 1)
 
@@ -29,4 +29,4 @@ def test__member_that_was_stopped_by_hand__stays_so_when_it_has_changed() -> Non
     story = AgentStory(JOB).spawned(1)
     assert story.states == [SERVING]
     story.fact(1, StopRequested()).fact(1, ProcessExited(incarnation=1, reason="exited with code 0", is_normal=True))
-    assert story.feed(AgentSpecChanged(configured_fingerprints=by_name("f2", 1))).states == [STOPPED]
+    assert story.feed(AgentSpecChanged(by_name("f2", 1))).states == [STOPPED]

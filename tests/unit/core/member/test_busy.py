@@ -6,9 +6,9 @@ from dataclasses import replace
 
 from support.agent_story import DEGRADED, DRAINED, DRAINING, RULES, SERVING, STARTING, STOPPED, STOPPING, Story
 
-from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.events import list_state_change_events
+from quaestor_actors.core.agent.events import list_events
 from quaestor_actors.core.agent.state import AgentSpecChanged
+from quaestor_actors.core.agent.supervision import resume_agent
 from quaestor_actors.core.member.state import (
     DeregisterMember,
     DrainRequested,
@@ -23,7 +23,7 @@ from quaestor_actors.core.member.state import (
 from quaestor_actors.core.states import MemberState
 
 BUSY_S = 100.0
-KNOWING = replace(RULES, can_distinguish_busy_from_hung=True, max_busy_s=BUSY_S, probe_interval_s=30.0)
+KNOWING = replace(RULES, detects_hangs=True, max_busy_s=BUSY_S, probe_interval_s=30.0)
 
 
 def busy(**changes: object) -> Story:
@@ -50,7 +50,7 @@ def test__busy__begin_and_end_are_events() -> None:
     for health in (Health.BUSY, Health.BUSY, Health.SERVING, Health.SERVING):
         before = story.group
         story.health(health, after_s=7)
-        told += list_state_change_events(before, story.group, agent="W", at=story.now)
+        told += list_events(before, story.group, agent="W", at=story.now)
     assert [(event.before, event.after) for event in told] == [("serving", "serving")] * 2
     assert [event.reason.split(";")[0] for event in told] == ["busy: busy", "was busy for 14 s"]
 
@@ -67,7 +67,7 @@ def test__busy__no_progress_for_long__is_drained_and_replaced() -> None:
 def test__busy__limit_is_raised_meanwhile__has_more_time() -> None:
     story = busy().time(BUSY_S - 1)
     story.rules = replace(KNOWING, max_busy_s=2 * BUSY_S)
-    story.feed(AgentSpecChanged(configured_fingerprints=story.group.configured_fingerprints))
+    story.feed(AgentSpecChanged(story.group.configured))
     assert story.time(BUSY_S).states == [SERVING]
     assert story.time(1).states == [STOPPING]
 
@@ -75,13 +75,13 @@ def test__busy__limit_is_raised_meanwhile__has_more_time() -> None:
 def test__busy__no_longer_checked__serves() -> None:
     story = busy()
     story.rules = replace(KNOWING, has_health_check=False)
-    story.feed(AgentSpecChanged(configured_fingerprints=story.group.configured_fingerprints))
+    story.feed(AgentSpecChanged(story.group.configured))
     assert story.time(BUSY_S).states == [SERVING]
 
 
 def test__busy__supervisor_is_replaced__the_time_goes_on() -> None:
     story = busy().time(BUSY_S - 1)
-    story.group, _ = group.resume_agent_state(story.group, ["W/1"], story.now, story.rules, 0.5)
+    story.group, _ = resume_agent(story.group, ["W/1"], story.now, story.rules, 0.5)
     assert story.health(Health.BUSY).states == [SERVING]
     assert story.time(1).states == [STOPPING]
 
@@ -93,9 +93,7 @@ def test__busy__drained_by_hand__stays_so() -> None:
 
 
 def test__busy__stopped_by_hand__finishes_its_requests() -> None:
-    assert Story(replace(DRAINED, can_distinguish_busy_from_hung=True)).health(Health.BUSY).fact(
-        1, StopRequested()
-    ).states == [DRAINING]
+    assert Story(replace(DRAINED, detects_hangs=True)).health(Health.BUSY).fact(1, StopRequested()).states == [DRAINING]
 
 
 def test__busy__then_hung__is_killed() -> None:
@@ -131,7 +129,7 @@ def test__starting__busy_for_too_long__is_a_failed_start() -> None:
 
 def test__found_busy__is_taken_over_when_it_answers() -> None:
     story = Story(KNOWING).exited()
-    story.fact(1, ForeignProcessFound(incarnation=2, process=None, port=5161, process_description="somebody")).health(
+    story.fact(1, ForeignProcessFound(incarnation=2, process=None, port=5161, description="somebody")).health(
         Health.BUSY
     )
     assert story.states == [STARTING]

@@ -13,7 +13,6 @@ from types import MappingProxyType
 
 import pytest
 
-from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.state import (
     AgentRestartRequested,
     AgentSpecChanged,
@@ -22,11 +21,12 @@ from quaestor_actors.core.agent.state import (
     AgentStopRequested,
     DeadlineCheckDue,
     Event,
-    MemberEventReported,
     MemberStartsAllowed,
     RestartMember,
     RollingRestartRequested,
+    ToMember,
 )
+from quaestor_actors.core.agent.supervision import decide_agent
 from quaestor_actors.core.member import lifecycle
 from quaestor_actors.core.member.state import (
     DeadlinePassed,
@@ -35,6 +35,7 @@ from quaestor_actors.core.member.state import (
     ForeignProcessFound,
     Health,
     HealthReported,
+    Member,
     MemberEvent,
     MemberRules,
     MemoryMeasured,
@@ -48,7 +49,6 @@ from quaestor_actors.core.member.state import (
     StartAdmitted,
     StartRequested,
     StopRequested,
-    SupervisedMember,
     UndrainRequested,
 )
 from quaestor_actors.core.process_id import ProcessId
@@ -82,7 +82,7 @@ def diagram(number: int) -> tuple[Edges, list[str]]:
 # Members
 
 
-def normal(member: SupervisedMember) -> SupervisedMember:
+def normal(member: Member) -> Member:
     """Return the member without names, counts and times, so that there are finitely many members."""
     return replace(
         member,
@@ -91,16 +91,16 @@ def normal(member: SupervisedMember) -> SupervisedMember:
         check="",
         since=0.0,
         incarnation=min(member.incarnation, 1),
-        last_incarnation_before_removal=0,
+        retired=0,
         fingerprint="",
         port=1 if member.process else None,
         completed=False,
         failed_at=None,
         crashed_at=None,
         failing_since=None,
-        consecutive_failures=min(member.consecutive_failures, 1),
+        failures=min(member.failures, 1),
         failed_starts=min(member.failed_starts, 1),
-        state_deadline=None if member.state_deadline is None else SOON,
+        deadline=None if member.deadline is None else SOON,
         recycle_at=None,
         due=None,
         idle_watched=False,
@@ -113,7 +113,7 @@ def facts(incarnation: int) -> list[MemberEvent]:
     return [
         StartRequested(),
         *(StopRequested(force=force) for force in (False, True)),
-        StopRequested(state_after_stop=MemberState.FAILED),
+        StopRequested(afterwards=MemberState.FAILED),
         ReplaceRequested(reason="r"),
         DrainRequested(reason="r"),
         UndrainRequested(reason="r"),
@@ -123,7 +123,7 @@ def facts(incarnation: int) -> list[MemberEvent]:
         FailedRunAwaited(),
         ProcessSpawned(incarnation=incarnation, process=PROCESS, port=1),
         *(
-            ForeignProcessFound(incarnation=incarnation, process=each, port=1, process_description="h")
+            ForeignProcessFound(incarnation=incarnation, process=each, port=1, description="h")
             for each in (PROCESS, None)
         ),
         SpawnFailed(incarnation=incarnation, reason="r"),
@@ -135,7 +135,7 @@ def facts(incarnation: int) -> list[MemberEvent]:
     ]
 
 
-def next_members(member: SupervisedMember) -> Iterator[SupervisedMember]:
+def next_members(member: Member) -> Iterator[Member]:
     for rules in RULES:
         for fact in facts(member.incarnation):
             # After a long time of serving, failures are forgiven, and the states that follow from them would not
@@ -143,11 +143,11 @@ def next_members(member: SupervisedMember) -> Iterator[SupervisedMember]:
             now = LATE if isinstance(fact, DeadlinePassed) else 0.0
             yield lifecycle.decide_member(member, fact, now, rules, 0.5)[0]
         for alive in (False, True):
-            yield lifecycle.resume_member(member, is_alive=alive, now=0.0, rules=rules, random_draw=0.5)[0]
+            yield lifecycle.resume_member(member, is_alive=alive, now=0.0, rules=rules, draw=0.5)[0]
 
 
 def member_edges() -> Edges:
-    first = normal(SupervisedMember(member_id="W/1"))
+    first = normal(Member(member_id="W/1"))
     seen, queue, edges = {first}, deque([first]), {("[*]", first.state.value)}
     while queue:
         member = queue.popleft()
@@ -186,10 +186,7 @@ def events(state: AgentState) -> list[Event]:
         MemberStartsAllowed(),
         AgentStopRequested(reason="r"),
         AgentRestartRequested(reason="r"),
-        *(
-            AgentSpecChanged(configured_fingerprints=configured)
-            for configured in ({W1: "f1"}, {W1: "f2"}, {W1: "f1", W2: "f1"}, {})
-        ),
+        *(AgentSpecChanged(configured) for configured in ({W1: "f1"}, {W1: "f2"}, {W1: "f1", W2: "f1"}, {})),
         RestartMember(member_id=W1, reason="r"),
         RollingRestartRequested(members=(W1, W2)),
         DeadlineCheckDue(),
@@ -202,7 +199,7 @@ def events(state: AgentState) -> list[Event]:
             ProcessSpawned(incarnation=incarnation, process=PROCESS, port=1),
             *(ProcessExited(incarnation=incarnation, reason="r", is_normal=normal) for normal in (False, True)),
         ]
-        told += [MemberEventReported(member_id=name, fact=fact) for fact in lived]
+        told += [ToMember(name, fact) for fact in lived]
     return told
 
 
@@ -212,19 +209,19 @@ def group_key(state: AgentState) -> tuple[object, ...]:
         state.phase,
         state.can_start_members,
         bool(state.restart_times),
-        state.held_members,
-        tuple(state.configured_fingerprints.items()),
+        state.held,
+        tuple(state.configured.items()),
         members,
     )
 
 
 def group_edges() -> Edges:
-    first = AgentState(configured_fingerprints=MappingProxyType({}))
+    first = AgentState(configured=MappingProxyType({}))
     seen, queue, edges = {group_key(first)}, deque([first]), {("[*]", first.phase.value)}
     while queue and len(edges) < len(AgentPhase) ** 2:
         state = queue.popleft()
         for event in events(state):
-            after, _ = group.apply_agent_events(state, [event], 0.0, FRAGILE, 0.5)
+            after, _ = decide_agent(state, [event], 0.0, FRAGILE, 0.5)
             edges.add((state.phase.value, after.phase.value))
             if group_key(after) not in seen:
                 seen.add(group_key(after))

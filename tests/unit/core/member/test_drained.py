@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from support.agent_story import DRAINED, RULES, SERVING, STOPPED, Story, by_name
 
-from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.state import (
     AgentRestartRequested,
     AgentSpecChanged,
     AgentStartRequested,
-    MemberEventReported,
     RestartMember,
+    ToMember,
 )
+from quaestor_actors.core.agent.supervision import resume_agent
 from quaestor_actors.core.member.state import (
     DeregisterMember,
     DrainRequested,
@@ -26,7 +28,7 @@ from quaestor_actors.core.member.state import (
     StopRequested,
     TerminateProcess,
     UndrainRequested,
-    WatchForIdleProcess,
+    WatchIdle,
 )
 from quaestor_actors.core.spec import Condition
 from quaestor_actors.core.states import MemberState
@@ -43,7 +45,7 @@ def drained(*, members: int = 1) -> Story:
 
 def test__drain__serving__is_deregistered_and_goes_on() -> None:
     story = drained(members=2)
-    assert (story.states, story.kinds) == ([OUT, SERVING], [DeregisterMember, WatchForIdleProcess])
+    assert (story.states, story.kinds) == ([OUT, SERVING], [DeregisterMember, WatchIdle])
     assert story.member().process is not None
     assert story.member().reason == "drained by hand"
 
@@ -102,7 +104,7 @@ def test__exit__is_restarted_and_stays_drained() -> None:
 
 def test__restart_by_hand__comes_back_drained() -> None:
     story = drained().feed(RestartMember(member_id="W/1", reason="by hand")).exited().serving(1)
-    assert (story.states, story.kinds) == ([OUT], [DeregisterMember, WatchForIdleProcess])
+    assert (story.states, story.kinds) == ([OUT], [DeregisterMember, WatchIdle])
 
 
 def test__drain__not_up__takes_effect_when_it_is() -> None:
@@ -119,7 +121,7 @@ def test__drain__stopped__takes_effect_when_it_is_restarted() -> None:
 
 def test__drained__stop__waits_for_requests_as_if_it_served() -> None:
     story = Story(DRAINED).fact(1, BY_HAND).fact(1, StopRequested())
-    assert (story.states, story.kinds) == ([MemberState.DRAINING], [DeregisterMember, StopProbe, WatchForIdleProcess])
+    assert (story.states, story.kinds) == ([MemberState.DRAINING], [DeregisterMember, StopProbe, WatchIdle])
 
 
 def test__drained__agent_starts_afresh__stays_drained() -> None:
@@ -132,42 +134,37 @@ def test__drained__next_start_of_the_cluster__serves() -> None:
     assert story.feed(AgentStartRequested(is_fresh_launch=True)).states == [MemberState.DRAINED], (
         "its launcher was killed"
     )
-    story.group = group.mark_agent_unsupervised(story.group)
+    story.group = replace(story.group, is_supervised=False)
     assert story.feed(AgentStartRequested(is_fresh_launch=True)).states == [SERVING]
     assert drained().feed(AgentStartRequested(is_fresh_launch=False)).states == [OUT]
 
 
 def test__drained__changed_configuration__is_replaced_at_once_and_nobody_waits_for_it() -> None:
-    story = drained(members=3).feed(AgentSpecChanged(configured_fingerprints=by_name("f2", 3)))
+    story = drained(members=3).feed(AgentSpecChanged(by_name("f2", 3)))
     assert [state is MemberState.STOPPING for state in story.states] == [True, True, False]
     assert story.exited(1).serving(1).states[0] is OUT
 
 
 def test__drained__is_not_missed_when_another_one_is_replaced() -> None:
-    story = drained(members=2).feed(AgentSpecChanged(configured_fingerprints={"W/1": "f1", "W/2": "f2"}))
+    story = drained(members=2).feed(AgentSpecChanged({"W/1": "f1", "W/2": "f2"}))
     assert story.states == [OUT, MemberState.STOPPING]
 
 
 def test__drained__foreign_process__is_let_be() -> None:
     story = Story().exited()
-    story.fact(1, ForeignProcessFound(incarnation=2, process=None, port=5161, process_description="somebody")).health(
+    story.fact(1, ForeignProcessFound(incarnation=2, process=None, port=5161, description="somebody")).health(
         Health.SERVING
     )
-    assert (story.fact(1, BY_HAND).states, story.kinds) == ([OUT], [DeregisterMember, WatchForIdleProcess])
+    assert (story.fact(1, BY_HAND).states, story.kinds) == ([OUT], [DeregisterMember, WatchIdle])
 
 
 def test__drained__supervisor_is_replaced__is_withdrawn_again_and_watched() -> None:
     story = drained().idle()
-    resumed, effects = group.resume_agent_state(story.group, ["W/1"], story.now, RULES, 0.5)
+    resumed, effects = resume_agent(story.group, ["W/1"], story.now, RULES, 0.5)
     assert resumed.members["W/1"].idle_watched
-    assert [type(effect) for effect in effects] == [DeregisterMember, StartProbe, WatchForIdleProcess]
+    assert [type(effect) for effect in effects] == [DeregisterMember, StartProbe, WatchIdle]
 
 
 def test__drained__serves_not_in_the_eyes_of_those_who_depend_on_it() -> None:
     assert Condition.SERVING not in cluster.build_agent_report(drained().group).met_conditions
-    assert (
-        Condition.SERVING
-        in cluster.build_agent_report(
-            drained().feed(MemberEventReported(member_id="W/1", fact=BACK)).group
-        ).met_conditions
-    )
+    assert Condition.SERVING in cluster.build_agent_report(drained().feed(ToMember("W/1", BACK)).group).met_conditions

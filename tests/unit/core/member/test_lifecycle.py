@@ -17,9 +17,10 @@ from quaestor_actors.core.member.state import (
     Health,
     HealthReported,
     KillProcess,
+    Member,
     MemberEvent,
-    MemberNoticeToAgent,
     MemberRules,
+    Notice,
     ProcessExited,
     ProcessSpawned,
     RegisterMember,
@@ -32,7 +33,6 @@ from quaestor_actors.core.member.state import (
     StartRequested,
     StopProbe,
     StopRequested,
-    SupervisedMember,
     TerminateProcess,
 )
 from quaestor_actors.core.process_id import ProcessId
@@ -57,9 +57,9 @@ class Story:
 
     def __init__(self, rules: MemberRules = RULES) -> None:
         self.rules = rules
-        self.member = SupervisedMember(member_id=NAME)
+        self.member = Member(member_id=NAME)
         self.now = 100.0
-        self.effects: tuple[Effect | MemberNoticeToAgent, ...] = ()
+        self.effects: tuple[Effect | Notice, ...] = ()
 
     def feed(self, fact: MemberEvent, *, after_s: float = 0.0) -> Story:
         self.now += after_s
@@ -85,9 +85,7 @@ class Story:
     def found(self, process: ProcessId | None = None) -> Story:
         self.started()
         return self.feed(
-            ForeignProcessFound(
-                incarnation=self.member.incarnation, process=process, port=5161, process_description=HOLDER
-            )
+            ForeignProcessFound(incarnation=self.member.incarnation, process=process, port=5161, description=HOLDER)
         )
 
     def health(self, health: Health, *, after_s: float = 0.0) -> Story:
@@ -108,7 +106,7 @@ class Story:
         return self.member.state
 
     @property
-    def kinds(self) -> list[type[Effect | MemberNoticeToAgent]]:
+    def kinds(self) -> list[type[Effect | Notice]]:
         return [type(effect) for effect in self.effects]
 
 
@@ -116,7 +114,7 @@ class Story:
 
 
 def test__start__stopped__becomes_pending() -> None:
-    member = SupervisedMember(member_id=NAME, state=MemberState.STOPPED, should_run=False)
+    member = Member(member_id=NAME, state=MemberState.STOPPED, should_run=False)
     pending, effects = lifecycle.decide_member(member, StartRequested(reason="by hand"), 1.0, RULES, 0.5)
     assert (pending.state, pending.reason, pending.should_run, effects) == (MemberState.PENDING, "by hand", True, ())
 
@@ -124,19 +122,19 @@ def test__start__stopped__becomes_pending() -> None:
 def test__admitted__pending__spawns_with_a_deadline() -> None:
     story = Story().started()
     assert story.state is MemberState.STARTING
-    assert story.member.state_deadline == 108.0
+    assert story.member.deadline == 108.0
     assert story.member.fingerprint == "f1"
     assert story.effects == (SpawnProcess(member_id=NAME, incarnation=1),)
 
 
 @pytest.mark.parametrize("state", sorted(set(MemberState) - {MemberState.PENDING}))
 def test__admitted__not_pending__changes_nothing(state: MemberState) -> None:
-    member = SupervisedMember(member_id=NAME, state=state)
+    member = Member(member_id=NAME, state=state)
     assert lifecycle.decide_member(member, StartAdmitted(), 1.0, RULES, 0.5) == (member, ())
 
 
 def test__admitted__pending_and_not_wanted__changes_nothing() -> None:
-    member = SupervisedMember(member_id=NAME, should_run=False)
+    member = Member(member_id=NAME, should_run=False)
     assert lifecycle.decide_member(member, StartAdmitted(), 1.0, RULES, 0.5) == (member, ())
 
 
@@ -290,7 +288,7 @@ def test__stop__overtakes_a_failing_spawn__member_is_stopped_and_says_why() -> N
 
 def test__start__while_stopping__member_comes_back_after_its_end() -> None:
     story = Story().serving().feed(StopRequested()).started().exited()
-    assert (story.state, story.member.consecutive_failures) == (MemberState.STARTING, 0)
+    assert (story.state, story.member.failures) == (MemberState.STARTING, 0)
 
 
 def test__start__while_stopping__the_new_process_has_the_newer_reason() -> None:
@@ -300,13 +298,13 @@ def test__start__while_stopping__the_new_process_has_the_newer_reason() -> None:
 
 def test__stop__backing_off_or_pending__rests_at_once() -> None:
     story = Story().serving().exited().spawned().exited().feed(StopRequested())
-    assert (story.state, story.member.state_deadline) == (MemberState.STOPPED, None)
+    assert (story.state, story.member.deadline) == (MemberState.STOPPED, None)
     assert story.effects == (EndOrphans(member_id="Worker/1"),)
 
 
 def daemonised(story: Story, *, after_s: float = 0.1) -> Story:
     incarnation = story.member.incarnation
-    fact = ProcessExited(incarnation=incarnation, reason="exited with code 0", is_normal=True, leftover_process="pid 7")
+    fact = ProcessExited(incarnation=incarnation, reason="exited with code 0", is_normal=True, orphan="pid 7")
     return story.feed(fact, after_s=after_s)
 
 
@@ -331,7 +329,7 @@ def test__long_life__ends_in_order_and_leaves_jobs__they_go_on() -> None:
 
 def test__stop__because_the_agent_gave_up__ends_failed() -> None:
     story = Story().serving()
-    story.feed(StopRequested(reason="agent given up: why", state_after_stop=MemberState.FAILED)).exited()
+    story.feed(StopRequested(reason="agent given up: why", afterwards=MemberState.FAILED)).exited()
     assert story.state is MemberState.FAILED
     assert story.member.reason.startswith("agent given up: why")
 
@@ -346,13 +344,13 @@ def test__replace__serving__ends_in_order_and_starts_without_a_failure() -> None
     story = Story().serving().feed(ReplaceRequested(reason="its configuration changed"))
     assert story.kinds == [DeregisterMember, StopProbe, TerminateProcess]
     story.exited()
-    assert (story.state, story.member.consecutive_failures) == (MemberState.STARTING, 0)
+    assert (story.state, story.member.failures) == (MemberState.STARTING, 0)
     assert story.member.reason == "its configuration changed"
 
 
 @pytest.mark.parametrize("ended", [MemberState.STOPPED, MemberState.FAILED, MemberState.BACKING_OFF])
 def test__replace__without_a_process__changes_nothing(ended: MemberState) -> None:
-    member = SupervisedMember(member_id=NAME, state=ended)
+    member = Member(member_id=NAME, state=ended)
     assert lifecycle.decide_member(member, ReplaceRequested(reason="x"), 1.0, RULES, 0.5) == (member, ())
 
 
@@ -362,7 +360,7 @@ def test__replace__without_a_process__changes_nothing(ended: MemberState) -> Non
 def test__found__starting__is_checked_before_it_is_used() -> None:
     story = Story().found()
     assert (story.state, story.kinds) == (MemberState.STARTING, [StartProbe])
-    assert story.member.has_foreign_process
+    assert story.member.foreign
 
 
 def test__found__serves__is_taken_over() -> None:
@@ -406,7 +404,7 @@ def test__foreign__whatever_ends_it__is_never_signalled(process: ProcessId | Non
     story = Story(replace(RULES, drain_s=10)).found(process).health(Health.SERVING).feed(fact)
     assert not {TerminateProcess, KillProcess} & set(story.kinds)
     assert story.kinds[:2] == [DeregisterMember, StopProbe]
-    assert not story.member.has_foreign_process
+    assert not story.member.foreign
 
 
 def test__foreign__stopped__its_process_goes_on_and_the_reason_says_so() -> None:
@@ -422,5 +420,5 @@ def test__foreign__its_process_ends__a_new_process_is_started() -> None:
 
 def test__foreign__while_stopping__is_let_go() -> None:
     story = Story().started().feed(StopRequested())
-    story.feed(ForeignProcessFound(incarnation=1, process=FOREIGN, port=5161, process_description=HOLDER))
+    story.feed(ForeignProcessFound(incarnation=1, process=FOREIGN, port=5161, description=HOLDER))
     assert (story.state, story.member.process) == (MemberState.STOPPED, None)

@@ -15,9 +15,10 @@ from quaestor_actors.core.member.state import (
     Effect,
     Health,
     HealthReported,
+    Member,
     MemberEvent,
-    MemberNoticeToAgent,
     MemberRules,
+    Notice,
     ProcessBecameIdle,
     ProcessExited,
     ProcessSpawned,
@@ -28,7 +29,6 @@ from quaestor_actors.core.member.state import (
     StartAdmitted,
     StartRequested,
     StopRequested,
-    SupervisedMember,
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.states import MemberState
@@ -42,7 +42,7 @@ class MemberMachine(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.member = SupervisedMember(member_id="Worker/1")
+        self.member = Member(member_id="Worker/1")
         self.now = 0.0
         self.live: set[int] = set()
         self.registered: set[int] = set()
@@ -52,7 +52,7 @@ class MemberMachine(RuleBasedStateMachine):
         self.member, effects = lifecycle.decide_member(self.member, fact, self.now, RULES, 0.5)
         self.perform(effects)
 
-    def perform(self, effects: tuple[Effect | MemberNoticeToAgent, ...]) -> None:
+    def perform(self, effects: tuple[Effect | Notice, ...]) -> None:
         for effect in effects:
             match effect:
                 case SpawnProcess():
@@ -126,9 +126,7 @@ class MemberMachine(RuleBasedStateMachine):
     @rule()
     def supervisor_dies_and_is_replaced(self) -> None:
         alive = self.member.process is not None and self.member.incarnation in self.live
-        self.member, effects = lifecycle.resume_member(
-            self.member, is_alive=alive, now=self.now, rules=RULES, random_draw=0.5
-        )
+        self.member, effects = lifecycle.resume_member(self.member, is_alive=alive, now=self.now, rules=RULES, draw=0.5)
         self.perform(effects)
 
     @invariant()
@@ -138,7 +136,7 @@ class MemberMachine(RuleBasedStateMachine):
     @invariant()
     def every_waiting_state_has_a_deadline(self) -> None:
         waiting = {*LIVE_STATES, MemberState.BACKING_OFF} - {MemberState.SERVING}
-        assert (self.member.state not in waiting) or self.member.state_deadline is not None
+        assert (self.member.state not in waiting) or self.member.deadline is not None
 
     @invariant()
     def only_a_serving_member_is_registered(self) -> None:

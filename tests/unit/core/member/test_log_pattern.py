@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.member.log_pattern import InvalidPatternError, LineMatcher, LogPattern
+from quaestor_actors.core.member.log_search import InvalidPatternError, LineMatcher, LogPattern
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from quaestor_actors.core.member.notifications import (
     judge_health,
     restore_notified_state,
 )
-from quaestor_actors.core.member.state import Health, MemberRules, SettingsAnnounced, SupervisedMember
+from quaestor_actors.core.member.state import Health, Member, MemberRules, SettingsAnnounced
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.states import MemberState
 
@@ -89,20 +89,20 @@ def test__extension__delays_only_a_start_or_a_stop(
     state: MemberState, health: Health | None, needed_s: float, deadline: float
 ) -> None:
     process = ProcessId(pid=1, start_ticks=1)
-    member = SupervisedMember(member_id="A/1", state=state, health=health, process=process, state_deadline=8)
+    member = Member(member_id="A/1", state=state, health=health, process=process, deadline=8)
     after, _ = decide_member(member, SettingsAnnounced(incarnation=0, needed_s=needed_s), 5, MemberRules(), 0)
-    assert after.state_deadline == deadline
+    assert after.deadline == deadline
 
 
 @pytest.mark.parametrize("last", ["READY=1", "STATUS=a: b", "RELOADING=1", "RELOADING=1\nSTATUS=a: b"])
 def test__new_supervisor__knows_what_a_serving_member_has_said(last: str) -> None:
     health, detail = judge_health(hear("READY=1", last), 2)
-    member = SupervisedMember(member_id="A/1", state=MemberState.SERVING, health=health, check=detail)
+    member = Member(member_id="A/1", state=MemberState.SERVING, health=health, check=detail)
     assert judge_health(restore_notified_state(member, watchdog_s=5, now=100), 104) == (health, detail)
 
 
 def test__starting_member__whose_deadline_passed_without_a_supervisor__gets_time_for_its_ready() -> None:
     process = ProcessId(pid=7, start_ticks=1)
-    member = SupervisedMember(member_id="A/1", state=MemberState.STARTING, process=process, state_deadline=8)
-    resumed, _ = resume_member(member, is_alive=True, now=100, rules=MemberRules(), random_draw=0.5)
-    assert resumed.state_deadline == 105
+    member = Member(member_id="A/1", state=MemberState.STARTING, process=process, deadline=8)
+    resumed, _ = resume_member(member, is_alive=True, now=100, rules=MemberRules(), draw=0.5)
+    assert resumed.deadline == 105

@@ -6,7 +6,7 @@ import pytest
 from opentelemetry.sdk.resources import OTELResourceDetector
 
 from quaestor_actors.core.member.telemetry import (
-    OTEL_UNTRACED_SERVICES_ENV_VARIABLE,
+    UNTRACED_VARIABLE,
     build_telemetry_variables,
     strip_member_attributes,
 )
@@ -48,18 +48,15 @@ def test__member__is_named_and_the_users_own_values_win(
 
 
 def test__services_of_the_cluster__are_excluded_beside_those_of_the_user() -> None:
-    own = named({})[OTEL_UNTRACED_SERVICES_ENV_VARIABLE]
+    own = named({})[UNTRACED_VARIABLE]
     assert own.startswith("grpc.health.v1.Health,")
-    assert (
-        named({OTEL_UNTRACED_SERVICES_ENV_VARIABLE: "shop.Prices"})[OTEL_UNTRACED_SERVICES_ENV_VARIABLE]
-        == f"shop.Prices,{own}"
-    )
-    assert named(named({}))[OTEL_UNTRACED_SERVICES_ENV_VARIABLE] == own
+    assert named({UNTRACED_VARIABLE: "shop.Prices"})[UNTRACED_VARIABLE] == f"shop.Prices,{own}"
+    assert named(named({}))[UNTRACED_VARIABLE] == own
 
 
 def test__cluster_that_a_member_has_launched__does_not_have_its_name() -> None:
     users_own = {"OTEL_RESOURCE_ATTRIBUTES": "deployment.environment=test", "PATH": "/bin"}
     assert users_own.items() <= strip_member_attributes(named(users_own)).items()
-    assert strip_member_attributes(named({})).keys() == {OTEL_UNTRACED_SERVICES_ENV_VARIABLE}
+    assert strip_member_attributes(named({})).keys() == {UNTRACED_VARIABLE}
     users_own = {"OTEL_RESOURCE_ATTRIBUTES": "service.namespace=shop", "OTEL_SERVICE_NAME": "shop"}
     assert strip_member_attributes(users_own) == users_own

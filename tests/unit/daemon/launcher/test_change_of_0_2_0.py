@@ -46,12 +46,12 @@ def test__state_file_without_a_stage__keeps_its_canary(tmp_path):
     old, new = by_name("f1", 2), by_name("new", 2)
     story.feed(
         AgentSpecChanged(
-            configured_fingerprints=new,
+            new,
             change_number=2,
-            last_good_fingerprints=old,
+            last_good=old,
             max_members=1,
             stage=TrialStage.WAIT,
         )
     )
-    assert (story.effects, dict(story.group.configured_fingerprints)) == ((), {"W/1": "new", "W/2": "f1"})
+    assert (story.effects, dict(story.group.configured)) == ((), {"W/1": "new", "W/2": "f1"})
     assert story.group.trial.stage is TrialStage.REPLACE

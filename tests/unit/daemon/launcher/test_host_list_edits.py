@@ -23,7 +23,7 @@ from quaestor_actors.core.changes.host_list import have_same_hosts
 from quaestor_actors.core.changes.scaling import scale_agent
 from quaestor_actors.core.changes.verdict import ChangeVerdict, try_parse_canary
 from quaestor_actors.core.hosts.list_edit import HostListEdit, ListedHost
-from quaestor_actors.core.member.state import SupervisedMember
+from quaestor_actors.core.member.state import Member
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
 from quaestor_actors.daemon.launcher.host_list_edits import HostListEditor
@@ -154,7 +154,7 @@ def test__etcd_of_the_last_release__is_not_outdated(launcher):
     launch = build_launch_spec(agent, 1)
     assert launch.hash_all_settings() != launch.fingerprint
     for recorded, expected in ((launch.hash_all_settings(), launch.fingerprint), ("other", "other")):
-        state = AgentState(members={"etcd": SupervisedMember(member_id="etcd", fingerprint=recorded)})
+        state = AgentState(members={"etcd": Member(member_id="etcd", fingerprint=recorded)})
         assert upgrade_etcd_fingerprint(state, agent).members["etcd"].fingerprint == expected
 
 

@@ -9,17 +9,17 @@ from hypothesis import strategies as st
 from support.agent_story import create_agent_state
 from support.profiles import examples
 
-from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.replacement import predict_immediate_restarts
+from quaestor_actors.core.agent.quick_restart import predict_restarts
 from quaestor_actors.core.agent.state import (
     AgentRestartRequested,
     AgentStartRequested,
     AgentState,
     AgentStopRequested,
     Event,
-    MemberEventReported,
     RestartMember,
+    ToMember,
 )
+from quaestor_actors.core.agent.supervision import decide_agent
 from quaestor_actors.core.member.state import (
     DrainRequested,
     Effect,
@@ -74,13 +74,13 @@ def test__foretold_start__is_asked_for(rules: MemberRules, story: list[tuple[flo
         assert isinstance(what, dict)
         live = {name: reason for name, reason in what.items() if state.members[name].process is not None}
         exits = {name: _exit(state, name, reason) for name, reason in live.items()}
-        foretold = predict_immediate_restarts(state, exits, now, rules) if exits else ()
+        foretold = predict_restarts(state, exits, now, rules) if exits else ()
         event(f"{len(foretold)} starts")
         # The words come later, and change nothing.
         explained = {name: replace(fact, reason=f"full disk; {fact.reason}", error="E") for name, fact in exits.items()}
-        facts = [MemberEventReported(member_id=name, fact=fact) for name, fact in explained.items()]
+        facts = [ToMember(name, fact) for name, fact in explained.items()]
         # A failed member starts again even while the members of other agents take all turns.
-        _, effects = group.apply_agent_events(state, facts, now, rules, 0.5, free_starts=0)
+        _, effects = decide_agent(state, facts, now, rules, 0.5, free_starts=0)
         assert set(foretold) <= set(effects)
         state = carried_out(state, facts, now, rules)
 
@@ -89,7 +89,7 @@ def test__members_that_serve__start_again_at_once() -> None:
     rules = MemberRules(has_health_check=False)
     state = carried_out(create_agent_state(dict.fromkeys(NAMES, "")), [AgentStartRequested()], 0.0, rules)
     exits = {name: _exit(state, name, ENDS[0]) for name in NAMES[:2]}
-    assert predict_immediate_restarts(state, exits, 1.0, rules) == tuple(
+    assert predict_restarts(state, exits, 1.0, rules) == tuple(
         SpawnProcess(member_id=name, incarnation=2) for name in NAMES[:2]
     )
 
@@ -97,8 +97,8 @@ def test__members_that_serve__start_again_at_once() -> None:
 def carried_out(state: AgentState, events: list[Event], now: float, rules: MemberRules) -> AgentState:
     """Return the group after events, and after all starts that follow from them."""
     while events:
-        state, effects = group.apply_agent_events(state, events, now, rules, 0.5)
-        events = [MemberEventReported(member_id=each.member_id, fact=_spawned(each)) for each in _starts(effects)]
+        state, effects = decide_agent(state, events, now, rules, 0.5)
+        events = [ToMember(each.member_id, _spawned(each)) for each in _starts(effects)]
     return state
 
 
@@ -120,11 +120,11 @@ def _event(kind: str, what: object, state: AgentState) -> Event:
     match kind, what:
         case "health", (str(name), Health() as health):
             fact = HealthReported(incarnation=state.members[name].incarnation, health=health, detail="")
-            return MemberEventReported(member_id=name, fact=fact)
+            return ToMember(name, fact)
         case "stopped", str(name):
-            return MemberEventReported(member_id=name, fact=StopRequested(reason="stopped by hand"))
+            return ToMember(name, StopRequested(reason="stopped by hand"))
         case "drained", str(name):
-            return MemberEventReported(member_id=name, fact=DrainRequested(reason="drained by hand"))
+            return ToMember(name, DrainRequested(reason="drained by hand"))
         case "restarted", str(name):
             return RestartMember(member_id=name, reason="restarted by hand")
         case "all replaced", _:

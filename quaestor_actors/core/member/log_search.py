@@ -1,4 +1,4 @@
-"""Decides which lines of a log match a pattern.
+"""Decides whether a search of logs may start, and which lines it finds.
 
 A pattern can take any time and memory. So only the process of `adapters.output.search_process` compiles one.
 """
@@ -6,6 +6,7 @@ A pattern can take any time and memory. So only the process of `adapters.output.
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Sequence
 from itertools import compress
 from typing import Final
@@ -14,17 +15,35 @@ from quaestor_actors.errors import QuaestorError
 from quaestor_actors.util.data_classes import dataclass
 
 MAX_PATTERN_CHARS: Final = 1000
+MAX_CONCURRENT_SEARCHES: Final = 16
+"""Of one actor."""
 
 _INVISIBLE_TEXT: Final = re.compile(r"\x1b(?:\[[0-?]*+[ -/]*+[@-~]|\][^\x07\x1b\n]*+(?:\x07|\x1b\\)?|[ -/]*+[0-~])")
-"""The pattern of terminal escape sequences (ECMA-48) within one line, such as colours."""
+"""Terminal escape sequences (ECMA-48) within one line, such as colours."""
 _POSIX_CLASS: Final = re.compile(
     r"(?<!\\)\[:(?:al(?:num|pha)|blank|cntrl|x?digit|graph|lower|print|punct|space|upper):\]"
 )
 _SPECIAL_CHARACTER: Final = re.compile(r"[.^$*+?{}\[\]\\()]")
 _ESCAPED_BYTE: Final = re.compile("[\udc80-\udcff]")
-"""The pattern of a byte of a command's argument that is not UTF-8, as Python passes it on."""
+"""A byte of a command's argument that is not UTF-8, as Python passes it on."""
 _LEADING_WILDCARD: Final = re.compile(r"\A\.\*(?![+?])")
-"""The pattern of a `.*` that changes no result, and makes the time grow with the square of a line's length."""
+"""It changes no result, and makes the time grow with the square of a line's length."""
+
+
+def explain_search_refusal(running: Counter[str | None], token: str | None) -> str:
+    """A token gets a place only while it holds fewer than are free. So it takes at most half of what the others leave.
+
+    `running` counts the searches by the name of their token, which is None for one that needs none.
+    """
+    free = MAX_CONCURRENT_SEARCHES - running.total()
+    if free <= 0:
+        return f"{MAX_CONCURRENT_SEARCHES} searches are running; try again when one has ended"
+    if token is not None and running[token] >= free:
+        return (
+            f"this token runs {running[token]} of {running.total()} searches, and the other places are kept for other "
+            "tokens; try again when one has ended"
+        )
+    return ""
 
 
 class InvalidPatternError(QuaestorError):
@@ -33,23 +52,15 @@ class InvalidPatternError(QuaestorError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogPattern:
-    """What a user searches for."""
-
     text: str
     ignores_case: bool = False
     is_fixed_string: bool = False
-    """Whether the text stands for itself, and is no regular expression."""
 
 
 class LineMatcher:
-    """Finds the lines whose visible text has a match of a pattern."""
+    """Finds the lines whose visible text has a match. A bad pattern raises `InvalidPatternError`, with the place."""
 
     def __init__(self, pattern: LogPattern) -> None:
-        """Compile a pattern.
-
-        Raises:
-            InvalidPatternError: with the place of the error.
-        """
         text, flags = pattern.text, re.IGNORECASE if pattern.ignores_case else re.NOFLAG
         if len(text) > MAX_PATTERN_CHARS:
             raise InvalidPatternError(f"the pattern has {len(text)} characters, and may have {MAX_PATTERN_CHARS}")
@@ -77,7 +88,6 @@ class LineMatcher:
             ) from error
 
     def select_matching_lines(self, lines: Sequence[bytes]) -> list[bytes]:
-        """Return the matching lines, unchanged."""
         text = b"\n".join(lines).decode(errors=self._decoding_errors)
         if "\x1b" in text:
             text = _INVISIBLE_TEXT.sub("", text)

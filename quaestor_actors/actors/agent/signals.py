@@ -16,22 +16,18 @@ from quaestor_actors.util.signal_names import SIGNAL_NUMBERS
 
 
 def signal_members(agent: AgentContext, message: SignalMembers) -> None:
-    """Send a signal to each requested member that may get it, and tell the root the results."""
     request, results, events = message.request, [], []
-    group, is_job = agent.state, agent.plan.spec.job is not None
-    is_late = agent.env.clock() >= message.deadline
+    is_job, is_late = agent.plan.spec.job is not None, agent.env.clock() >= message.deadline
     for name in request.members:
-        member = group.members.get(name)
+        member = agent.state.members.get(name)
         if member is None or is_late:
             refusal = "its supervisor got the request too late" if is_late else "it was removed"
         else:
-            refusal = explain_signal_refusal(member, is_job=is_job) or _send_signal(
-                agent, member.process, request.signal
-            )
+            refusal = explain_signal_refusal(member, is_job=is_job) or _send(agent, member.process, request.signal)
         if member is None or refusal:
             results.append(SignalResult(member=name, outcome=SignalOutcome.NOT_SENT, reason=refusal))
             continue
-        remark = describe_other_process(member, group.successors.get(name))
+        remark = describe_other_process(member, agent.state.successors.get(name))
         results.append(SignalResult(member=name, outcome=SignalOutcome.SENT, pid=member.pid, reason=remark))
         events.append(
             Event(
@@ -49,7 +45,7 @@ def signal_members(agent: AgentContext, message: SignalMembers) -> None:
     agent.send(agent.parent, SignalReply(request_id=request.request_id, results=tuple(results)))
 
 
-def _send_signal(agent: AgentContext, process: ProcessId | None, name: str) -> str:
+def _send(agent: AgentContext, process: ProcessId | None, name: str) -> str:
     """Send a signal through a pidfd, which cannot reach a later owner of the pid; return why not, or nothing."""
     if name not in SIGNAL_NUMBERS:
         return f"its host has no {name}"
