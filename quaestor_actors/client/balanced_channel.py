@@ -1,7 +1,7 @@
 """Provides `balanced_channel`, a gRPC channel that sends each call to the best location of a service.
 
-`client.routing` chooses the location for each attempt of a call. This module does the blocking parts for it: asking a
-balancer, waiting, and making the call.
+routing.py chooses the location for each try of a call. This module does the blocking parts for it: asking a balancer,
+waiting, and making the call. A plain call takes the path `_UnaryMethod.with_call`, `_Caller.route`.
 """
 
 from __future__ import annotations
@@ -15,18 +15,17 @@ from concurrent.futures import wait
 from contextlib import nullcontext
 from functools import partial
 from operator import methodcaller
-from types import TracebackType
 from typing import Any, Self
 
 import grpc
 
 from quaestor_actors.client.balancers import Balancers
-from quaestor_actors.client.calls import BalancedCall, CallAttemptRunner
-from quaestor_actors.client.choice import DurationEstimate
+from quaestor_actors.client.calls import BalancedCall, CallRunner
+from quaestor_actors.client.choice import UsualDuration
 from quaestor_actors.client.connections import ChannelPool, open_channel
 from quaestor_actors.client.errors import CallCancelledError, ClientError
 from quaestor_actors.client.retries import CallTries
-from quaestor_actors.client.routing import AskBalancerStep, CallAttempt, CallRouter
+from quaestor_actors.client.routing import AskBalancer, Attempt, Router
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.util.tracing import add_trace_metadata, bypass_interceptors
 
@@ -36,11 +35,6 @@ MAX_BLOCKING_S = 0.5
 """The seconds after which a waiting call looks whether it is cancelled, or its channel closed."""
 
 GrpcChannelOptions = Iterable[tuple[str, Any]]
-"""gRPC's channel options."""
-
-GrpcMethodFactory = Callable[[grpc.Channel], Any]
-"""A function that returns gRPC's own callable for a method on a given channel."""
-
 ConnectivityCallback = Callable[[grpc.ChannelConnectivity], None]
 
 
@@ -90,43 +84,39 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
     connections = ChannelPool[ServiceLocation, grpc.Channel](
         lambda location: open_channel(grpc, location.address, credentials, options, compression), idle_s=idle_s
     )
-    router = CallRouter(service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds)
-    return _BalancedChannel(BlockingCallRouter(router, balancers), max_tries=max_tries)
+    router = Router(service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds)
+    return _BalancedChannel(_Caller(router, balancers), max_tries=max_tries)
 
 
 class _BalancedChannel(grpc.Channel):
-    """A gRPC channel whose methods choose a location for each call."""
-
-    def __init__(self, caller: BlockingCallRouter, *, max_tries: int) -> None:
-        self._call_router = caller
+    def __init__(self, caller: _Caller, *, max_tries: int) -> None:
+        self._caller = caller
         self._router = caller.router
         self._max_tries = max_tries
         # By method, because a program may make a stub for each call.
-        self._durations_by_method: defaultdict[str, DurationEstimate] = defaultdict(DurationEstimate)
+        self._durations: defaultdict[str, UsualDuration] = defaultdict(UsualDuration)
         self._subscribers: dict[ConnectivityCallback, grpc.ChannelConnectivity | None] = {}
-        """The callbacks registered with `subscribe`, each with the connectivity state that it was last given."""
+        """Each with the state that it was last given."""
         self._notify_lock = threading.RLock()
 
-    def unary_unary(self, method: str, *serializers: Any, **more: Any) -> Any:
-        bind = methodcaller("unary_unary", method, *serializers, **more)
-        return UnaryResponseMethod(
-            self._call_router, bind, max_tries=self._max_tries, usual_duration=self._durations_by_method[method]
-        )
+    def unary_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
+        bind = methodcaller("unary_unary", method, *serializers, **named)
+        return _UnaryMethod(self._caller, bind, max_tries=self._max_tries, usual_duration=self._durations[method])
 
-    def unary_stream(self, method: str, *serializers: Any, **more: Any) -> Any:
-        bind = methodcaller("unary_stream", method, *serializers, **more)
-        return StreamResponseMethod(self._call_router, bind, max_tries=self._max_tries)
+    def unary_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
+        bind = methodcaller("unary_stream", method, *serializers, **named)
+        return _StreamMethod(self._caller, bind, max_tries=self._max_tries)
 
-    def stream_unary(self, method: str, *serializers: Any, **more: Any) -> Any:
-        bind = methodcaller("stream_unary", method, *serializers, **more)
-        return UnaryResponseMethod(self._call_router, bind, max_tries=None)
+    def stream_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
+        bind = methodcaller("stream_unary", method, *serializers, **named)
+        return _UnaryMethod(self._caller, bind, max_tries=None)
 
-    def stream_stream(self, method: str, *serializers: Any, **more: Any) -> Any:
-        bind = methodcaller("stream_stream", method, *serializers, **more)
-        return StreamResponseMethod(self._call_router, bind, max_tries=None)
+    def stream_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
+        bind = methodcaller("stream_stream", method, *serializers, **named)
+        return _StreamMethod(self._caller, bind, max_tries=None)
 
     def subscribe(self, callback: ConnectivityCallback, try_to_connect: bool = False) -> None:  # noqa: FBT001, FBT002 - gRPC's
-        watch = self._router.service_watch
+        watch = self._router.watch
         with self._notify_lock:
             if not self._subscribers:
                 watch.add_listener(self._notify_subscribers)
@@ -142,21 +132,19 @@ class _BalancedChannel(grpc.Channel):
 
     def close(self) -> None:
         self._subscribers.clear()
-        self._router.service_watch.remove_listener(self._notify_subscribers)
-        for channel in self._router.connections.close_and_pop_channels():
+        self._router.watch.remove_listener(self._notify_subscribers)
+        for channel in self._router.connections.close():
             channel.close()
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def _notify_subscribers(self) -> None:
         with self._notify_lock:
-            state = self._router.service_watch.connectivity
+            state = self._router.watch.connectivity
             for callback, last_state in list(self._subscribers.items()):
                 if last_state is not state and callback in self._subscribers:
                     self._subscribers[callback] = state
@@ -166,35 +154,27 @@ class _BalancedChannel(grpc.Channel):
                         # As in gRPC: the other subscribers must still be notified.
                         log.exception("a subscriber of a channel has failed")
             if not self._subscribers:
-                self._router.service_watch.remove_listener(self._notify_subscribers)
+                self._router.watch.remove_listener(self._notify_subscribers)
 
 
-class BlockingCallRouter:
-    """Routes each attempt of a synchronous call, blocking to ask a balancer or to wait."""
+class _Caller:
+    """Performs the router's steps by blocking."""
 
-    def __init__(self, router: CallRouter[grpc.Channel], balancers: Balancers) -> None:
-        """Store the router, and the balancers to ask."""
+    def __init__(self, router: Router[grpc.Channel], balancers: Balancers) -> None:
         self.router = router
         self._balancers = balancers
 
     def route(
-        self,
-        attempts: CallTries,
-        is_cancelled: Callable[[], bool] = bool,
-        may_queue: bool = True,  # noqa: FBT001, FBT002 - an `AttemptRouter`
-    ) -> CallAttempt[grpc.Channel]:
-        """Choose the location for a call's next attempt, blocking if needed, and return the attempt.
-
-        Raises:
-            ClientError: There is no location, or the call was cancelled meanwhile.
-        """
-        for channel in self.router.connections.remove_unused_channels(time.monotonic()):
+        self, tries: CallTries, is_cancelled: Callable[[], bool] = bool, *, may_queue: bool = True
+    ) -> Attempt[grpc.Channel]:
+        """Raise a `ClientError` if there is no location, or if the call is cancelled meanwhile."""
+        for channel in self.router.connections.sweep(time.monotonic()):
             channel.close()
-        steps = self.router.route(attempts, may_queue=may_queue)
+        steps = self.router.route(tries, may_queue=may_queue)
         try:
             step = next(steps)
             while True:
-                if isinstance(step, AskBalancerStep):
+                if isinstance(step, AskBalancer):
                     try:
                         found = self._balancers.pick(self.router.service, avoid=step.avoid, timeout_s=step.timeout_s)
                     except ClientError as error:
@@ -210,39 +190,34 @@ class BlockingCallRouter:
                     raise CallCancelledError("Locally cancelled by application!")
                 step = next(steps)
         except StopIteration as stop:
-            attempt: CallAttempt[grpc.Channel] = stop.value
+            attempt: Attempt[grpc.Channel] = stop.value
             return attempt
         finally:
             steps.close()
 
-    def start_non_blocking_call(
-        self, attempts: CallTries, start: Callable[[grpc.Channel, float | None], Any]
-    ) -> BalancedCall:
-        """Start a non-blocking call, and return its future or response stream."""
-        return BalancedCall(CallAttemptRunner(self.router, attempts, route=partial(self.route, attempts), start=start))
+    def start_call(self, tries: CallTries, start: Callable[[grpc.Channel, float | None], Any]) -> BalancedCall:
+        return BalancedCall(CallRunner(self.router, tries, route=partial(self.route, tries), start=start))
 
 
-class _BalancedMethod:
-    """The base class of the callables for the methods of a balanced channel."""
+class _Method:
+    """Stands in for one of gRPC's multi-callables."""
 
     def __init__(
         self,
-        caller: BlockingCallRouter,
-        bind: GrpcMethodFactory,
+        caller: _Caller,
+        bind: Callable[[grpc.Channel], Any],
         *,
         max_tries: int | None,
-        usual_duration: DurationEstimate | None = None,
+        usual_duration: UsualDuration | None = None,
     ) -> None:
-        """Store what is needed to route and make the calls of one gRPC method.
-
-        `max_tries` is None for a stream of requests, which one try uses up.
-        """
-        self._call_router = caller
-        self._grpc_method_factory = bind
+        self._caller = caller
+        self._bind = bind
+        """Returns gRPC's own multi-callable on a location's channel."""
         self._max_tries = max_tries
-        self._call_duration_estimate = usual_duration
+        """None for a stream of requests, which one try uses up."""
+        self._usual_duration = usual_duration
 
-    def _prepare_call(
+    def _prepare(
         self,
         max_tries: int | None,
         request: Any = None,
@@ -254,78 +229,68 @@ class _BalancedMethod:
         *,
         request_iterator: Any = None,
     ) -> tuple[CallTries, Any, dict[str, Any]]:
-        """Split the arguments of a gRPC call into its tries, the request and per-attempt options.
+        """Split the arguments of a gRPC call into its tries, the request and the options of each try.
 
-        `wait_for_ready` goes into the tries instead of the options. Otherwise gRPC would wait for one location while
-        others are ready.
+        `wait_for_ready` is not among the options, or gRPC would wait for one location while others are ready.
         """
         # An iterator would be used up by the first one that reads it.
         metadata = None if metadata is None else tuple(metadata)
-        attempts = CallTries(
-            self._call_router.router.retry_budget,
+        tries = CallTries(
+            self._caller.router.budget,
             max_tries=max_tries or 1,
             timeout_s=timeout,
             metadata=metadata,
             wait_for_ready=wait_for_ready,
-            usual_duration=self._call_duration_estimate,
+            usual_duration=self._usual_duration,
             can_repeat=self._max_tries is not None,
         )
         options = {"metadata": metadata, "credentials": credentials, "compression": compression}
-        return attempts, request if request_iterator is None else request_iterator, options
+        return tries, request if request_iterator is None else request_iterator, options
 
 
-class UnaryResponseMethod(_BalancedMethod):
-    """The callable for a balanced gRPC method with a single response.
-
-    It stands in for `UnaryUnaryMultiCallable` and `StreamUnaryMultiCallable`.
-    """
+class _UnaryMethod(_Method):
+    """A method with a single response."""
 
     def __call__(self, *arguments: Any, **named: Any) -> Any:
-        """Make the call with retries, and return its response."""
         return self.with_call(*arguments, **named)[0]
 
     def with_call(self, *arguments: Any, **named: Any) -> Any:
         """Make the call with retries, and return the response and the gRPC call that succeeded."""
-        attempts, request, options = self._prepare_call(self._max_tries, *arguments, **named)
+        tries, request, options = self._prepare(self._max_tries, *arguments, **named)
         while True:
-            attempt, code, details = self._call_router.route(attempts), None, None
+            attempt, code, details = self._caller.route(tries), None, None
             try:
-                method = self._grpc_method_factory(attempt.connection.channel)
-                result = method.with_call(request, timeout=attempts.compute_remaining_s(time.monotonic()), **options)
+                method = self._bind(attempt.connection.channel)
+                result = method.with_call(request, timeout=tries.remaining_s(time.monotonic()), **options)
             except grpc.RpcError as error:
                 code, details = error.code(), error.details()
-                if not attempts.should_retry_after_failure(error, attempt.connection.location):
+                if not tries.should_retry(error, attempt.connection.location):
                     raise
             else:
                 code = grpc.StatusCode.OK
                 return result
             finally:
-                self._call_router.router.end_attempt(attempt, code, details, self._call_duration_estimate)
+                self._caller.router.end(attempt, code, details, self._usual_duration)
 
     def future(self, *arguments: Any, **named: Any) -> BalancedCall:
         """Start a call that is not retried once it has reached a server, and return its future."""
-        attempts, request, options = self._prepare_call(1, *arguments, **named)
-        return self._call_router.start_non_blocking_call(
-            attempts,
-            lambda channel, timeout_s: self._grpc_method_factory(channel).future(request, timeout=timeout_s, **options),
+        tries, request, options = self._prepare(1, *arguments, **named)
+        return self._caller.start_call(
+            tries, lambda channel, timeout_s: self._bind(channel).future(request, timeout=timeout_s, **options)
         )
 
 
-class StreamResponseMethod(_BalancedMethod):
-    """The callable for a balanced gRPC method with a stream of responses.
-
-    It stands in for `UnaryStreamMultiCallable` and `StreamStreamMultiCallable`.
-    """
+class _StreamMethod(_Method):
+    """A method with a stream of responses."""
 
     def __call__(self, *arguments: Any, **named: Any) -> BalancedCall:
-        """Start the call, and return its stream of responses."""
-        attempts, request, options = self._prepare_call(self._max_tries, *arguments, **named)
+        tries, request, options = self._prepare(self._max_tries, *arguments, **named)
         has_one_request = self._max_tries is not None
         if has_one_request:
             options["metadata"] = add_trace_metadata(options["metadata"])
 
         def start(channel: grpc.Channel, timeout_s: float | None) -> Any:
             with bypass_interceptors() if has_one_request else nullcontext():
-                return self._grpc_method_factory(channel)(request, timeout=timeout_s, **options)
+                return self._bind(channel)(request, timeout=timeout_s, **options)
 
-        return self._call_router.start_non_blocking_call(attempts, start)
+        return self._caller.start_call(tries, start)

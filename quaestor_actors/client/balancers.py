@@ -2,27 +2,30 @@
 
 from __future__ import annotations
 
+import os
 import random
+import socket
 import time
 import weakref
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from types import ModuleType, TracebackType
-from typing import Any, ClassVar, Self
+from typing import Any, ClassVar, NamedTuple, Self
+from urllib.parse import quote
 
 import grpc
 
 from quaestor_actors.client.connections import make_balancer_pool
 from quaestor_actors.client.errors import NoLocationError
-from quaestor_actors.client.rotation import BalancerFailover
+from quaestor_actors.client.rotation import Failover
 from quaestor_actors.client.service_location import ServiceLocation, parse_locations
-from quaestor_actors.client.service_watch import ServiceWatchRegistry
-from quaestor_actors.client.xds import XdsTarget, build_xds_target
+from quaestor_actors.client.service_watch import Watches
 from quaestor_actors.rpc.service_discovery_pb2 import (
     DiscoverServicesRequest,
     DiscoverServicesResponse,
     FindXdsRequest,
+    FindXdsResponse,
 )
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 
@@ -58,19 +61,19 @@ class BaseBalancers:
         self._timeout_s = timeout_s
         self._scope = scope
         self._has_tls = credentials is not None
-        self.watches = ServiceWatchRegistry(self._addresses, credentials=credentials, timeout_s=timeout_s, scope=scope)
+        self.watches = Watches(self._addresses, credentials=credentials, timeout_s=timeout_s, scope=scope)
         """The background watches of services, shared by all channels that use these balancers."""
         weakref.finalize(self, self.watches.close)
         self._connections = make_balancer_pool(credentials, self._GRPC_API)
 
     def has_lost(self, target: XdsTarget) -> bool:
         """Return whether the balancer behind an xDS target has failed since `find_xds` returned the target."""
-        return self.watches.balancer_rotation.count_outages(target.balancer) != target.balancer_outage_count
+        return self.watches.rotation.count_outages(target.balancer) != target.balancer_outage_count
 
     @contextmanager
-    def _asking(self, failover: BalancerFailover, number: int) -> Iterator[tuple[Any, float]]:
+    def _asking(self, failover: Failover, number: int) -> Iterator[tuple[Any, float]]:
         """Give a balancer's stub and timeout. If it fails, the block ends without an error, for the next one."""
-        limit_s = failover.start_attempt_and_get_timeout(time.monotonic())
+        limit_s = failover.begin_try(time.monotonic())
         connection = self._connections.acquire(self._addresses[number])
         try:
             yield connection.channel[1], limit_s
@@ -78,14 +81,14 @@ class BaseBalancers:
             if failover.record_failure(number, error, time.monotonic()):
                 self._connections.retire(connection)
         else:
-            self.watches.balancer_rotation.record_success(number)
+            self.watches.rotation.record_success(number)
         finally:
             self._connections.release(connection, time.monotonic())
 
     def _list_xds_sources(self) -> list[tuple[int, int]]:
         """Return the balancers to ask for an xDS target in random order, each with the count of its outages."""
         numbers = [] if self._has_tls else random.sample(range(len(self._addresses)), len(self._addresses))
-        return [(number, self.watches.balancer_rotation.count_outages(number)) for number in numbers]
+        return [(number, self.watches.rotation.count_outages(number)) for number in numbers]
 
     @contextmanager
     def _asking_for_xds(self, number: int) -> Iterator[Any]:
@@ -121,7 +124,7 @@ class Balancers(BaseBalancers):
             DiscoveryTimeoutError: `timeout_s` passed.
         """
         request = DiscoverServicesRequest(scope=self._scope, service_name=service, max_count=1 + len(avoid))
-        response = self._ask_with_failover(partial(_request_best_locations, request), timeout_s)
+        response = self._ask(partial(_ask_for_best, request), timeout_s)
         return choose_location(parse_locations(response), service=service, scope=self._scope, avoid=avoid)
 
     def discover(
@@ -134,9 +137,7 @@ class Balancers(BaseBalancers):
             DiscoveryTimeoutError: `timeout_s` passed.
         """
         request = DiscoverServicesRequest(scope=self._scope, service_name=service, max_count=max_count)
-        response = self._ask_with_failover(
-            lambda stub, limit_s: stub.DiscoverServices(request, timeout=limit_s), timeout_s
-        )
+        response = self._ask(lambda stub, limit_s: stub.DiscoverServices(request, timeout=limit_s), timeout_s)
         return parse_locations(response)
 
     def find_xds(self, service: str) -> XdsTarget | None:
@@ -145,16 +146,16 @@ class Balancers(BaseBalancers):
         TLS is excluded because gRPC cannot reuse this object's credentials for its own xDS connections.
         """
         request = FindXdsRequest(scope=self._scope, service_name=service)
-        for number, losses in self._list_xds_sources():
+        for number, outages in self._list_xds_sources():
             with self._asking_for_xds(number) as stub:
                 if (answer := stub.FindXds(request, timeout=self._timeout_s)).port:
-                    return build_xds_target(self._addresses[number], answer, balancer=number, losses=losses)
+                    return build_xds_target(self._addresses[number], answer, balancer=number, outages=outages)
         return None
 
     def close(self) -> None:
         """Close the connections to the balancers. Pending requests fail."""
         self.watches.close()
-        for channel, _ in self._connections.close_and_pop_channels():
+        for channel, _ in self._connections.close():
             channel.close()
 
     def __enter__(self) -> Self:
@@ -165,39 +166,30 @@ class Balancers(BaseBalancers):
     ) -> None:
         self.close()
 
-    def _ask_with_failover(
-        self,
-        ask: Callable[[ServiceDiscoveryGrpcStub, float], DiscoverServicesResponse],
-        timeout_s: float | None,
+    def _ask(
+        self, ask: Callable[[ServiceDiscoveryGrpcStub, float], DiscoverServicesResponse], timeout_s: float | None
     ) -> DiscoverServicesResponse:
         now = time.monotonic()
-        for channel, _ in self._connections.remove_unused_channels(now):
+        for channel, _ in self._connections.sweep(now):
             channel.close()
         failover = self.watches.begin_failover(timeout_s)
-        for number in self.watches.balancer_rotation.choose_balancer_order(now):
+        for number in self.watches.rotation.next_order(now):
             with self._asking(failover, number) as (stub, limit_s):
                 return ask(stub, limit_s)
-        raise failover.build_final_error(time.monotonic())
+        raise failover.final_error(time.monotonic())
 
 
-def _request_best_locations(
+def _ask_for_best(
     request: DiscoverServicesRequest, stub: ServiceDiscoveryGrpcStub, limit_s: float
 ) -> DiscoverServicesResponse:
-    """Ask a balancer for the least loaded locations. If it returns none, ask it for any healthy ones.
-
-    The first answer can be empty because the balancer ranks only locations that report their load.
-    """
+    """Ask for the least loaded locations, or else for any: a balancer ranks only those that report their load."""
     deadline = time.monotonic() + limit_s
     best = stub.DiscoverTopServices(request, timeout=limit_s)
     return best if best.service_locations else stub.DiscoverServices(request, timeout=deadline - time.monotonic())
 
 
 def validate_addresses(addresses: object) -> tuple[str, ...]:
-    """Validate the balancers' addresses, and return them as a tuple.
-
-    Raises:
-        ValueError: There are none, or they are not `host:port` strings. A single string is a frequent error.
-    """
+    """Raise `ValueError` unless they are one or more `host:port`. A single string is a frequent error."""
     if isinstance(addresses, str) or not hasattr(addresses, "__iter__"):
         raise ValueError(f"addresses must be a list of 'host:port', got {addresses!r}; for one balancer: ['host:port']")
     result = tuple(addresses)
@@ -210,12 +202,50 @@ def validate_addresses(addresses: object) -> tuple[str, ...]:
 def choose_location(
     locations: Sequence[ServiceLocation], *, service: str, scope: str, avoid: Collection[ServiceLocation]
 ) -> ServiceLocation:
-    """Return the first location that is not in `avoid`. If all are, return the one that it lists first.
-
-    Raises:
-        NoLocationError: There is none.
-    """
+    """Return the first location that is not in `avoid`. If all are, return the one that it lists first."""
     if not locations:
         raise NoLocationError(service, scope)
     order = {location: place for place, location in enumerate(avoid, start=1)}
     return min(locations, key=lambda location: order.get(location, 0))
+
+
+class XdsTarget(NamedTuple):
+    """The target name and channel options with which gRPC finds a service through xDS."""
+
+    name: str
+    options: tuple[tuple[str, Any], ...]
+    balancer: int
+    """The index of the balancer that is the xDS control plane for this target.
+
+    If that balancer ends, gRPC keeps using the configuration that it has. It looks for another balancer only when it
+    needs something new.
+    """
+    balancer_outage_count: int
+    """The balancer's number of outages at the time when the target was found."""
+
+
+def build_xds_target(address: str, answer: FindXdsResponse, *, balancer: int, outages: int) -> XdsTarget:
+    """Build the xDS target of a service from the `FindXds` response of the balancer at an address.
+
+    The target names its xDS server in a channel option that gRPC has for its own tests. The regular way is an
+    environment variable, but gRPC reads that once for all channels of the process, and child processes inherit it. That
+    would break a client of two clusters, or one with a control plane of its own.
+
+    The option has two drawbacks: each channel opens its own connection to the server, and gRPC's dump of configurations
+    (CSDS) omits it. See https://github.com/grpc/grpc/blob/master/include/grpc/impl/channel_arg_names.h
+    """
+    # Only clients of balancers with xDS need it.
+    import json  # noqa: PLC0415
+
+    server = {
+        "server_uri": f"{address.rpartition(':')[0]}:{answer.port}",
+        "channel_creds": [{"type": "insecure"}],
+        "server_features": ["xds_v3"],
+    }
+    bootstrap = {"xds_servers": [server], "node": {"id": f"{socket.gethostname()}/{os.getpid()}"}}
+    options = (
+        ("grpc.TEST_ONLY_DO_NOT_USE_IN_PROD.xds_bootstrap_config", json.dumps(bootstrap)),
+        # The server names a policy of retries, but here each call has its own number of tries.
+        ("grpc.enable_retries", 0),
+    )
+    return XdsTarget(f"xds:///{quote(answer.name)}", options, balancer, outages)

@@ -35,9 +35,7 @@ _STATES = {state.value[0]: state for state in grpc.ChannelConnectivity}
 
 
 @dataclass(slots=True, eq=False)
-class PooledChannel(Generic[LocationT, ChannelT]):
-    """A channel with its location and the number of calls that use it."""
-
+class Connection(Generic[LocationT, ChannelT]):
     location: LocationT
     channel: ChannelT
     running_calls: int = 0
@@ -48,87 +46,67 @@ class PooledChannel(Generic[LocationT, ChannelT]):
 
 
 class ChannelPool(Generic[LocationT, ChannelT]):
-    """Keeps channels open for further calls. Thread-safe."""
+    """Keeps channels open for further calls. `connect` must not block. Thread-safe."""
 
     def __init__(self, connect: Callable[[LocationT], ChannelT], *, idle_s: float) -> None:
-        """Create an empty pool.
-
-        Args:
-            connect: Makes a channel; must not block.
-            idle_s: A channel that no call has used for this long should be closed.
-        """
-        self._open_channel = connect
-        self._idle_timeout_s = idle_s
+        self._connect = connect
+        self._idle_s = idle_s
         # Reentrant: a garbage-collected call gives its connection back, perhaps on the thread that holds the lock.
         self._lock = threading.RLock()
-        self._active_channels: dict[LocationT, PooledChannel[LocationT, ChannelT]] = {}
-        self._retired_channels: list[PooledChannel[LocationT, ChannelT]] = []
-        self._next_idle_channel_cleanup_at = -math.inf
+        self._active: dict[LocationT, Connection[LocationT, ChannelT]] = {}
+        self._retired: list[Connection[LocationT, ChannelT]] = []
+        self._sweep_at = -math.inf
         """The earliest time at which a channel can have been idle for too long."""
         self.is_closed = False
 
-    def acquire(self, location: LocationT) -> PooledChannel[LocationT, ChannelT]:
-        """Return a location's pooled channel for one call. The caller must release it afterwards.
-
-        Raises:
-            ValueError: The pool is closed; the message is that of a closed gRPC channel.
-        """
+    def acquire(self, location: LocationT) -> Connection[LocationT, ChannelT]:
+        """Return a connection for one call. `release` must follow. A closed pool raises as a gRPC channel does."""
         with self._lock:
             if self.is_closed:
                 raise ValueError("Cannot invoke RPC on closed channel!")
-            connection = self._active_channels.get(location)
+            connection = self._active.get(location)
             if connection is None:
-                connection = PooledChannel(location, self._open_channel(location))
-                self._active_channels[location] = connection
+                connection = self._active[location] = Connection(location, self._connect(location))
             connection.running_calls += 1
             return connection
 
-    def release(self, connection: PooledChannel[LocationT, ChannelT], now: float) -> None:
-        """Release the connection of a call that has ended."""
+    def release(self, connection: Connection[LocationT, ChannelT], now: float) -> None:
         with self._lock:
             connection.running_calls -= 1
             connection.idle_since = now
 
-    def retire(self, connection: PooledChannel[LocationT, ChannelT]) -> None:
+    def retire(self, connection: Connection[LocationT, ChannelT]) -> None:
         """Stop using a failed channel for new calls. Its running calls continue."""
         with self._lock:
             if connection.is_retired or self.is_closed:
                 return
             connection.is_retired = True
-            self._active_channels.pop(connection.location)
-            self._retired_channels.append(connection)
+            self._active.pop(connection.location)
+            self._retired.append(connection)
 
-    def remove_unused_channels(self, now: float) -> list[ChannelT]:
-        """Remove and return the unused channels that have failed or were idle for too long.
-
-        The caller closes them.
-        """
-        if now < self._next_idle_channel_cleanup_at and not self._retired_channels:
+    def sweep(self, now: float) -> list[ChannelT]:
+        """Remove the unused channels that have failed or were idle for too long. The caller closes them."""
+        if now < self._sweep_at and not self._retired:
             return []
         with self._lock:
-            idle = [
-                one
-                for one in self._active_channels.values()
-                if not one.running_calls and now - one.idle_since > self._idle_timeout_s
-            ]
+            active = self._active.values()
+            idle = [each for each in active if not each.running_calls and now - each.idle_since > self._idle_s]
             for connection in idle:
-                self._active_channels.pop(connection.location)
-            oldest = min(
-                (one.idle_since for one in self._active_channels.values() if not one.running_calls), default=now
-            )
-            self._next_idle_channel_cleanup_at = oldest + self._idle_timeout_s
-            ended = [one for one in self._retired_channels if not one.running_calls]
+                self._active.pop(connection.location)
+            oldest = min((each.idle_since for each in active if not each.running_calls), default=now)
+            self._sweep_at = oldest + self._idle_s
+            ended = [each for each in self._retired if not each.running_calls]
             for connection in ended:
-                self._retired_channels.remove(connection)
+                self._retired.remove(connection)
             return [connection.channel for connection in (*idle, *ended)]
 
-    def close_and_pop_channels(self) -> list[ChannelT]:
-        """Remove and return all channels, and close the pool."""
+    def close(self) -> list[ChannelT]:
+        """Remove all channels for good. The caller closes them."""
         with self._lock:
             self.is_closed = True
-            channels = [connection.channel for connection in (*self._active_channels.values(), *self._retired_channels)]
-            self._active_channels.clear()
-            self._retired_channels.clear()
+            channels = [connection.channel for connection in (*self._active.values(), *self._retired)]
+            self._active.clear()
+            self._retired.clear()
             return channels
 
 

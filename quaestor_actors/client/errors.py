@@ -22,7 +22,7 @@ class ClientError(grpc.aio.AioRpcError, grpc.Call, grpc.Future):  # type: ignore
     """
 
     def __init__(self, code: grpc.StatusCode, sentence: str, *facts: Any) -> None:
-        """Store the status of the failed call, and the subclass's arguments for pickling."""
+        """`facts` are the arguments of the subclass, by which the error is pickled."""
         super().__init__(code, grpc.aio.Metadata(), grpc.aio.Metadata(), details=sentence, debug_error_string=sentence)
         self._message = sentence
         self._pickle_arguments = facts
@@ -31,7 +31,6 @@ class ClientError(grpc.aio.AioRpcError, grpc.Call, grpc.Future):  # type: ignore
         return self._message
 
     def __reduce__(self) -> tuple[type[ClientError], tuple[Any, ...]]:
-        """Pickle the error by its constructor arguments instead of its text."""
         return type(self), self._pickle_arguments
 
     def __iter__(self) -> Iterator[Any]:
@@ -42,37 +41,29 @@ class ClientError(grpc.aio.AioRpcError, grpc.Call, grpc.Future):  # type: ignore
         raise self
 
     def result(self, timeout: float | None = None) -> NoReturn:  # noqa: ARG002 - gRPC's signature, as below
-        """Raise this error."""
         raise self
 
     def exception(self, timeout: float | None = None) -> Exception:  # noqa: ARG002
-        """Return this error."""
         return self
 
     def traceback(self, timeout: float | None = None) -> TracebackType | None:  # noqa: ARG002
-        """Return the traceback of this error."""
         return self.__traceback__
 
     def add_done_callback(self, fn: Callable[[Any], None]) -> None:
-        """Call the callback at once, because the call has already ended."""
         fn(self)
 
     def add_callback(self, callback: Callable[[], None]) -> bool:  # noqa: ARG002
-        """Ignore the callback and return False, as gRPC does for a call that has already ended."""
         return False
 
     def done(self) -> bool:
-        """Return True, because the call has already ended."""
         return True
 
     def running(self) -> bool:
-        """Return False, because the call has already ended."""
         return False
 
     is_active = cancel = cancelled = running
 
     def time_remaining(self) -> Any:
-        """Return None, as for a call without a deadline."""
         return None
 
 
@@ -80,7 +71,6 @@ class CallCancelledError(ClientError):
     """The caller has cancelled a call, or closed its channel, while it waited for a location."""
 
     def __init__(self, reason: str) -> None:
-        """Create the error with the status CANCELLED and the given details."""
         super().__init__(grpc.StatusCode.CANCELLED, reason, reason)
 
     def result(self, timeout: float | None = None) -> NoReturn:  # noqa: ARG002 - gRPC's signature, as below
@@ -90,7 +80,6 @@ class CallCancelledError(ClientError):
     exception = traceback = result
 
     def cancelled(self) -> bool:
-        """Return True, because the call was cancelled."""
         return True
 
 
@@ -98,7 +87,7 @@ class NotReadyError(ClientError):
     """A call with `wait_for_ready` has reached no location in time. The status code is DEADLINE_EXCEEDED."""
 
     def __init__(self, reason: str) -> None:
-        """Create the error from a description of what the call was last waiting for."""
+        """`reason` says what the call was last waiting for."""
         sentence = f"the deadline passed before a location was ready: {reason}"
         super().__init__(grpc.StatusCode.DEADLINE_EXCEEDED, sentence, reason)
 
@@ -107,7 +96,6 @@ class NoLocationError(ClientError):
     """No healthy location offers the service at the moment. The status code is UNAVAILABLE."""
 
     def __init__(self, service_name: str, scope: str) -> None:
-        """Create the error for a service and its scope."""
         of_scope = f" in the scope {scope!r}" if scope else ""
         sentence = f"no healthy location offers the service {service_name!r}{of_scope}"
         super().__init__(grpc.StatusCode.UNAVAILABLE, sentence, service_name, scope)
@@ -122,7 +110,6 @@ class QueueError(ClientError):
     """
 
     def __init__(self, code: grpc.StatusCode, service_name: str, reason: str) -> None:
-        """Create the error for a service."""
         super().__init__(code, f"no slot in the queue of {service_name!r}: {reason}", code, service_name, reason)
 
 
@@ -134,7 +121,6 @@ class BalancerFailure:
     reason: str
 
     def __str__(self) -> str:
-        """Format the failure as `address: reason`."""
         return f"{self.address}: {self.reason}"
 
 
@@ -142,7 +128,7 @@ class BalancersUnavailableError(ClientError):
     """No balancer answered. The status code is UNAVAILABLE."""
 
     def __init__(self, failures: tuple[BalancerFailure, ...]) -> None:
-        """Create the error from each balancer's failure, in the order in which they were asked."""
+        """`failures` are in the order in which the balancers were asked."""
         reasons = "; ".join(str(failure) for failure in failures)
         super().__init__(grpc.StatusCode.UNAVAILABLE, f"no balancer answers: {reasons}", failures)
         self.failures = failures
@@ -152,7 +138,7 @@ class DiscoveryTimeoutError(ClientError):
     """The caller's timeout passed before a balancer answered. The status code is DEADLINE_EXCEEDED."""
 
     def __init__(self, failures: tuple[BalancerFailure, ...]) -> None:
-        """Create the error from the failures of the balancers that were asked before the timeout."""
+        """`failures` are those of the balancers that were asked before the timeout."""
         reasons = "; ".join(str(failure) for failure in failures) or "none was asked"
         sentence = f"the deadline passed before a balancer answered: {reasons}"
         super().__init__(grpc.StatusCode.DEADLINE_EXCEEDED, sentence, failures)

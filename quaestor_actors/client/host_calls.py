@@ -1,4 +1,4 @@
-"""Lets the client processes on this host see each other's running calls, through shared memory.
+"""Counts the calls of all client processes on this host, and tells whether those are all that a service gets.
 
 A process that saw only its own calls would choose a member that another process keeps busy. So the processes of one
 user share a small table of call counts for each service, with a row for each member and a column for each process.
@@ -10,219 +10,158 @@ clears the columns of dead processes.
 
 from __future__ import annotations
 
+import math
 import mmap
 import os
 import secrets
 import stat
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from hashlib import blake2b
 from itertools import islice
 from pathlib import Path
-from typing import Literal
+
+from quaestor_actors.rpc.service_discovery_pb2 import MemberMsg
 
 SHARED_MEMORY_DIRECTORY = Path("/dev/shm")  # noqa: S108 - the owner and the mode of our directory in it are checked
 
-PROCESS_COLUMN_COUNT = 64
-"""The maximum number of processes in a shared call table, each with one column.
-
-Further processes see the others' calls, but do not publish their own.
-"""
-
-MEMBER_ROW_COUNT = 256
-MAX_MEMBERS_PER_TABLE = 192
-"""The maximum number of members whose call counts are shared between processes.
-
-Sharing matters little for larger services, where two processes rarely choose the same member.
-"""
-
+COLUMNS = 64
+"""Further processes see the others' calls, but do not publish their own."""
+ROWS = 256
+MAX_MEMBERS = 192
+"""Sharing matters little for larger services, where two processes rarely choose the same member."""
 MAX_CALLS_PER_CELL = 255
-"""The largest call count that fits into a one-byte cell of the table."""
+CLAIM_EXPIRY_MS = 6_000
+TABLE_EXPIRY_S = 3600
+"""The next process that creates a table removes those that were unused for so long."""
 
-ROW_AND_COLUMN_EXPIRY_MS = 6_000
-"""The milliseconds after which a column or row of the table becomes free if no process renews it."""
+OTHER_HOSTS_MEMORY_S = 60.0
+"""For so long, a call that this host has not sent shows that there are other clients."""
+MIN_COMPARISON_PERIOD_S = 0.5
+"""It is longer than a report lags."""
 
-UNUSED_TABLE_EXPIRY_S = 3600
-"""The seconds without use after which a table's file is removed.
-
-The next process that creates a table removes it.
-"""
-
-_UINT64_FORMAT: Literal["Q"] = "Q"
-(
-    _COLUMN_OWNER_IDS_OFFSET,
-    _COLUMN_RENEWAL_TIMES_OFFSET,
-    _STARTED_CALL_COUNTS_OFFSET,
-    _ROW_ADDRESS_HASHES_OFFSET,
-    _ROW_RENEWAL_TIMES_OFFSET,
-) = (
-    0,
-    PROCESS_COLUMN_COUNT,
-    2 * PROCESS_COLUMN_COUNT,
-    3 * PROCESS_COLUMN_COUNT,
-    3 * PROCESS_COLUMN_COUNT + MEMBER_ROW_COUNT,
-)
-"""The offsets of the arrays in the table's header, counted in 64-bit words."""
-_CALL_COUNTS_BYTE_OFFSET = 8 * (3 * PROCESS_COLUMN_COUNT + 2 * MEMBER_ROW_COUNT)
-_TABLE_BYTES = _CALL_COUNTS_BYTE_OFFSET + MEMBER_ROW_COUNT * PROCESS_COLUMN_COUNT
+# Where the arrays of the header begin, in 64-bit words.
+_OWNERS = 0
+_COLUMN_RENEWALS = _OWNERS + COLUMNS
+_STARTED = _COLUMN_RENEWALS + COLUMNS
+_ADDRESS_HASHES = _STARTED + COLUMNS
+_ROW_RENEWALS = _ADDRESS_HASHES + ROWS
+# Where the cells begin, in bytes. Each has one byte.
+_CELLS = 8 * (_ROW_RENEWALS + ROWS)
+_TABLE_BYTES = _CELLS + ROWS * COLUMNS
 
 
 class HostCallTable:
-    """A shared-memory table of the running calls from each process on this host to each member.
+    """The running calls from each process that uses this name to each member. The caller holds a lock.
 
-    Without shared memory, this process sees no other calls. The caller must hold a lock.
+    Without shared memory, this process sees no other calls.
     """
 
     def __init__(self, name: str) -> None:
-        """Store the table's name without opening it. Processes that use the same name share a table."""
-        self._table_name = name
-        self._own_column_owner_id = secrets.randbits(63) + 1
+        self._name = name
+        self._owner = secrets.randbits(63) + 1
         self._path: Path | None = None
         self._inode = 0
-        self._shared_memory: mmap.mmap | None = None
-        self._uint64_view = memoryview(b"").cast(_UINT64_FORMAT)
-        self._own_column: int | None = None
-        self._last_call_totals_by_process: dict[int, int] | None = None
-        """The total number of calls that each other process had started when `renew` last ran."""
+        self._memory: mmap.mmap | None = None
+        self._words = memoryview(b"").cast("Q")
+        self._column: int | None = None
+        self._others_started: dict[int, int] | None = None
+        """All calls that each other process had started at the last renewal."""
 
-    def count_other_processes_calls(self, row: int) -> int:
-        """Return the number of running calls from this host's other processes to the member that has `row`."""
-        if (memory := self._shared_memory) is None:
+    def count_others(self, row: int) -> int:
+        """Return the running calls from this host's other processes to one member."""
+        if (memory := self._memory) is None:
             return 0
-        start = _CALL_COUNTS_BYTE_OFFSET + row * PROCESS_COLUMN_COUNT
-        cells = memory[start : start + PROCESS_COLUMN_COUNT]
-        return sum(cells) - (0 if self._own_column is None else cells[self._own_column])
+        start = _CELLS + row * COLUMNS
+        cells = memory[start : start + COLUMNS]
+        return sum(cells) - (0 if self._column is None else cells[self._column])
 
-    def publish_counts(self, row: int, *, running_calls: int, started_calls: int) -> None:
-        """Write this process's running calls at one member, and its total started calls, to the table."""
-        if self._shared_memory is not None and (column := self._own_column) is not None:
-            self._shared_memory[_CALL_COUNTS_BYTE_OFFSET + row * PROCESS_COLUMN_COUNT + column] = min(
-                running_calls, MAX_CALLS_PER_CELL
-            )
-            self._uint64_view[_STARTED_CALL_COUNTS_OFFSET + column] = started_calls
+    def publish(self, row: int, *, running: int, started: int) -> None:
+        """Write this process's running calls at one member, and those that it has ever started at any."""
+        if self._memory is not None and (column := self._column) is not None:
+            self._memory[_CELLS + row * COLUMNS + column] = min(running, MAX_CALLS_PER_CELL)
+            self._words[_STARTED + column] = started
 
-    def renew(self, members: Iterable[tuple[str, int]], *, started_calls: int) -> tuple[dict[str, int], int]:
-        """Renew this process's claims on its column and on the members' rows, and rewrite its counts.
+    def renew(self, members: Iterable[tuple[str, int]], *, started: int) -> tuple[dict[str, int], int]:
+        """Claim a column and the members' rows again, and publish the running calls that come with each address.
 
-        Args:
-            members: The address of each one, with this process's running calls there.
-            started_calls: All calls that this process has started.
-
-        Returns:
-            The rows by address, and how many calls the other processes have started since the last renewal.
+        Return the rows by address, and how many calls the other processes have started since the last renewal.
         """
-        if (memory := self._open_table()) is None:
+        if (memory := self._open()) is None:
             return {}, 0
         now_ms = int(time.monotonic() * 1000)
         self._claim_column(memory, now_ms)
-        rows, cells = {}, bytearray(MEMBER_ROW_COUNT)
-        for address, running_calls in islice(members, MAX_MEMBERS_PER_TABLE):
+        rows, cells = {}, bytearray(ROWS)
+        for address, running in islice(members, MAX_MEMBERS):
             if (row := self._claim_row(address, now_ms)) is not None:
-                rows[address], cells[row] = row, min(running_calls, MAX_CALLS_PER_CELL)
-        words = self._uint64_view
-        if self._own_column is not None:
-            memory[_CALL_COUNTS_BYTE_OFFSET + self._own_column :: PROCESS_COLUMN_COUNT] = cells
-            words[_STARTED_CALL_COUNTS_OFFSET + self._own_column] = started_calls
-        before = self._last_call_totals_by_process
-        owners = (
-            (words[_COLUMN_OWNER_IDS_OFFSET + column], column)
-            for column in range(PROCESS_COLUMN_COUNT)
-            if column != self._own_column
-        )
-        self._last_call_totals_by_process = {
-            owner: words[_STARTED_CALL_COUNTS_OFFSET + column] for owner, column in owners if owner
-        }
-        totals = self._last_call_totals_by_process.items()
+                rows[address], cells[row] = row, min(running, MAX_CALLS_PER_CELL)
+        words = self._words
+        if self._column is not None:
+            memory[_CELLS + self._column :: COLUMNS] = cells
+            words[_STARTED + self._column] = started
+        before = self._others_started
+        owners = ((words[_OWNERS + column], column) for column in range(COLUMNS) if column != self._column)
+        self._others_started = {owner: words[_STARTED + column] for owner, column in owners if owner}
+        totals = self._others_started.items()
         return rows, 0 if before is None else sum(max(0, count - before.get(owner, 0)) for owner, count in totals)
 
     def close(self) -> None:
-        """Free this process's column, and delete the table's file if no other process uses it.
-
-        A later call of `renew` opens the table again.
-        """
-        if (memory := self._shared_memory) is None:
+        """Free this process's column, and delete the file if no other process uses it. `renew` opens it again."""
+        if (memory := self._memory) is None:
             return
-        if (
-            self._own_column is not None
-            and self._uint64_view[_COLUMN_OWNER_IDS_OFFSET + self._own_column] == self._own_column_owner_id
-        ):
-            self._free_column(memory, self._own_column)
-        if self._path is not None and not any(
-            self._uint64_view[_COLUMN_OWNER_IDS_OFFSET : _COLUMN_OWNER_IDS_OFFSET + PROCESS_COLUMN_COUNT]
-        ):
+        if self._column is not None and self._words[_OWNERS + self._column] == self._owner:
+            self._free_column(memory, self._column)
+        if self._path is not None and not any(self._words[_OWNERS : _OWNERS + COLUMNS]):
             with suppress(OSError):
                 self._path.unlink()
-        self._unmap_table()
+        self._unmap()
 
     def _claim_column(self, memory: mmap.mmap, now_ms: int) -> None:
-        words = self._uint64_view
-        if (
-            self._own_column is not None
-            and words[_COLUMN_OWNER_IDS_OFFSET + self._own_column] != self._own_column_owner_id
-        ):
-            self._own_column = None
-        for column in range(PROCESS_COLUMN_COUNT):
-            if (
-                words[_COLUMN_OWNER_IDS_OFFSET + column]
-                and column != self._own_column
-                and _is_claim_expired(words[_COLUMN_RENEWAL_TIMES_OFFSET + column], now_ms)
-            ):
-                self._free_column(memory, column)
-        if self._own_column is None and (
-            free := [each for each in range(PROCESS_COLUMN_COUNT) if not words[_COLUMN_OWNER_IDS_OFFSET + each]]
-        ):
+        words = self._words
+        if self._column is not None and words[_OWNERS + self._column] != self._owner:
+            self._column = None
+        for each in range(COLUMNS):
+            if words[_OWNERS + each] and each != self._column and _has_expired(words[_COLUMN_RENEWALS + each], now_ms):
+                self._free_column(memory, each)
+        if self._column is None and (free := [each for each in range(COLUMNS) if not words[_OWNERS + each]]):
             # At random, so that processes that start together rarely take the same one.
-            self._own_column = secrets.choice(free)
-        if self._own_column is not None:
-            words[_COLUMN_RENEWAL_TIMES_OFFSET + self._own_column] = now_ms
-            words[_COLUMN_OWNER_IDS_OFFSET + self._own_column] = self._own_column_owner_id
+            self._column = secrets.choice(free)
+        if self._column is not None:
+            words[_COLUMN_RENEWALS + self._column] = now_ms
+            words[_OWNERS + self._column] = self._owner
 
     def _free_column(self, memory: mmap.mmap, column: int) -> None:
-        memory[_CALL_COUNTS_BYTE_OFFSET + column :: PROCESS_COLUMN_COUNT] = bytes(MEMBER_ROW_COUNT)
-        self._uint64_view[_COLUMN_OWNER_IDS_OFFSET + column] = 0
+        memory[_CELLS + column :: COLUMNS] = bytes(ROWS)
+        self._words[_OWNERS + column] = 0
 
     def _claim_row(self, address: str, now_ms: int) -> int | None:
-        """Reserve and return the table row for a member's address, or return None if no row is free.
-
-        If the address already has a row, that row is reused. Otherwise it gets the first free row, counting from the
-        position of its hash.
-        """
-        words, key = self._uint64_view, int.from_bytes(blake2b(address.encode(), digest_size=8).digest())
-        row = next(
-            (
-                each % MEMBER_ROW_COUNT
-                for each in range(key, key + MEMBER_ROW_COUNT)
-                if words[_ROW_ADDRESS_HASHES_OFFSET + each % MEMBER_ROW_COUNT] == key
-            ),
-            None,
-        )
+        """Return the row that an address has, or else the first free one from the position of its hash."""
+        words, key = self._words, int.from_bytes(blake2b(address.encode(), digest_size=8).digest())
+        order = range(key, key + ROWS)
+        row = next((each % ROWS for each in order if words[_ADDRESS_HASHES + each % ROWS] == key), None)
         if row is None:
-            rows = (each % MEMBER_ROW_COUNT for each in range(key, key + MEMBER_ROW_COUNT))
             row = next(
-                (each for each in rows if _is_claim_expired(words[_ROW_RENEWAL_TIMES_OFFSET + each], now_ms)), None
+                (each % ROWS for each in order if _has_expired(words[_ROW_RENEWALS + each % ROWS], now_ms)), None
             )
         if row is not None:
-            words[_ROW_RENEWAL_TIMES_OFFSET + row], words[_ROW_ADDRESS_HASHES_OFFSET + row] = now_ms, key
+            words[_ROW_RENEWALS + row], words[_ADDRESS_HASHES + row] = now_ms, key
         return row
 
-    def _open_table(self) -> mmap.mmap | None:
-        """Return the mapped table, or None if there is no usable shared memory.
-
-        The table is opened again if its file was removed.
-        """
+    def _open(self) -> mmap.mmap | None:
+        """Return the table, which is mapped anew if its file was removed. None: there is no usable shared memory."""
         with suppress(OSError):
-            if self._shared_memory is not None and self._path is not None and self._path.stat().st_ino == self._inode:
+            if self._memory is not None and self._path is not None and self._path.stat().st_ino == self._inode:
                 os.utime(self._path)
-                return self._shared_memory
-        self._unmap_table()
+                return self._memory
+        self._unmap()
         with suppress(OSError):
-            self._map_table(_make_table_directory())
-        return self._shared_memory
+            self._map(_make_private_directory())
+        return self._memory
 
-    def _map_table(self, directory: Path) -> None:
+    def _map(self, directory: Path) -> None:
         # The same address is another server in another network namespace.
-        name = f"{Path('/proc/self/ns/net').stat().st_ino} {self._table_name}"
+        name = f"{Path('/proc/self/ns/net').stat().st_ino} {self._name}"
         path = directory / f"calls-1-{blake2b(name.encode(), digest_size=16).hexdigest()}"
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
         try:
@@ -231,28 +170,23 @@ class HostCallTable:
                 os.posix_fallocate(descriptor, 0, _TABLE_BYTES)
                 _remove_abandoned_tables(directory)
             self._path, self._inode = path, os.fstat(descriptor).st_ino
-            self._shared_memory = mmap.mmap(descriptor, _TABLE_BYTES)
-            self._uint64_view = memoryview(self._shared_memory).cast(_UINT64_FORMAT)
+            self._memory = mmap.mmap(descriptor, _TABLE_BYTES)
+            self._words = memoryview(self._memory).cast("Q")
         finally:
             os.close(descriptor)
 
-    def _unmap_table(self) -> None:
-        memory, self._shared_memory, self._own_column = self._shared_memory, None, None
+    def _unmap(self) -> None:
+        memory, self._memory, self._column = self._memory, None, None
         if memory is not None:
-            self._uint64_view.release()
+            self._words.release()
             memory.close()
 
 
-def _is_claim_expired(renewed_ms: int, now_ms: int) -> bool:
-    return not renewed_ms or abs(now_ms - renewed_ms) > ROW_AND_COLUMN_EXPIRY_MS
+def _has_expired(renewed_ms: int, now_ms: int) -> bool:
+    return not renewed_ms or abs(now_ms - renewed_ms) > CLAIM_EXPIRY_MS
 
 
-def _make_table_directory() -> Path:
-    """Create and return this user's private directory for call tables.
-
-    Raises:
-        OSError: It cannot be made, or somebody else could change it.
-    """
+def _make_private_directory() -> Path:
     directory = SHARED_MEMORY_DIRECTORY / f"quaestor-calls-{os.geteuid()}"
     with suppress(FileExistsError):
         directory.mkdir(mode=0o700)
@@ -265,5 +199,39 @@ def _make_table_directory() -> Path:
 def _remove_abandoned_tables(directory: Path) -> None:
     for path in directory.iterdir():
         with suppress(FileNotFoundError):
-            if path.stat().st_mtime < time.time() - UNUSED_TABLE_EXPIRY_S:
+            if path.stat().st_mtime < time.time() - TABLE_EXPIRY_S:
                 path.unlink()
+
+
+class OtherClients:
+    """The evidence that a service has clients whose calls this host cannot count. Times are monotonic seconds.
+
+    It compares the calls that the members report with those that the host has sent. The running calls alone cannot
+    tell, because a report also has this host's calls that have ended since.
+    """
+
+    def __init__(self) -> None:
+        self.exist_until = -math.inf
+        self.host_calls = 0
+        """The calls that this host has started since the last comparison. The owner adds to it."""
+        self.host_calls_per_s = 0.0
+        self._compared_at = -math.inf
+        self._started: dict[tuple[str, int], int] = {}
+        self._unreported = 0
+        """The earlier calls of this host that the members' next reports may count."""
+        self._host_running: int | None = None
+
+    def compare(self, members: Sequence[MemberMsg], *, host_running: int, now: float) -> None:
+        """Take the members of a balancer's answer, and the calls that this host has running there."""
+        if now < self._compared_at + MIN_COMPARISON_PERIOD_S:
+            return
+        before, self._started = self._started, {(each.host_name, each.port): each.started for each in members}
+        sent = self._unreported + self.host_calls
+        unreported = sent - sum(max(0, count - before.get(at, count)) for at, count in self._started.items())
+        may_run = sent + (host_running if self._host_running is None else self._host_running)
+        is_countable = all(each.HasField("started") and not each.HasField("load_rate") for each in members)
+        if not is_countable or unreported < 0 or sum(each.running for each in members) > may_run:
+            self.exist_until = now + OTHER_HOSTS_MEMORY_S
+        self.host_calls_per_s = self.host_calls / (now - self._compared_at)
+        self._unreported = max(0, min(unreported, self.host_calls))
+        self._compared_at, self._host_running, self.host_calls = now, host_running, 0

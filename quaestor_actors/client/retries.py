@@ -14,7 +14,7 @@ from typing import Any
 
 import grpc
 
-from quaestor_actors.client.choice import DurationEstimate
+from quaestor_actors.client.choice import UsualDuration
 from quaestor_actors.client.errors import (
     BalancersUnavailableError,
     ClientError,
@@ -26,13 +26,7 @@ from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSAL_TRAILER, SDK_REFUSALS
 
 REDISCOVERY_DELAY_S = 0.15
-"""The seconds before discovery is repeated for a call that found no usable location.
-
-Either there was no location, or the call had failed at all of them.
-
-The successor of a member may serve a moment before balancers know it.
-"""
-
+"""The pause of a call that has no location left. A member's successor may serve a moment before balancers know it."""
 MAX_FREE_REPEATS = 10
 """The locations that a call may fail to reach, or be refused at, before that costs it a try."""
 
@@ -57,22 +51,19 @@ class RetryBudget:
     """
 
     def __init__(self) -> None:
-        """Start with a few, for the first calls."""
         self._retries = float(FIRST_SAVED_RETRIES)
 
     def add_call(self) -> None:
-        """Count a new call."""
         self._retries = min(self._retries + RETRIES_PER_CALL, MAX_SAVED_RETRIES)
 
     def take_retry(self) -> bool:
-        """Use up one repeat, and return False if there is none."""
         has_one = self._retries >= 1
         self._retries -= has_one
         return has_one
 
 
 class CallTries:
-    """The remaining tries, the deadline and the failed locations of one call across its attempts."""
+    """The remaining tries, the deadline and the failed locations of one call. Its timeout starts with this object."""
 
     def __init__(
         self,
@@ -82,99 +73,85 @@ class CallTries:
         timeout_s: float | None,
         metadata: Iterable[tuple[str, Any]] | None = None,
         wait_for_ready: bool | None = False,
-        usual_duration: DurationEstimate | None = None,
+        usual_duration: UsualDuration | None = None,
         can_repeat: bool = True,
     ) -> None:
-        """Begin a call, whose timeout starts now.
-
-        Args:
-            budget: That of its channel.
-            max_tries: The most tries that reach a server.
-            timeout_s: For all of them; None: there is none.
-            metadata: The metadata of the call.
-            wait_for_ready: The call waits for a location that it can reach.
-            usual_duration: The usual duration of a method whose duration depends on the server alone; None for streams.
-            can_repeat: False for a stream of requests, which a try uses up even if it reaches no server.
-        """
         budget.add_call()
         self._budget = budget
-        self._remaining_tries = max_tries
+        self._left = max_tries
+        """The tries that may still reach a server."""
         self._may_run_twice = max_tries > 1
         self._has_lost_server = False
         self.began_at = time.monotonic()
         self.deadline = math.inf if timeout_s is None else self.began_at + timeout_s
         self.is_queued = False
         """Whether its last try had a slot from a queue."""
-        self._can_resend_request = can_repeat
+        self._can_repeat = can_repeat
+        """False for a stream of requests, which a try uses up even if it reaches no server."""
         self.metadata = metadata
-        self.waits_for_ready = bool(wait_for_ready)
-        self.method_duration_estimate = usual_duration
-        self.failed_locations: dict[ServiceLocation, None] = {}
-        """The locations at which the call has failed, in the order of the failures."""
-        self.last_wait_reason: ClientError | str = ""
-        """The error or the reason for which the call last had to wait or retry."""
+        self.wait_for_ready = bool(wait_for_ready)
+        self.usual_duration = usual_duration
+        """None for a stream, whose duration does not depend on the server alone."""
+        self.failed: dict[ServiceLocation, None] = {}
+        """In the order of the failures."""
+        self.wait_reason: ClientError | str = ""
+        """Why the call last had to wait or retry."""
 
-    def compute_remaining_s(self, now: float) -> float | None:
-        """Return the seconds until the call's deadline, at least 0, or None without a timeout."""
+    def remaining_s(self, now: float) -> float | None:
         return None if math.isinf(self.deadline) else max(0.0, self.deadline - now)
 
-    def clamp_to_deadline(self, seconds: float, now: float) -> float:
-        """Return the given seconds, limited to the time left until the call's deadline."""
+    def clamp(self, seconds: float, now: float) -> float:
         return min(seconds, max(0.0, self.deadline - now))
 
     def check_deadline(self, now: float) -> None:
-        """Raise an error if the call's deadline has passed before it reached any location."""
         if now < self.deadline:
             return
-        if isinstance(self.last_wait_reason, BalancersUnavailableError | DiscoveryTimeoutError):
-            raise DiscoveryTimeoutError(self.last_wait_reason.failures)
-        raise NotReadyError(str(self.last_wait_reason)) if self.last_wait_reason else DiscoveryTimeoutError(())
+        if isinstance(self.wait_reason, BalancersUnavailableError | DiscoveryTimeoutError):
+            raise DiscoveryTimeoutError(self.wait_reason.failures)
+        raise NotReadyError(str(self.wait_reason)) if self.wait_reason else DiscoveryTimeoutError(())
 
-    def may_retry_discovery(self, error: ClientError, now: float) -> bool:
+    def should_rediscover(self, error: ClientError, now: float) -> bool:
         """Record that no location was found for the call, and return whether to search again after a delay."""
         # The last request before the deadline may have had no time, which says nothing about the balancer.
-        if not (isinstance(error, DiscoveryTimeoutError) and isinstance(self.last_wait_reason, NoLocationError)):
-            self.last_wait_reason = error
-        if self.waits_for_ready:
+        if not (isinstance(error, DiscoveryTimeoutError) and isinstance(self.wait_reason, NoLocationError)):
+            self.wait_reason = error
+        if self.wait_for_ready:
             return True
-        self._remaining_tries -= 1
-        return (
-            isinstance(error, NoLocationError) and self._remaining_tries > 0 and self.has_time_to_repeat_discovery(now)
-        )
+        self._left -= 1
+        return isinstance(error, NoLocationError) and self._left > 0 and self.has_time_to_rediscover(now)
 
-    def has_time_to_repeat_discovery(self, now: float) -> bool:
-        """Return whether the call's deadline leaves time to wait and repeat discovery."""
+    def has_time_to_rediscover(self, now: float) -> bool:
         return now + REDISCOVERY_DELAY_S < self.deadline
 
-    def should_retry_after_failure(self, call: Any, location: ServiceLocation) -> bool:
+    def should_retry(self, call: Any, location: ServiceLocation) -> bool:
         """Record an attempt that failed before any response, given its call or error. Return whether to retry."""
         code, details = call.code(), call.details() or ""
         # gRPC also answers so to a message that is too large, which it would be anywhere.
         is_full = code is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" not in details
-        if not (is_full or code is grpc.StatusCode.UNAVAILABLE) or not self._can_resend_request:
+        if not (is_full or code is grpc.StatusCode.UNAVAILABLE) or not self._can_repeat:
             return False
-        if (code, details) == DEADLINE_REFUSAL and self.last_wait_reason == details:
+        if (code, details) == DEADLINE_REFUSAL and self.wait_reason == details:
             # Its other tries would only add to the overload.
             return False
-        is_new = location not in self.failed_locations and len(self.failed_locations) < MAX_FREE_REPEATS
-        self.failed_locations.pop(location, None)
-        self.failed_locations[location] = None
-        self.last_wait_reason = details or code.name
+        is_new = location not in self.failed and len(self.failed) < MAX_FREE_REPEATS
+        self.failed.pop(location, None)
+        self.failed[location] = None
+        self.wait_reason = details or code.name
         if is_unsent(code, details, location) and self._may_trust(call):
-            may_wait = self.is_queued if (code, details) in _REFUSALS else self.waits_for_ready
+            may_wait = self.is_queued if (code, details) in _REFUSALS else self.wait_for_ready
             if may_wait:
                 return True
-            self._remaining_tries -= not is_new
+            self._left -= not is_new
         elif _BROKEN_CONNECTION.search(details):
             # The call itself may end each server that gets it. The other calls of a server that has ended come all at
             # once and only once, so they need no budget.
-            self._remaining_tries -= 2 if self._has_lost_server else 1
+            self._left -= 2 if self._has_lost_server else 1
             self._has_lost_server = True
         else:
-            self._remaining_tries -= 1
-            if self._remaining_tries > 0 and not self._budget.take_retry():
+            self._left -= 1
+            if self._left > 0 and not self._budget.take_retry():
                 return False
-        return self._remaining_tries > 0 and time.monotonic() < self.deadline
+        return self._left > 0 and time.monotonic() < self.deadline
 
     def _may_trust(self, call: Any) -> bool:
         """Return whether a refusal counts as the server's own. It may have done its work, and passed on another's."""

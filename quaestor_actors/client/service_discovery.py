@@ -1,7 +1,4 @@
-"""A simple discovery client for one balancer and one service.
-
-It is compatible with the Python client of the original C# project.
-"""
+"""A simple discovery client for one balancer and one service, compatible with that of quaestor-mini-cluster."""
 
 from __future__ import annotations
 
@@ -15,10 +12,7 @@ from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 
 TIMEOUT_S = 5.0
-"""The timeout in seconds of one discovery request, including the time to connect.
-
-The Python client of the C# project quaestor-mini-cluster, which this module replaces, has no timeout.
-"""
+"""For one request, including the time to connect. The client of quaestor-mini-cluster has no timeout."""
 
 
 class ServiceDiscovery:

@@ -1,4 +1,4 @@
-"""Defines `ServiceLocation`, a service's host and port, and parses these from a balancer's answer."""
+"""The location of a service, as a balancer names it."""
 
 from __future__ import annotations
 
@@ -11,8 +11,7 @@ from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesResponse
 class ServiceLocation:
     """The host and port at which a healthy member serves a service.
 
-    The class and its fields are named as in the Python client of the C# project quaestor-mini-cluster, for
-    compatibility.
+    The class and its fields are named as in the Python client of the C# project quaestor-mini-cluster.
     """
 
     service_name: str
@@ -27,8 +26,4 @@ class ServiceLocation:
 
 
 def parse_locations(response: DiscoverServicesResponse) -> tuple[ServiceLocation, ...]:
-    """Return the locations of a balancer's answer, in the same order."""
-    return tuple(
-        ServiceLocation(location.service_name, location.host_name, location.port)
-        for location in response.service_locations
-    )
+    return tuple(ServiceLocation(each.service_name, each.host_name, each.port) for each in response.service_locations)

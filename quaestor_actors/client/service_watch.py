@@ -19,17 +19,17 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from enum import Enum, auto
-from functools import lru_cache, partial
+from functools import lru_cache
 from weakref import WeakValueDictionary
 
 import grpc
 
-from quaestor_actors.client.choice import ClientSideMemberPicker, MemberStats
+from quaestor_actors.client.choice import Member, Picker
 from quaestor_actors.client.connections import make_balancer_pool
 from quaestor_actors.client.errors import BalancerFailure
 from quaestor_actors.client.host_calls import HostCallTable
-from quaestor_actors.client.rotation import BALANCER_TIMEOUT_REASON, BalancerFailover, BalancerRotation
-from quaestor_actors.client.slots import SlotClient
+from quaestor_actors.client.rotation import BalancerRotation, Failover
+from quaestor_actors.client.slots import Slots
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, PollServiceRequest, PollServiceResponse
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 from quaestor_actors.util.backoff import grow_delay
@@ -37,64 +37,37 @@ from quaestor_actors.util.tracing import bypass_interceptors
 
 MIN_LONG_POLL_S = 1.0
 MAX_LONG_POLL_S = 3.0
-"""The maximum seconds for which a balancer keeps a long poll open if nothing changes.
-
-`MIN_LONG_POLL_S` is the minimum.
-"""
-
+"""The longest that a balancer keeps a request open if nothing changes."""
 IDLE_TIMEOUT_S = 10.0
-"""The seconds without a call after which a service's watch thread ends."""
-
 FIRST_RETRY_DELAY_S = 0.1
 MAX_RETRY_DELAY_S = 0.5
-"""The maximum delay before polling again after no balancer has answered.
-
-The delay starts at `FIRST_RETRY_DELAY_S` and doubles.
-"""
-
-FAILURE_REPORT_WINDOW_S = 0.5
-FAILURE_REPORT_INTERVAL_S = 0.05
-"""The seconds between two reports of call counts to a balancer, shortly after a call has failed.
-
-Reports are this frequent for `FAILURE_REPORT_WINDOW_S` seconds after the failure. Thus the balancer can make all
-clients avoid a failing member before each has found out by itself.
-"""
-
-MAX_FAILURE_REPORT_BURST = 10
-THROTTLED_FAILURE_REPORT_INTERVAL_S = 2.0
-"""The seconds between quick failure reports once the initial burst of them is used up.
-
-It applies to a service that keeps failing. `MAX_FAILURE_REPORT_BURST` is the size of the burst.
-"""
-
 POLL_UNSUPPORTED_RETRY_S = 60.0
-"""The seconds before `PollService` is tried again at a balancer that does not support it."""
+FINAL_REPORT_TIMEOUT_S = 0.2
 
-FINAL_CALL_REPORT_TIMEOUT_S = 0.2
-"""The timeout of the last report of call counts, which is sent when a watch is closed."""
+QUICK_REPORT_WINDOW_S = 0.5
+"""How long reports are quick after a failed call, so that a balancer warns all clients before each finds out itself."""
+QUICK_REPORT_INTERVAL_S = 0.05
+QUICK_REPORT_BURST = 10
+THROTTLED_INTERVAL_S = 2.0
+"""Between the quick reports of a service that keeps failing, once the burst is used up."""
 
-_NO_ANSWER_STATUS_CODES = frozenset(
-    {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED}
-)
+_NO_ANSWER = frozenset({grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED})
 
 
-class ServiceWatchState(Enum):
-    """The state of a service's watch, which says whether its member list is up to date."""
-
+class WatchState(Enum):
     IDLE = auto()
     STARTING = auto()
     CURRENT = auto()
     FAILING = auto()
-    """The state in which no balancer has answered the last request."""
+    """No balancer has answered the last request."""
 
 
-class ServiceWatchRegistry:
+class Watches:
     """The service watches of one `Balancers` object, and their connections. Thread-safe."""
 
     def __init__(
         self, addresses: tuple[str, ...], *, credentials: grpc.ChannelCredentials | None, timeout_s: float, scope: str
     ) -> None:
-        """Store the settings of the `Balancers`. No watch starts before the first call."""
         self.loop: asyncio.AbstractEventLoop | None = None
         """The loop on which asyncio channels make their calls."""
         self.addresses = addresses
@@ -102,8 +75,8 @@ class ServiceWatchRegistry:
         self.scope = scope
         # Clients that start at the same time should not all begin with the same balancer.
         first = random.randrange(len(addresses))  # noqa: S311 - spreads load, keeps no secret
-        self.balancer_rotation = BalancerRotation(len(addresses), first=first)
-        self.closed_event = threading.Event()
+        self.rotation = BalancerRotation(len(addresses), first=first)
+        self.closed = threading.Event()
         self._pid = os.getpid()
         self._watches = WeakValueDictionary[str, ServiceWatch]()
         """The watch of each service, while a channel or its own thread uses it."""
@@ -112,141 +85,116 @@ class ServiceWatchRegistry:
         self.connections = make_balancer_pool(credentials)
 
     def get_or_create(self, service: str) -> ServiceWatch:
-        """Return the watch of a service."""
         with self._lock:
             return self._watches.get(service) or self._watches.setdefault(service, ServiceWatch(service, self))
 
-    def begin_failover(self, timeout_s: float | None) -> BalancerFailover:
-        """Begin a question that goes from balancer to balancer, for at most `timeout_s` in all."""
+    def begin_failover(self, timeout_s: float | None) -> Failover:
+        """Begin a request that goes from balancer to balancer, for at most `timeout_s` in all."""
         deadline = math.inf if timeout_s is None else time.monotonic() + timeout_s
-        return BalancerFailover(
-            addresses=self.addresses, rotation=self.balancer_rotation, timeout_s=self.timeout_s, deadline=deadline
-        )
-
-    def list_timeout_failures(self) -> tuple[BalancerFailure, ...]:
-        """Return a timeout failure for each balancer, for a call that timed out waiting for them."""
-        return tuple(BalancerFailure(address, BALANCER_TIMEOUT_REASON) for address in self.addresses)
+        return Failover(addresses=self.addresses, rotation=self.rotation, timeout_s=self.timeout_s, deadline=deadline)
 
     def close(self) -> None:
-        """Stop all watches and close their connections.
-
-        In a forked child this does nothing, because they belong to the parent.
-        """
+        """Stop all watches and close their connections, unless this is a forked child: they belong to the parent."""
         if os.getpid() != self._pid:
             return
-        self.closed_event.set()
+        self.closed.set()
         with self._lock:
             watches = list(self._watches.values())
         for thread in [watch.interrupt() for watch in watches]:
             if thread is not None and thread is not threading.current_thread():
-                thread.join(2 * FINAL_CALL_REPORT_TIMEOUT_S)
-        for channel, _ in self.connections.close_and_pop_channels():
+                thread.join(2 * FINAL_REPORT_TIMEOUT_S)
+        for channel, _ in self.connections.close():
             channel.close()
 
 
 class ServiceWatch:
-    """Keeps the member list of one service up to date by long polling a balancer.
+    """Follows the members of one service by long polling. Use `picker` only while holding `lock`."""
 
-    Use `picker` only while holding `lock`.
-    """
-
-    def __init__(self, service: str, watches: ServiceWatchRegistry) -> None:
-        """Create the watch of one service. Its thread starts only when the service is used."""
+    def __init__(self, service: str, watches: Watches) -> None:
         # Reentrant: a garbage-collected call ends, perhaps on the thread that holds the lock.
         self.lock = threading.RLock()
-        self.state = ServiceWatchState.IDLE
-        self.balancer_failures: tuple[BalancerFailure, ...] = ()
-        """The failure of each balancer, while the watch is failing."""
-        self.next_update_future = _make_uncancellable_future()
-        """A future that completes when a balancer next answers, or when all balancers have failed."""
+        self.state = WatchState.IDLE
+        self.failures: tuple[BalancerFailure, ...] = ()
+        """That of each balancer, while the watch is failing."""
+        self.next_update = _uncancellable_future()
+        """Done when a balancer next answers, or when all balancers have failed."""
         self._service = service
-        self._watch_registry = watches
-        self._host_call_table = HostCallTable(repr((watches.scope, service, sorted(watches.addresses))))
-        self.picker = ClientSideMemberPicker(service, self._host_call_table)
-        self.slots = SlotClient(service, self.picker, self.lock, watches)
+        self._watches = watches
+        self._table = HostCallTable(repr((watches.scope, service, sorted(watches.addresses))))
+        self.picker = Picker(service, self._table)
+        self.slots = Slots(service, self.picker, self.lock, watches)
         self._client_id = secrets.token_hex(8)
         self._listeners: tuple[Callable[[], None], ...] = ()
         self._thread: threading.Thread | None = None
-        self._wake_event = threading.Event()
-        self._last_used_at = 0.0
+        self._wake = threading.Event()
+        self._used_at = 0.0
         self._last_balancer: int | None = None
-        """The index of the balancer that answered most recently."""
-        self._member_list_version = ""
-        self._long_poll_unsupported_until = -math.inf
-        self._last_call_failed_at = -math.inf
-        self._next_failure_report_at = math.inf
+        """The number of the one that answered most recently."""
+        self._version = ""
+        """That of the list of members. A balancer answers a request without one at once."""
+        self._poll_unsupported_until = -math.inf
+        self._call_failed_at = -math.inf
+        self._quick_report_at = math.inf
         """The earliest time at which a failed call may interrupt the long poll, to be reported without delay."""
-        self._failure_report_throttle_ends_at = -math.inf
+        self._throttled_until = -math.inf
 
     @property
     def connectivity(self) -> grpc.ChannelConnectivity:
-        """The watch's state as a gRPC connectivity, which is READY if the service has a known member."""
-        if self.state is ServiceWatchState.IDLE:
+        if self.state is WatchState.IDLE:
             return grpc.ChannelConnectivity.IDLE
-        if self.state is ServiceWatchState.STARTING:
+        if self.state is WatchState.STARTING:
             return grpc.ChannelConnectivity.CONNECTING
-        return (
-            grpc.ChannelConnectivity.READY if self.picker.listed_members else grpc.ChannelConnectivity.TRANSIENT_FAILURE
-        )
+        return grpc.ChannelConnectivity.READY if self.picker.members else grpc.ChannelConnectivity.TRANSIENT_FAILURE
 
     def keep_active(self, now: float) -> None:
         """Record a use of the service, and start the watch's thread if it is idle."""
         with self.lock:
-            self._last_used_at = now
-            if self.state is ServiceWatchState.IDLE and not self._watch_registry.closed_event.is_set():
+            self._used_at = now
+            if self.state is WatchState.IDLE and not self._watches.closed.is_set():
                 self._thread = threading.Thread(target=self._run, name=f"watch {self._service}", daemon=True)
                 self._thread.start()
-                self.state = ServiceWatchState.STARTING
+                self.state = WatchState.STARTING
 
     def add_listener(self, listener: Callable[[], None]) -> None:
-        """Register a callback that runs on the watch's thread after each update.
-
-        The watch keeps running while it has listeners.
-        """
+        """Have the watch's thread call it after each update. The watch keeps running while it has listeners."""
         with self.lock:
             self._listeners = (*self._listeners, listener)
 
     def remove_listener(self, listener: Callable[[], None]) -> None:
-        """Remove a callback that was registered with `add_listener`."""
         with self.lock:
             self._listeners = tuple(each for each in self._listeners if each != listener)
 
-    def end_call(self, member: MemberStats, *, has_failed: bool | None, speed_log: float | None, now: float) -> None:
-        """Record the outcome and latency of a call, and trigger a quick report after a failure.
-
-        See `ClientSideMemberPicker.end_call` and `MemberStats.record_speed`.
-        """
+    def end_call(self, member: Member, *, has_failed: bool | None, lag: float | None, now: float) -> None:
+        """Tell the picker how a call has ended, and after a failure also the balancer."""
         with self.lock:
-            self._last_used_at = now
-            self.picker.end_call(member, has_failed=has_failed)
-            if speed_log is not None:
-                member.record_speed(speed_log)
+            self._used_at = now
+            self.picker.end(member, has_failed=has_failed)
+            if lag is not None:
+                member.record_lag(lag)
             if has_failed:
-                self._last_call_failed_at = now
-            if self._next_failure_report_at <= now < self._last_call_failed_at + FAILURE_REPORT_WINDOW_S:
-                self._next_failure_report_at = math.inf
-                self._failure_report_throttle_ends_at = (
-                    max(self._failure_report_throttle_ends_at, now) + THROTTLED_FAILURE_REPORT_INTERVAL_S
-                )
-                self._wake_event.set()
+                self._call_failed_at = now
+            if self._quick_report_at <= now < self._call_failed_at + QUICK_REPORT_WINDOW_S:
+                self._quick_report_at = math.inf
+                self._throttled_until = max(self._throttled_until, now) + THROTTLED_INTERVAL_S
+                self._wake.set()
 
     def interrupt(self) -> threading.Thread | None:
         """Wake the watch's thread so that it notices the shutdown, and return that thread."""
-        self._wake_event.set()
+        self._wake.set()
         return self._thread
 
     def _run(self) -> None:
-        delay_s, self._member_list_version = FIRST_RETRY_DELAY_S, ""
+        delay_s, self._version = FIRST_RETRY_DELAY_S, ""
         try:
-            while self._should_keep_watching():
-                if self._poll_any_balancer():
+            while self._go_on():
+                if self._ask_any():
                     delay_s = FIRST_RETRY_DELAY_S
                 else:
-                    self._watch_registry.closed_event.wait(delay_s)
+                    self._watches.closed.wait(delay_s)
                     delay_s = grow_delay(delay_s, max_s=MAX_RETRY_DELAY_S)
         except ValueError:
             # The connections are closed.
-            if not self._watch_registry.closed_event.is_set():
+            if not self._watches.closed.is_set():
                 raise
         finally:
             with self.lock:
@@ -254,144 +202,125 @@ class ServiceWatch:
                 if self._thread is threading.current_thread():
                     self._stop()
 
-    def _should_keep_watching(self) -> bool:
-        if self._watch_registry.closed_event.is_set():
-            self._send_final_call_report()
+    def _go_on(self) -> bool:
+        """Return True while the watch is needed. Otherwise wind it up."""
+        if self._watches.closed.is_set():
+            self._send_final_report()
             return False
         with self.lock:
-            has_calls = self.picker.running_calls or self.slots.tickets
-            if self._listeners or has_calls or time.monotonic() < self._last_used_at + IDLE_TIMEOUT_S:
+            has_calls = self.picker.running or self.slots.tickets
+            if self._listeners or has_calls or time.monotonic() < self._used_at + IDLE_TIMEOUT_S:
                 return True
             self._stop()
             return False
 
     def _stop(self) -> None:
-        self._host_call_table.close()
-        self.state, self._thread = ServiceWatchState.IDLE, None
-        update, self.next_update_future = self.next_update_future, _make_uncancellable_future()
+        self._table.close()
+        self.state, self._thread = WatchState.IDLE, None
+        update, self.next_update = self.next_update, _uncancellable_future()
         update.set_result(None)
 
-    def _poll_any_balancer(self) -> bool:
-        """Poll the balancers until one answers, and return whether one did.
-
-        The balancer that answered last is tried first.
-        """
-        watches = self._watch_registry
-        for channel, _ in watches.connections.remove_unused_channels(time.monotonic()):
+    def _ask_any(self) -> bool:
+        """Ask the balancers until one answers, and return whether one did."""
+        watches = self._watches
+        for channel, _ in watches.connections.sweep(time.monotonic()):
             channel.close()
-        question = watches.begin_failover(None)
+        failover = watches.begin_failover(None)
         last = self._last_balancer
-        if last is not None and self._ask_balancer(last, question):
+        if last is not None and self._ask(last, failover):
             return True
-        if any(
-            self._ask_balancer(each, question)
-            for each in watches.balancer_rotation.choose_balancer_order(time.monotonic())
-            if each != last
-        ):
+        if any(self._ask(each, failover) for each in watches.rotation.next_order(time.monotonic()) if each != last):
             return True
-        self._publish_update(None, question.build_final_error(time.monotonic()).failures)
+        self._publish(None, failover.final_error(time.monotonic()).failures)
         return False
 
-    def _ask_balancer(self, number: int, question: BalancerFailover) -> bool:
-        """Poll one balancer for the members, and return False if it has failed."""
-        watches = self._watch_registry
-        timeout_s = question.start_attempt_and_get_timeout(time.monotonic())
+    def _ask(self, number: int, failover: Failover) -> bool:
+        """Return False if this balancer has failed."""
+        watches = self._watches
+        timeout_s = failover.begin_try(time.monotonic())
         connection = watches.connections.acquire(watches.addresses[number])
         try:
             with bypass_interceptors():
-                self._poll_member_list(
-                    connection.channel[1], timeout_s, partial(watches.balancer_rotation.record_success, number)
-                )
+                self._poll(number, connection.channel[1], timeout_s)
         except grpc.RpcError as error:
-            self._last_balancer, self._member_list_version, self._long_poll_unsupported_until = None, "", -math.inf
+            self._last_balancer, self._version, self._poll_unsupported_until = None, "", -math.inf
             # An invalid name is the error of each call, which asks a balancer itself.
-            if error.code() is not grpc.StatusCode.INVALID_ARGUMENT and question.record_failure(
-                number, error, time.monotonic()
-            ):
+            is_valid = error.code() is not grpc.StatusCode.INVALID_ARGUMENT
+            if is_valid and failover.record_failure(number, error, time.monotonic()):
                 watches.connections.retire(connection)
-            return watches.closed_event.is_set()
+            return watches.closed.is_set()
         finally:
             watches.connections.release(connection, time.monotonic())
         self._last_balancer = number
         return True
 
-    def _poll_member_list(
-        self, stub: ServiceDiscoveryGrpcStub, timeout_s: float, on_answer: Callable[[], None]
-    ) -> None:
-        began, version, closed = time.monotonic(), self._member_list_version, self._watch_registry.closed_event
-        self._wake_event.clear()
+    def _poll(self, number: int, stub: ServiceDiscoveryGrpcStub, timeout_s: float) -> None:
+        began, version, closed = time.monotonic(), self._version, self._watches.closed
+        self._wake.clear()
         if closed.is_set():
             return
-        if began < self._long_poll_unsupported_until:
-            self._discover_members(stub, timeout_s, on_answer)
+        if began < self._poll_unsupported_until:
+            self._discover(number, stub, timeout_s)
             return
-        call = stub.PollService.future(
-            self._make_poll_request(version), timeout=timeout_s + (MAX_LONG_POLL_S if version else 0.0)
-        )
-        call.add_done_callback(lambda _: self._wake_event.set())
+        hold_s = MAX_LONG_POLL_S if version else 0.0
+        call = stub.PollService.future(self._make_request(version), timeout=timeout_s + hold_s)
+        call.add_done_callback(lambda _: self._wake.set())
         if version:
-            self._next_failure_report_at = max(
-                began + FAILURE_REPORT_INTERVAL_S,
-                self._failure_report_throttle_ends_at - MAX_FAILURE_REPORT_BURST * THROTTLED_FAILURE_REPORT_INTERVAL_S,
-            )
-        while not call.done() and not closed.is_set() and not (version and math.isinf(self._next_failure_report_at)):
-            self._wake_event.wait()
-            self._wake_event.clear()
-        self._next_failure_report_at = math.inf
+            allowed_at = self._throttled_until - QUICK_REPORT_BURST * THROTTLED_INTERVAL_S
+            self._quick_report_at = max(began + QUICK_REPORT_INTERVAL_S, allowed_at)
+        while not call.done() and not closed.is_set() and not (version and math.isinf(self._quick_report_at)):
+            self._wake.wait()
+            self._wake.clear()
+        self._quick_report_at = math.inf
         if call.cancel():
-            self._member_list_version = ""
+            self._version = ""
             return
-        if call.code() is not grpc.StatusCode.OK and call.code() not in _NO_ANSWER_STATUS_CODES:
-            self._long_poll_unsupported_until = began + POLL_UNSUPPORTED_RETRY_S
-            self._discover_members(stub, timeout_s, on_answer)
+        if call.code() is not grpc.StatusCode.OK and call.code() not in _NO_ANSWER:
+            self._poll_unsupported_until = began + POLL_UNSUPPORTED_RETRY_S
+            self._discover(number, stub, timeout_s)
             return
         answer = call.result()
-        self._member_list_version = answer.version
-        on_answer()
-        self._publish_update(answer)
+        self._version = answer.version
+        self._watches.rotation.record_success(number)
+        self._publish(answer)
         if answer.version == version and time.monotonic() < began + MIN_LONG_POLL_S / 2:
             # This balancer does not hold requests.
             closed.wait(FIRST_RETRY_DELAY_S)
 
-    def _discover_members(
-        self, stub: ServiceDiscoveryGrpcStub, timeout_s: float, on_answer: Callable[[], None]
-    ) -> None:
+    def _discover(self, number: int, stub: ServiceDiscoveryGrpcStub, timeout_s: float) -> None:
         """Get the member list with `DiscoverServices` from a balancer that does not support `PollService`.
 
         The list is only a fallback: calls ask that balancer for a location as long as it answers.
         """
-        request = DiscoverServicesRequest(scope=self._watch_registry.scope, service_name=self._service)
+        request = DiscoverServicesRequest(scope=self._watches.scope, service_name=self._service)
         answer = PollServiceResponse(has_own_ranking=True)
         for location in stub.DiscoverServices(request, timeout=timeout_s).service_locations:
             answer.members.add(host_name=location.host_name, port=location.port)
-        on_answer()
-        self._publish_update(answer)
-        self._watch_registry.closed_event.wait(MIN_LONG_POLL_S)
+        self._watches.rotation.record_success(number)
+        self._publish(answer)
+        self._watches.closed.wait(MIN_LONG_POLL_S)
 
-    def _make_poll_request(self, version: str) -> PollServiceRequest:
+    def _make_request(self, version: str) -> PollServiceRequest:
         with self.lock:
             calls = list(self.picker.collect_report())
         return PollServiceRequest(
-            scope=self._watch_registry.scope,
+            scope=self._watches.scope,
             service_name=self._service,
             version=version,
             client_id=self._client_id,
             calls=calls,
         )
 
-    def _send_final_call_report(self) -> None:
-        """Send the remaining call counts to a balancer when the watch is closed.
-
-        For a short program, those may be all of its calls.
-        """
-        if self._last_balancer is None or not (request := self._make_poll_request("")).calls:
+    def _send_final_report(self) -> None:
+        """For a short program, it may have all of its calls."""
+        if self._last_balancer is None or not (request := self._make_request("")).calls:
             return
-        connection = self._watch_registry.connections.acquire(self._watch_registry.addresses[self._last_balancer])
+        connection = self._watches.connections.acquire(self._watches.addresses[self._last_balancer])
         # Nobody is left to handle a failure, and the balancer only misses some calls.
         with suppress(grpc.RpcError), bypass_interceptors():
-            connection.channel[1].PollService(request, timeout=FINAL_CALL_REPORT_TIMEOUT_S)
+            connection.channel[1].PollService(request, timeout=FINAL_REPORT_TIMEOUT_S)
 
-    def _publish_update(self, answer: PollServiceResponse | None, failures: tuple[BalancerFailure, ...] = ()) -> None:
+    def _publish(self, answer: PollServiceResponse | None, failures: tuple[BalancerFailure, ...] = ()) -> None:
         """Apply a balancer's answer, or the failures of all balancers, and notify the waiters and listeners."""
         hosts = {each.host_name for each in answer.members} if answer is not None and answer.same_host_first else ()
         local_hosts = {name for name in hosts if _is_this_host(name, int(time.monotonic() // 60))}
@@ -399,19 +328,15 @@ class ServiceWatch:
             if answer is None:
                 self.picker.renew(time.monotonic())
             else:
-                self.picker.apply_balancer_answer(answer, local_hosts, time.monotonic())
-            self.state, self.balancer_failures = (
-                ServiceWatchState.FAILING if answer is None else ServiceWatchState.CURRENT,
-                failures,
-            )
-            update, self.next_update_future = self.next_update_future, _make_uncancellable_future()
+                self.picker.update(answer, local_hosts, time.monotonic())
+            self.state, self.failures = WatchState.FAILING if answer is None else WatchState.CURRENT, failures
+            update, self.next_update = self.next_update, _uncancellable_future()
         update.set_result(None)
         for listener in self._listeners:
             listener()
 
 
-def _make_uncancellable_future() -> Future[None]:
-    """Return a future that no waiter can cancel."""
+def _uncancellable_future() -> Future[None]:
     update = Future[None]()
     update.set_running_or_notify_cancel()
     return update
@@ -419,10 +344,7 @@ def _make_uncancellable_future() -> Future[None]:
 
 @lru_cache(maxsize=1024)
 def _is_this_host(host_name: str, _minute: int) -> bool:
-    """Return whether a host name refers to this machine, without sending it a packet.
-
-    The caller passes the current minute as `_minute`, so that the cached result expires after a minute.
-    """
+    """Find out without sending a packet. `_minute` is the current one, so that the cached result expires."""
     if host_name.startswith("unix:"):
         return True
     try:

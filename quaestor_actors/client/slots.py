@@ -21,30 +21,25 @@ from typing import Any, Protocol
 
 import grpc
 
-from quaestor_actors.client.choice import ClientSideMemberPicker, MemberStats
-from quaestor_actors.client.connections import ChannelPool, PooledChannel, read_state
+from quaestor_actors.client.choice import Member, Picker
+from quaestor_actors.client.connections import ChannelPool, Connection, read_state
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest, SlotResponse
 from quaestor_actors.util.tracing import bypass_interceptors
 
 TICK_S = 0.2
 """The seconds between two pings while calls wait. Times are counted in ticks, so a pause of this process is none."""
-
 SLOW_PING_S = 0.8
 """The seconds after which a ping is due while calls only run."""
-
 SILENT_TICKS = 2
 """The ticks after an unanswered ping from which calls no longer wait for the balancer."""
-
 IDLE_TICKS = 50
 """The ticks without a call after which the stream and the thread end."""
-
 MAX_OUTAGE_WAIT_S = 3.0
 """The seconds for which a call waits for a free member while no balancer answers, at most a quarter of its timeout.
 
 A balancer is usually back by then. Without a limit, the process that frees a slot would always be the one to take it.
 """
-
 RETRY_S = 0.5
 REFUSED_RETRY_S = 5.0
 """The seconds before a balancer is tried again that runs, but has refused the stream. It may lack the queue."""
@@ -59,7 +54,7 @@ class BalancerAccess(Protocol):
     scope: str
     timeout_s: float
     connections: ChannelPool[str, Any]
-    closed_event: threading.Event
+    closed: threading.Event
     loop: asyncio.AbstractEventLoop | None
 
 
@@ -72,31 +67,28 @@ class Ticket:
     deadline: float
     avoided: Collection[ServiceLocation]
     answered: Future[None] = field(default_factory=Future)
-    member: MemberStats | None = None
+    member: Member | None = None
     """Where the call has its slot. The picker counts it from then on."""
     refusal: str = ""
 
 
 @dataclass(slots=True, eq=False)
 class _Stream:
-    connection: PooledChannel[str, Any]
+    connection: Connection[str, Any]
     outbox: SimpleQueue[SlotRequest | None]
     call: Any
     silent_ticks: int = 0
     """The ticks since a ping after which nothing has come."""
 
 
-class SlotClient:
-    """The tickets of one service's calls. Thread-safe, by the lock of its watch."""
+class Slots:
+    """The tickets of one service's calls. Thread-safe, by the lock of its watch. The first call starts its threads."""
 
-    def __init__(
-        self, service: str, picker: ClientSideMemberPicker, lock: threading.RLock, watches: BalancerAccess
-    ) -> None:
-        """Start without a stream or a thread; the first call brings both."""
+    def __init__(self, service: str, picker: Picker, lock: threading.RLock, balancers: BalancerAccess) -> None:
         self._service = service
         self._picker = picker
         self._lock = lock
-        self._watches = watches
+        self._balancers = balancers
         self._numbers = count(1)
         self.tickets: dict[int, Ticket] = {}
         self._stream: _Stream | None = None
@@ -130,7 +122,7 @@ class SlotClient:
 
     def _run(self) -> None:
         """Tick where the calls run. So if their event loop hangs, the pings stop, and the balancer frees the slots."""
-        ticked, closed = threading.Event(), self._watches.closed_event
+        ticked, closed = threading.Event(), self._balancers.closed
 
         def tick() -> None:
             # The error of a pool that has just been closed.
@@ -139,7 +131,7 @@ class SlotClient:
             ticked.set()
 
         while not closed.wait(TICK_S):
-            if (loop := self._watches.loop) is None:
+            if (loop := self._balancers.loop) is None:
                 tick()
             else:
                 try:
@@ -160,17 +152,17 @@ class SlotClient:
     def _stop(self) -> None:
         self._is_ticking, self._unanswered_since = False, math.inf
         self._close_stream()
-        for ticket in self._list_waiting():
+        for ticket in self._waiting():
             ticket.answered.set_result(None)
 
     def _tick(self) -> None:
         self._idle_ticks = 0 if self.tickets else self._idle_ticks + 1
         if (stream := self._stream) is not None:
-            if stream.silent_ticks * TICK_S > self._watches.timeout_s:
+            if stream.silent_ticks * TICK_S > self._balancers.timeout_s:
                 self._give_up(stream, RETRY_S)
             elif stream.silent_ticks:
                 stream.silent_ticks += 1
-            elif self._list_waiting() or (self.tickets and time.monotonic() >= self._pinged_at + SLOW_PING_S):
+            elif self._waiting() or (self.tickets and time.monotonic() >= self._pinged_at + SLOW_PING_S):
                 stream.silent_ticks, self._pinged_at = 1, time.monotonic()
                 self._send(SlotRequest())
         self._follow_first_balancer()
@@ -178,8 +170,8 @@ class SlotClient:
 
     def _follow_first_balancer(self, *, is_resumed: bool = True) -> None:
         """Open a stream to the first balancer that has not failed, or is back, unless it is the current one."""
-        pool, now = self._watches.connections, time.monotonic()
-        for address in (*self._picker.queue_balancers, *sorted(self._watches.addresses)):
+        pool, now = self._balancers.connections, time.monotonic()
+        for address in (*self._picker.queue_balancers, *sorted(self._balancers.addresses)):
             if self._stream is not None and self._stream.connection.location == address:
                 return
             connection = pool.acquire(address)
@@ -190,13 +182,13 @@ class SlotClient:
                 return
             pool.release(connection, now)
 
-    def _open_stream(self, connection: PooledChannel[str, Any], *, is_resumed: bool) -> None:
+    def _open_stream(self, connection: Connection[str, Any], *, is_resumed: bool) -> None:
         self._close_stream()
         outbox = SimpleQueue[SlotRequest | None]()
         with bypass_interceptors():
             call = connection.channel[1].TakeSlots(iter(outbox.get, None))
         stream = self._stream = _Stream(connection, outbox, call)
-        self._send(SlotRequest(scope=self._watches.scope, service_name=self._service, is_resumed=is_resumed))
+        self._send(SlotRequest(scope=self._balancers.scope, service_name=self._service, is_resumed=is_resumed))
         # Those that run come first, so that their slots are not given away.
         for ticket in sorted(self.tickets.values(), key=lambda each: (each.member is None, each.began_at)):
             self._send(self._describe(ticket))
@@ -227,7 +219,7 @@ class SlotClient:
     def _give_up(self, stream: _Stream, retry_s: float) -> None:
         self._retry_at[stream.connection.location] = time.monotonic() + retry_s
         # The connection to a balancer that hangs stays ready.
-        self._watches.connections.retire(stream.connection)
+        self._balancers.connections.retire(stream.connection)
         self._close_stream()
 
     def _close_stream(self) -> None:
@@ -235,29 +227,27 @@ class SlotClient:
         if stream is not None:
             stream.outbox.put(None)
             stream.call.cancel()
-            self._watches.connections.release(stream.connection, time.monotonic())
+            self._balancers.connections.release(stream.connection, time.monotonic())
 
     def _choose_without_balancer(self) -> None:
         if self._stream is not None and self._stream.silent_ticks <= SILENT_TICKS:
             return
-        now = time.monotonic()
+        picker, now = self._picker, time.monotonic()
         self._unanswered_since = min(self._unanswered_since, now)
         is_full = False
-        for ticket in sorted(self._list_waiting(), key=lambda each: each.began_at):
-            patience_s = (
-                min(MAX_OUTAGE_WAIT_S, (ticket.deadline - ticket.began_at) / 4) if self._picker.has_queue else 0
-            )
+        for ticket in sorted(self._waiting(), key=lambda each: each.began_at):
+            patience_s = min(MAX_OUTAGE_WAIT_S, (ticket.deadline - ticket.began_at) / 4) if picker.has_queue else 0
             is_overdue = now >= max(self._unanswered_since, ticket.began_at) + patience_s
-            member = None if is_full else self._picker.find_free_member(avoided=ticket.avoided)
+            member = None if is_full else picker.find_free(avoided=ticket.avoided)
             is_full = is_full or (member is None and not ticket.avoided)
-            if member is None and is_overdue and self._picker.listed_members:
-                member = self._picker.choose(affinity=None, avoided=ticket.avoided)
+            if member is None and is_overdue and picker.members:
+                member = picker.choose(affinity=None, avoided=ticket.avoided)
             if member is not None:
-                ticket.member = self._picker.start(member.location)
+                ticket.member = picker.start(member.location)
                 self._send(self._describe(ticket))
                 ticket.answered.set_result(None)
 
-    def _list_waiting(self) -> list[Ticket]:
+    def _waiting(self) -> list[Ticket]:
         return [each for each in list(self.tickets.values()) if not each.answered.done()]
 
     def _describe(self, ticket: Ticket) -> SlotRequest:

@@ -6,7 +6,7 @@
 from quaestor_actors.worker.cancellation import CancellableRequests, Cancellation
 from quaestor_actors.worker.counting import CountRequests
 from quaestor_actors.worker.load import ServiceLoad
-from quaestor_actors.worker.machine import Machine, MachineUsage
+from quaestor_actors.worker.meters import Machine, MachineUsage
 from quaestor_actors.worker.reporter import LoadReporter
 from quaestor_actors.worker.server import WorkerServer
 

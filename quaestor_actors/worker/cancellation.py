@@ -8,14 +8,14 @@ from contextlib import contextmanager
 
 import grpc
 
-from quaestor_actors.rpc import process_admin_pb2, process_admin_pb2_grpc
+from quaestor_actors.rpc.process_admin_pb2 import CancelRequest, CancelResponse
+from quaestor_actors.rpc.process_admin_pb2_grpc import ProcessAdministrationGrpcServicer
 
 
 class Cancellation:
     """The cancellation token of one running request. All methods are thread-safe."""
 
     def __init__(self) -> None:
-        """Create a token for a request that has not been cancelled."""
         self.requested = threading.Event()
         """An event that is set when the request should end. Check it between steps of the work, or wait for it."""
         self._lock = threading.Lock()
@@ -43,17 +43,13 @@ class Cancellation:
 
 
 class _RunningRequest:
-    """A registered request, with its user and environment."""
-
     def __init__(self, *, user_name: str, environment: str, service_name: str) -> None:
         self.cancellation = Cancellation()
         self._user_and_environment = (user_name, environment)
         self._service_name = service_name
 
-    def matches_cancel_request(self, request: process_admin_pb2.CancelRequest) -> bool:
-        is_of_service = not (self._service_name and request.service_name) or (
-            self._service_name == request.service_name
-        )
+    def matches(self, request: CancelRequest) -> bool:
+        is_of_service = not (self._service_name and request.service_name) or self._service_name == request.service_name
         return is_of_service and self._user_and_environment == (request.user_name, request.environment)
 
 
@@ -68,9 +64,8 @@ class CancellableRequests:
     """
 
     def __init__(self) -> None:
-        """Create an empty registry of running requests."""
         self._lock = threading.Lock()
-        self._running_requests: set[_RunningRequest] = set()
+        self._running: set[_RunningRequest] = set()
 
     @contextmanager
     def register(self, user_name: str, environment: str, *, service_name: str = "") -> Iterator[Cancellation]:
@@ -83,40 +78,33 @@ class CancellableRequests:
         """
         running = _RunningRequest(user_name=user_name, environment=environment, service_name=service_name)
         with self._lock:
-            self._running_requests.add(running)
+            self._running.add(running)
         try:
             yield running.cancellation
         finally:
             with self._lock:
-                self._running_requests.remove(running)
+                self._running.remove(running)
 
-    def cancel(self, request: process_admin_pb2.CancelRequest) -> bool:
+    def cancel(self, request: CancelRequest) -> bool:
         """Cancel all running requests that match, and return whether there were any.
 
         User name and environment must be equal, and also the service name if both sides have one.
         """
         with self._lock:
-            cancellations = [
-                running.cancellation for running in self._running_requests if running.matches_cancel_request(request)
-            ]
+            cancellations = [each.cancellation for each in self._running if each.matches(request)]
         for cancellation in cancellations:
             cancellation.request()
         return bool(cancellations)
 
 
-class CancelRequestsServicer(process_admin_pb2_grpc.ProcessAdministrationGrpcServicer):
+class CancelServicer(ProcessAdministrationGrpcServicer):
     """The gRPC service that cancels running requests, for a synchronous server.
 
     It ignores the protocol's password and writes it nowhere: every client that can reach the port can cancel requests.
     """
 
     def __init__(self, requests: CancellableRequests) -> None:
-        """Store the registry of the requests that this service can cancel."""
-        self._cancellable_requests = requests
+        self._requests = requests
 
-    def Cancel(  # noqa: N802 - the protocol's name
-        self, request: process_admin_pb2.CancelRequest, context: grpc.ServicerContext
-    ) -> process_admin_pb2.CancelResponse:
-        """Cancel the requests of a user in an environment."""
-        del context
-        return process_admin_pb2.CancelResponse(success=self._cancellable_requests.cancel(request))
+    def Cancel(self, request: CancelRequest, _context: grpc.ServicerContext) -> CancelResponse:  # noqa: N802 - the protocol's
+        return CancelResponse(success=self._requests.cancel(request))

@@ -1,59 +1,43 @@
-"""An interceptor that counts a server's requests in a `ServiceLoad`."""
+"""Wraps each call of a server, to count it in a `ServiceLoad`: as running, and then as answered or failed."""
 
 from __future__ import annotations
 
+from collections import namedtuple
 from collections.abc import Callable, Collection, Iterator
 from functools import lru_cache
 from time import monotonic
-from typing import Any
+from typing import Any, TypeAlias
 
 import grpc
 
 from quaestor_actors.rpc import load_reporting_pb2, process_admin_pb2
-from quaestor_actors.util.server_errors import DEADLINE_REFUSAL
-from quaestor_actors.worker.handlers import get_handler_function, refuse_call, with_handler_function
+from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSAL_TRAILER, SERVER_ERROR_CODES
 from quaestor_actors.worker.load import ServiceLoad
-from quaestor_actors.worker.orca import ORCA_SERVICE_NAME, OrcaTrailer
-from quaestor_actors.worker.results import CallOutcomeRecorder, CountingSerializer
+from quaestor_actors.worker.own_threads import OnPool, pool_of
+from quaestor_actors.worker.reporter import ORCA_SERVICE_NAME, OrcaTrailer
 
-GRPC_BUILTIN_PACKAGE_PREFIXES = ("grpc.health.", "grpc.reflection.", "grpc.channelz.")
-"""The package prefixes of gRPC's own services."""
-
-UNCOUNTED_SERVICE_NAMES = frozenset(
+UNCOUNTED_PACKAGES = ("grpc.health.", "grpc.reflection.", "grpc.channelz.")
+UNCOUNTED_SERVICES = frozenset(
     service.full_name
     for file in (load_reporting_pb2.DESCRIPTOR, process_admin_pb2.DESCRIPTOR)
     for service in file.services_by_name.values()
 ) | {ORCA_SERVICE_NAME}
-"""The names of quaestor's own gRPC services and of ORCA's, whose calls do not count as load."""
 
 MAX_CACHED_METHODS = 256
-"""The number of methods about which an interceptor remembers something. Clients can send any number of names."""
+"""Clients can send any number of names."""
+MIN_DEADLINE_TOLERANCE_S = 0.02
+DEADLINE_TOLERANCE_FRACTION = 0.05
+"""How long before a call's deadline a disconnect still counts as a timeout, as a fraction of the timeout.
 
+The client's deadline passes before the server's: gRPC rounds a timeout up, and the request takes time to arrive.
+"""
+NO_DEADLINE_S = 1e9
+"""A synchronous server names more remaining seconds than these for a call without a deadline."""
 
-class CountedMethodFilter:
-    """Selects the gRPC methods whose calls count towards a service's load."""
+_OK_CODES = (None, grpc.StatusCode.OK)
 
-    def __init__(self, methods: Collection[str] | None) -> None:
-        """Store the names of the methods and services whose calls are counted.
-
-        Args:
-            methods: Names of methods (`/package.Service/Method`), or of services (`package.Service`) for all of
-                their methods. None: all methods except those of health, load, administration and reflection.
-
-        Raises:
-            TypeError: `methods` is a single string.
-        """
-        if isinstance(methods, str):
-            raise TypeError(f"methods must be a collection of names, got the string {methods!r}")
-        self._counted_method_names = None if methods is None else frozenset(methods)
-        self.includes = lru_cache(maxsize=MAX_CACHED_METHODS)(self._includes)
-        """Return whether calls of a method (`/package.Service/Method`) count towards the load."""
-
-    def _includes(self, method: str) -> bool:
-        service = method.removeprefix("/").rpartition("/")[0]
-        if self._counted_method_names is not None:
-            return method in self._counted_method_names or service in self._counted_method_names
-        return service not in UNCOUNTED_SERVICE_NAMES and not service.startswith(GRPC_BUILTIN_PACKAGE_PREFIXES)
+Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
+Continuation: TypeAlias = "Callable[[grpc.HandlerCallDetails], Handler | None]"
 
 
 class CountRequests(grpc.ServerInterceptor):
@@ -70,38 +54,40 @@ class CountRequests(grpc.ServerInterceptor):
     """
 
     def __init__(self, load: ServiceLoad, methods: Collection[str] | None = None) -> None:
-        """Store the load in which the requests of the given methods are counted.
+        """Count the requests of some methods in `load`.
 
-        See `CountedMethodFilter` for `methods` and its default.
+        Args:
+            load: That of the service.
+            methods: Names of methods (`/package.Service/Method`), or of services (`package.Service`) for all of
+                their methods. None: all methods except those of health, load, administration and reflection.
+
+        Raises:
+            TypeError: `methods` is a single string.
         """
-        self._service_load = load
-        self._orca_trailer_provider = OrcaTrailer(load)
-        self._counted_method_filter = CountedMethodFilter(methods)
+        self._load = load
+        self._trailer = OrcaTrailer(load)
+        self._methods = CountedMethods(methods)
 
     def intercept_service(
-        self,
-        continuation: Callable[[grpc.HandlerCallDetails], grpc.RpcMethodHandler[Any, Any] | None],
-        handler_call_details: grpc.HandlerCallDetails,
-    ) -> grpc.RpcMethodHandler[Any, Any] | None:
+        self, continuation: Continuation, handler_call_details: grpc.HandlerCallDetails
+    ) -> Handler | None:
         """Count a request until its method returns."""
-        if not self._counted_method_filter.includes(handler_call_details.method):
+        if not self._methods.includes(handler_call_details.method):
             return continuation(handler_call_details)
         try:
             handler = continuation(handler_call_details)
         except Exception:
             # A later interceptor has raised, and gRPC answers with UNKNOWN.
-            self._service_load.add_failure()
+            self._load.add_failure()
             raise
         if handler is None:
             # gRPC answers with UNIMPLEMENTED.
-            self._service_load.add_failure()
+            self._load.add_failure()
             return None
         serializer = CountingSerializer(handler, (bytes,))
-        request = _CountedRequest(
-            get_handler_function(handler), self._service_load, self._orca_trailer_provider, serializer
-        )
+        request = _CountedRequest(function_of(handler), self._load, self._trailer, serializer)
         function = request.stream if handler.response_streaming else request.answer
-        return with_handler_function(handler, function, serializer.serialize)
+        return with_function(handler, function, serializer.serialize)
 
 
 class _CountedRequest:
@@ -153,10 +139,10 @@ class _CountedRequest:
             self._end(context, default_code)
 
     def _begin(self, context: grpc.ServicerContext) -> None:
-        outcome = self._serializer.outcome = CallOutcomeRecorder(self._load, context.time_remaining())
+        outcome = self._serializer.outcome = Outcome(self._load, context.time_remaining())
         # A method that hangs never ends its call.
-        if outcome.has_deadline and not context.add_callback(outcome.count_client_disconnect):
-            outcome.count_client_disconnect()
+        if outcome.has_deadline and not context.add_callback(outcome.count_disconnect):
+            outcome.count_disconnect()
 
     def _end(self, context: Any, default_code: grpc.StatusCode | None) -> None:
         self._is_running = False
@@ -174,3 +160,126 @@ class _CountedRequest:
             self._load.end_request()
         if report := self._trailer():
             context.set_trailing_metadata((*(metadata or ()), *report))
+
+
+class Outcome:
+    """Counts one call as answered or failed, as its client sees it, and at most once. Thread-safe."""
+
+    def __init__(self, load: ServiceLoad, remaining_s: float | None) -> None:
+        self._uncounted = [load]
+        """Whoever pops it counts the call. That needs no lock."""
+        self._timeout_s = None if remaining_s is None or remaining_s > NO_DEADLINE_S else remaining_s
+        self._began_at = monotonic()
+        self.has_deadline = self._timeout_s is not None
+
+    def is_late(self) -> bool:
+        return self._timeout_s is not None and monotonic() >= self._began_at + self._timeout_s
+
+    def count_status(self, code: grpc.StatusCode | None) -> None:
+        """None means OK."""
+        if (load := self._claim()) is None:
+            return
+        if self.is_late() or code in SERVER_ERROR_CODES:
+            load.add_failure()
+        else:
+            load.add_answer()
+
+    def count_disconnect(self) -> None:
+        """Count the call as failed if its client has left at the deadline, and not at all if it has left earlier."""
+        load, timeout_s = self._claim(), self._timeout_s
+        if load is None or timeout_s is None:
+            return
+        tolerance_s = max(MIN_DEADLINE_TOLERANCE_S, DEADLINE_TOLERANCE_FRACTION * timeout_s)
+        if monotonic() >= self._began_at + timeout_s - tolerance_s:
+            load.add_failure()
+
+    def _claim(self) -> ServiceLoad | None:
+        try:
+            return self._uncounted.pop()
+        except IndexError:
+            return None
+
+
+class CountingSerializer:
+    """Serializes the responses of one call, and counts the call as failed if that fails.
+
+    gRPC serializes a single response after the method has returned. So only then is such a call counted as answered.
+    """
+
+    __slots__ = ("_accepted_types", "_is_stream", "_serializer", "outcome")
+
+    def __init__(self, handler: Handler, accepted_types: tuple[type, ...]) -> None:
+        """Wrap the serializer of a handler. `accepted_types` are the results of it that the server can send."""
+        self._serializer = handler.response_serializer
+        self._is_stream = handler.response_streaming
+        self._accepted_types = accepted_types
+        self.outcome: Outcome | None = None
+        """Set from the start of the call's method."""
+
+    def count_method_end(self, code: grpc.StatusCode | None) -> None:
+        """Count the call by the status with which its method has ended, unless serializing has yet to decide."""
+        outcome = self.outcome
+        if outcome is not None and (self._is_stream or code not in _OK_CODES or outcome.is_late()):
+            outcome.count_status(code)
+
+    def serialize(self, response: Any) -> Any:
+        is_serialized = False
+        try:
+            data = response if self._serializer is None else self._serializer(response)
+            is_serialized = isinstance(data, self._accepted_types)
+            return data
+        finally:
+            if self.outcome is not None and not (is_serialized and self._is_stream):
+                self.outcome.count_status(None if is_serialized else grpc.StatusCode.INTERNAL)
+
+
+class CountedMethods:
+    """The methods whose calls count as load. `CountRequests` describes `methods`."""
+
+    def __init__(self, methods: Collection[str] | None) -> None:
+        if isinstance(methods, str):
+            raise TypeError(f"methods must be a collection of names, got the string {methods!r}")
+        self._names = None if methods is None else frozenset(methods)
+        self.includes = lru_cache(maxsize=MAX_CACHED_METHODS)(self._includes)
+
+    def _includes(self, method: str) -> bool:
+        service = method.removeprefix("/").rpartition("/")[0]
+        if self._names is not None:
+            return method in self._names or service in self._names
+        return service not in UNCOUNTED_SERVICES and not service.startswith(UNCOUNTED_PACKAGES)
+
+
+_HandlerFields = namedtuple(  # noqa: PYI024 - gRPC's interface has the types
+    "_HandlerFields",
+    "request_streaming response_streaming request_deserializer response_serializer "
+    "unary_unary unary_stream stream_unary stream_stream",
+)
+
+
+class _MethodHandler(_HandlerFields, grpc.RpcMethodHandler):  # type: ignore[type-arg] # generic only in the stubs
+    """A handler like those of `grpc.unary_unary_rpc_method_handler`, which runs an import statement at each call."""
+
+
+def function_of(handler: Handler) -> Any:
+    if handler.request_streaming:
+        return handler.stream_stream if handler.response_streaming else handler.stream_unary
+    return handler.unary_stream if handler.response_streaming else handler.unary_unary
+
+
+def with_function(
+    handler: Handler, function: Callable[..., Any], serializer: Callable[[Any], Any] | None = None
+) -> Handler:
+    """Return a copy of a handler that runs on the same threads. `serializer` replaces that of the responses."""
+    if (pool := pool_of(function_of(handler))) is not None:
+        function = OnPool(function, pool)
+    streams_requests, streams_responses = bool(handler.request_streaming), bool(handler.response_streaming)
+    functions: list[Callable[..., Any] | None] = [None] * 4
+    functions[2 * streams_requests + streams_responses] = function
+    serializer = serializer or handler.response_serializer
+    return _MethodHandler(streams_requests, streams_responses, handler.request_deserializer, serializer, *functions)
+
+
+def refuse_call(context: Any, code: grpc.StatusCode, reason: str) -> Any:
+    """End a call that has not begun, so that channels repeat it elsewhere. An asyncio method awaits the result."""
+    context.set_trailing_metadata((REFUSAL_TRAILER,))
+    return context.abort(code, reason)

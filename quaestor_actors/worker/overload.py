@@ -15,7 +15,6 @@ from quaestor_actors.util.recent_durations import DurationsByTimeout
 
 MISSES_TO_REFUSE = 3
 """Refusals begin when crowded calls have missed so many deadlines. Each that is met takes back `SUCCESS_WEIGHT`."""
-
 SUCCESS_WEIGHT = 0.1
 
 MIN_REFUSING_S = 30.0
@@ -41,7 +40,6 @@ class OverloadGuard:
     """
 
     def __init__(self) -> None:
-        """Start without evidence of overload."""
         self._turns = DurationsByTimeout()
         """The duration of each method, divided by the turns that it may have had to wait, including its own."""
         self._running: list[None] = []
@@ -52,11 +50,7 @@ class OverloadGuard:
     def admit(self, *, arrived_at: float, remaining_s: float | None, requests: int, capacity: int) -> Iterator[bool]:
         """Yield whether a method should run now, and measure it while it does.
 
-        Args:
-            arrived_at: When the call came, on the monotonic clock.
-            remaining_s: The time until its deadline.
-            requests: Those that run or wait for a thread, including this one.
-            capacity: The requests that the service can work on at once.
+        `arrived_at` is on the monotonic clock. `requests` run or wait for a thread, and include this one.
         """
         began_at, remaining_s = monotonic(), math.inf if remaining_s is None else remaining_s
         timeout_s = began_at - arrived_at + remaining_s

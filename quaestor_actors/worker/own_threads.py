@@ -1,66 +1,115 @@
-"""Gives chosen gRPC methods their own thread pools, so that they never wait behind other requests."""
+"""The threads of a synchronous server. Chosen methods get their own, so that they never wait behind requests."""
 
 from __future__ import annotations
 
+import logging
+import threading
 from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
-from typing import Any, TypeVar
+from queue import Empty, SimpleQueue
+from typing import Any, Final, TypeVar
+
+IDLE_THREAD_TIMEOUT_S = 0.1
+"""The seconds that a thread waits for the next call. The end of the process waits as long after the last call."""
+
+_COMPLETED_FUTURE: Final = Future[None]()
+_COMPLETED_FUTURE.set_result(None)
+
+# Users may have configured it by this name.
+log = logging.getLogger("quaestor_actors.worker.request_pool")
 
 ServicerT = TypeVar("ServicerT")
 ResultT = TypeVar("ResultT")
 
 
-def assign_thread_pools(servicer: ServicerT, **threads: ThreadPoolExecutor) -> ServicerT:
+def assign_thread_pools(servicer: ServicerT, **pools: ThreadPoolExecutor) -> ServicerT:
     """Make gRPC run the named methods of a servicer on these threads instead of the server's.
 
     Call this before the servicer is added to a server.
     """
-    for name, pool in threads.items():
-        setattr(servicer, name, HandlerFunctionWithPool(getattr(servicer, name), pool))
+    for name, pool in pools.items():
+        setattr(servicer, name, OnPool(getattr(servicer, name), pool))
     return servicer
 
 
-class HandlerFunctionWithPool:
-    """Wraps the function of a gRPC method so that gRPC runs it on a dedicated thread pool.
+class OnPool:
+    """A function with threads of its own. gRPC finds them by an attribute, which a bound method cannot have."""
 
-    gRPC finds the threads by an attribute of the function. A bound method cannot have attributes, so this object
-    wraps it.
-    """
-
-    def __init__(self, behaviour: Callable[[Any, Any], Any], threads: ThreadPoolExecutor) -> None:
-        """Store the function and the thread pool on which gRPC is to run it."""
-        self._handler_function = behaviour
-        self.experimental_thread_pool = threads
+    def __init__(self, function: Callable[[Any, Any], Any], pool: ThreadPoolExecutor) -> None:
+        self._function = function
+        self.experimental_thread_pool = pool
 
     def __call__(self, request: Any, context: Any) -> Any:
-        """Call the wrapped function of the gRPC method."""
-        return self._handler_function(request, context)
+        return self._function(request, context)
 
 
-def get_dedicated_pool(behaviour: Callable[..., Any]) -> ThreadPoolExecutor | None:
-    """Return the dedicated thread pool of a method's function, or None."""
-    threads: ThreadPoolExecutor | None = getattr(behaviour, "experimental_thread_pool", None)
-    return threads
+def pool_of(function: Callable[..., Any]) -> ThreadPoolExecutor | None:
+    return getattr(function, "experimental_thread_pool", None)
 
 
 class RequestExecutor(Executor):
     """A gRPC server's executor that runs a call on its method's own thread pool, if it has one.
 
-    gRPC would find that pool through an attribute of `HandlerFunctionWithPool`. But an interceptor that wraps the
-    method's function, such as OpenTelemetry's, hides the attribute. Health checks would then wait behind requests, and
-    watchers could occupy all threads.
+    An interceptor that wraps the method's function, such as OpenTelemetry's, hides the attribute of `OnPool` from gRPC.
+    Health checks would then wait behind requests, and watchers could occupy all threads.
 
-    So an interceptor of the server sets `pool_for_next_call` before each call is submitted. That is safe because gRPC
-    runs the interceptors and submits the calls on a single thread, one call at a time.
+    So an interceptor of the server sets `next_pool` before each call is submitted. That is safe because gRPC runs the
+    interceptors and submits the calls on a single thread, one call at a time.
     """
 
     def __init__(self, default_pool: Executor) -> None:
-        """Store the default pool, which runs all calls that have no dedicated pool."""
         self._default_pool = default_pool
-        self.pool_for_next_call: ThreadPoolExecutor | None = None
-        """The dedicated thread pool for the next submitted call, or None for the default pool."""
+        self.next_pool: ThreadPoolExecutor | None = None
 
     def submit(self, function: Callable[..., ResultT], /, *arguments: Any, **named: Any) -> Future[ResultT]:
-        """Submit a call to its dedicated thread pool, or else to the default pool."""
-        dedicated_pool, self.pool_for_next_call = self.pool_for_next_call, None
-        return (self._default_pool if dedicated_pool is None else dedicated_pool).submit(function, *arguments, **named)
+        pool, self.next_pool = self.next_pool, None
+        return (self._default_pool if pool is None else pool).submit(function, *arguments, **named)
+
+
+class RequestPool(Executor):
+    """Runs gRPC's calls in their order, on a limited number of threads.
+
+    gRPC needs no result of a call. Without a future for each, this pool saves much of what counting the call costs.
+    It borrows the threads from a `ThreadPoolExecutor`, which keeps the idle ones and waits for the others at exit.
+    """
+
+    def __init__(self, threads: int) -> None:
+        self._executor = ThreadPoolExecutor(threads, thread_name_prefix="request")
+        self._max_threads = threads
+        self._calls: SimpleQueue[tuple[Callable[..., Any], tuple[Any, ...], dict[str, Any]]] = SimpleQueue()
+        self._lock = threading.Lock()
+        self._unfinished_calls = 0
+        self._borrowed_threads = 0
+
+    def submit(self, function: Callable[..., Any], /, *arguments: Any, **named: Any) -> Future[Any]:
+        """Queue a function that handles its own errors. The returned future says nothing about it."""
+        with self._lock:
+            self._unfinished_calls += 1
+            if self._borrowed_threads < min(self._unfinished_calls, self._max_threads):
+                self._borrowed_threads += 1
+                self._executor.submit(self._run_until_idle)
+        self._calls.put((function, arguments, named))
+        return _COMPLETED_FUTURE
+
+    def _run_until_idle(self) -> None:
+        while True:
+            has_run = self._run_next()
+            with self._lock:
+                if has_run:
+                    self._unfinished_calls -= 1
+                elif self._unfinished_calls < self._borrowed_threads:
+                    self._borrowed_threads -= 1
+                    return
+
+    def _run_next(self) -> bool:
+        """Run the next call, and return False if none comes in time. Nothing refers to the call afterwards."""
+        try:
+            function, arguments, named = self._calls.get(timeout=IDLE_THREAD_TIMEOUT_S)
+        except Empty:
+            return False
+        try:
+            function(*arguments, **named)
+        except BaseException:
+            # Such as SystemExit, which gRPC does not catch.
+            log.exception("a method has ended without an answer")
+        return True

@@ -1,16 +1,11 @@
-"""A gRPC server for a balanced service, with health checks, load reports and graceful shutdown.
-
-It also offers reflection.
-"""
+"""A gRPC server for a balanced service, with health checks, load reports, reflection and graceful shutdown."""
 
 from __future__ import annotations
 
-import errno
 import math
 import os
 import select
 import signal
-import socket
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -23,53 +18,41 @@ import grpc.aio
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection
 
-from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, process_admin_pb2, process_admin_pb2_grpc
-from quaestor_actors.util.ports import resolve_addresses, try_to_bind
 from quaestor_actors.util.server_errors import OVERLOAD_REFUSAL, SHUTDOWN_REFUSAL
 from quaestor_actors.worker import shared_port
-from quaestor_actors.worker.cancellation import CancellableRequests, CancelRequestsServicer
-from quaestor_actors.worker.counting import CountedMethodFilter, CountRequests
-from quaestor_actors.worker.forks import reset_signals_in_forked_children
-from quaestor_actors.worker.handlers import get_handler_function, refuse_call, with_handler_function
+from quaestor_actors.worker.cancellation import CancellableRequests, CancelServicer
+from quaestor_actors.worker.counting import (
+    Continuation,
+    CountedMethods,
+    CountRequests,
+    Handler,
+    function_of,
+    refuse_call,
+    with_function,
+)
 from quaestor_actors.worker.load import ServiceLoad
-from quaestor_actors.worker.orca import OrcaStreamHandler, build_orca_service
-from quaestor_actors.worker.own_threads import RequestExecutor, assign_thread_pools, get_dedicated_pool
-from quaestor_actors.worker.reporter import MAX_LOAD_WATCHERS, LoadReporter
-from quaestor_actors.worker.request_pool import RequestPool
+from quaestor_actors.worker.own_threads import RequestExecutor, RequestPool, assign_thread_pools, pool_of
+from quaestor_actors.worker.reporter import MAX_LOAD_WATCHERS, LoadReporter, OrcaStreamHandler, build_orca_service
+from quaestor_actors.worker.shared_port import GrpcServerOptions
 
 DEFAULT_REQUEST_THREADS = 16
-"""The default number of requests that run at the same time."""
-
-HEALTH_AND_LOAD_THREADS = 2
-"""The number of threads for health checks and load requests, which take no time."""
-
+CONTROL_THREADS = 2
+"""For health checks and load requests, which take no time."""
 MAX_HEALTH_WATCHERS = MAX_LOAD_WATCHERS
-"""The maximum number of clients that watch the server's health, such as balancers or a prober.
-
-Further ones wait until one leaves.
-"""
-
+"""Further ones wait until one leaves."""
 RESPONSE_FLUSH_DELAY_S = 0.2
 """The seconds that shutdown waits after the last request, so that responses reach their clients.
 
 During this delay, the server still refuses late requests with UNAVAILABLE. A stopped gRPC server would answer them with
 CANCELLED, which clients do not retry at another location.
 """
+CLOSE_GRACE_S = 0.02
+"""Without it, gRPC ends the connections at shutdown with an error that clients log."""
+WHOLE_SERVER = ""
+"""The service name that stands for it in health checks."""
 
-CONNECTION_CLOSE_GRACE_S = 0.02
-"""The seconds that connections get to close cleanly at shutdown.
-
-Without this grace period, gRPC ends the connections with an error that clients log.
-"""
-
-WHOLE_SERVER_HEALTH_NAME = ""
-"""The service name that stands for the whole server in health checks."""
-
-GrpcServerOptions = Sequence[tuple[str, Any]]
-
-_REUSE_PORT_OPTION = "grpc.so_reuseport"
-_DRAIN_POLL_INTERVAL_S = 0.005
+_DRAIN_POLL_S = 0.005
 
 
 class WorkerServer:
@@ -121,8 +104,7 @@ class WorkerServer:
                 that ignores this keeps the process alive until it returns, or until the cluster kills the process.
             reflected: Full names of your services, for grpcurl and similar tools.
             interceptors: gRPC's, the first outermost; `CountRequests` is one.
-            cancellable: The running requests that `CancelRequestsServicer` can cancel; None: the server does not offer
-                it.
+            cancellable: The running requests that an administrator can cancel; None: the server does not offer that.
             thread_pool: Runs the requests, in place of `threads`. The server does not shut it down.
             handlers: As for `grpc.server`.
             options: As for `grpc.server`, such as `("grpc.max_receive_message_length", 32_000_000)`.
@@ -133,31 +115,27 @@ class WorkerServer:
         """
         self.port = port
         self._host_name = host_name
-        self._service_loads = tuple(loads.values())
+        self._loads = tuple(loads.values())
         self._reporter = LoadReporter(dict(loads), scope=scope)
-        self._health_service_names = (WHOLE_SERVER_HEALTH_NAME, *loads)
+        self._health_names = (WHOLE_SERVER, *loads)
         self._grace_s = grace_s
-        self._reflected_services = reflected
-        self._cancellable_requests = cancellable
-        self._stopped_event = threading.Event()
+        self._reflected = reflected
+        self._cancellable = cancellable
+        self._stopped = threading.Event()
         # A thread that waits for a lock can miss a signal that came just before. One that waits for a pipe cannot.
         self._wakeup_read_fd, self._wakeup_write_fd = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         # The servicer's non-blocking mode needs no threads for watchers, but it deadlocks when a watcher leaves while
         # the status changes.
         self.health = health.HealthServicer(experimental_non_blocking=False)
-        self._control_pool = ThreadPoolExecutor(max_workers=HEALTH_AND_LOAD_THREADS, thread_name_prefix="control")
-        request_threads = RequestExecutor(thread_pool or RequestPool(threads))
-        self._admission_interceptor = AdmissionInterceptor(
-            self._control_pool,
-            request_threads,
-            limit=maximum_concurrent_rpcs,
-            counters=[each for each in interceptors if isinstance(each, CountRequests)],
-        )
-        self._options = with_reuse_port_option(options)
+        self._control_pool = ThreadPoolExecutor(max_workers=CONTROL_THREADS, thread_name_prefix="control")
+        executor = RequestExecutor(thread_pool or RequestPool(threads))
+        counters = [each for each in interceptors if isinstance(each, CountRequests)]
+        self._admission = _Admission(self._control_pool, executor, limit=maximum_concurrent_rpcs, counters=counters)
+        self._options = shared_port.add_option(options)
         self.grpc_server = grpc.server(
-            request_threads,  # type: ignore[arg-type] # gRPC only submits to it
+            executor,  # type: ignore[arg-type] # gRPC only submits to it
             handlers=None if handlers is None else list(handlers),
-            interceptors=[self._admission_interceptor, *interceptors, _PoolSelectingInterceptor(request_threads)],
+            interceptors=[self._admission, *interceptors, _PoolChoice(executor)],
             options=self._options,
             compression=compression,
             xds=xds,
@@ -171,13 +149,13 @@ class WorkerServer:
             OperationError: The host name is unknown or not of this machine, or the port needs more rights.
         """
         self._add_builtin_services()
-        self.port = listen_on_all_addresses(
+        self.port = shared_port.listen(
             self.grpc_server, host_name=self._host_name, port=self.port, options=self._options
         )
         self.set_serving(is_serving=True)
         signal.set_wakeup_fd(self._wakeup_write_fd, warn_on_full_buffer=False)
-        signal.signal(signal.SIGTERM, lambda *_: self._start_draining())
-        reset_signals_in_forked_children()
+        signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=self.stop, name="drain").start())
+        fork_guard.arm()
         self.grpc_server.start()
 
     def _add_builtin_services(self) -> None:
@@ -188,26 +166,21 @@ class WorkerServer:
         health_pb2_grpc.add_HealthServicer_to_server(health_servicer, self.grpc_server)
         reporter = assign_thread_pools(self._reporter, ReportLoad=self._control_pool)
         load_reporting_pb2_grpc.add_LoadReportingGrpcServicer_to_server(reporter, self.grpc_server)
-        self.grpc_server.add_generic_rpc_handlers((build_orca_service(OrcaStreamHandler(self._service_loads)),))
-        if self._cancellable_requests is not None:
-            administration = assign_thread_pools(
-                CancelRequestsServicer(self._cancellable_requests), Cancel=self._control_pool
-            )
+        self.grpc_server.add_generic_rpc_handlers((build_orca_service(OrcaStreamHandler(self._loads)),))
+        if self._cancellable is not None:
+            administration = assign_thread_pools(CancelServicer(self._cancellable), Cancel=self._control_pool)
             process_admin_pb2_grpc.add_ProcessAdministrationGrpcServicer_to_server(administration, self.grpc_server)
-        names = list_builtin_services(has_administration=self._cancellable_requests is not None)
-        reflection.enable_server_reflection(
-            (*names, *self._reflected_services, reflection.SERVICE_NAME), self.grpc_server
-        )
+        add_reflection(self.grpc_server, self._reflected, has_administration=self._cancellable is not None)
 
     def set_serving(self, *, is_serving: bool, service_name: str | None = None) -> None:
         """Set the health status of one service, or of all services and the whole server if none is named."""
         status = health_pb2.HealthCheckResponse.ServingStatus
-        for name in self._health_service_names if service_name is None else (service_name,):
+        for name in self._health_names if service_name is None else (service_name,):
             self.health.set(name, status.SERVING if is_serving else status.NOT_SERVING)
 
     def wait(self, *, on_tick: Callable[[], None] | None = None, tick_s: float | None = None) -> None:
         """Wait until the server has ended. Meanwhile, call `on_tick` every `tick_s` seconds on this thread."""
-        while not self._stopped_event.is_set():
+        while not self._stopped.is_set():
             ready, _, _ = select.select([self._wakeup_read_fd], [], [], tick_s)
             if ready:
                 os.read(self._wakeup_read_fd, 4096)
@@ -221,31 +194,30 @@ class WorkerServer:
             shared_port.route_to_successor(self.port)
             # First the balancer stops sending clients, then the server refuses new requests.
             self.health.enter_graceful_shutdown()
-            self._admission_interceptor.refuse_new_requests()
-            is_finished = self._admission_interceptor.wait_until_finished(self._grace_s)
+            self._admission.is_open = False
+            is_finished = self._admission.wait_until_finished(self._grace_s)
             time.sleep(RESPONSE_FLUSH_DELAY_S)
             shared_port.stop_routing_to_successor(self.port)
             if is_finished:
                 shared_port.close_connections(self.port)
             # Only the streams of watchers are still open; they never end by themselves.
-            self.grpc_server.stop(CONNECTION_CLOSE_GRACE_S).wait()
+            self.grpc_server.stop(CLOSE_GRACE_S).wait()
         finally:
-            self._stopped_event.set()
+            self._stopped.set()
             os.write(self._wakeup_write_fd, b"\0")
 
-    def _start_draining(self) -> None:
-        threading.Thread(target=self.stop, name="drain").start()
 
-
-def list_builtin_services(*, has_administration: bool) -> list[str]:
-    """Return the full names of the services that the server adds itself, except reflection."""
+def add_reflection(
+    server: grpc.Server | grpc.aio.Server, reflected: Sequence[str], *, has_administration: bool
+) -> None:
     files = [health_pb2.DESCRIPTOR, load_reporting_pb2.DESCRIPTOR]
     if has_administration:
         files.append(process_admin_pb2.DESCRIPTOR)
-    return [service.full_name for file in files for service in file.services_by_name.values()]
+    builtin = [service.full_name for file in files for service in file.services_by_name.values()]
+    reflection.enable_server_reflection((*builtin, *reflected, reflection.SERVICE_NAME), server)
 
 
-class AdmissionInterceptor(grpc.ServerInterceptor):
+class _Admission(grpc.ServerInterceptor):
     """Refuses new requests while the server is shutting down or at its concurrency limit.
 
     Health and load calls are exempt. This must be the first interceptor.
@@ -258,97 +230,72 @@ class AdmissionInterceptor(grpc.ServerInterceptor):
     def __init__(
         self,
         refusal_pool: ThreadPoolExecutor,
-        threads: RequestExecutor,
+        executor: RequestExecutor,
         *,
         limit: int | None,
         counters: Sequence[CountRequests],
     ) -> None:
-        """Create the interceptor in the state in which it accepts requests.
-
-        Args:
-            refusal_pool: Refusals run on these threads, so they need not wait for running requests.
-            threads: The executor of the server.
-            limit: The most requests at the same time; None: any number.
-            counters: They count a refusal by the limit as a failed request.
-        """
-        self._max_concurrent_requests = math.inf if limit is None else limit
-        self._counting_interceptors = counters
+        self.is_open = True
+        self._limit = math.inf if limit is None else limit
+        self._counters = counters
         self._refusal_pool = refusal_pool
-        self._request_executor = threads
-        self._is_accepting = True
-        self._running_requests: list[None] = []
+        """So that refusals need not wait for running requests."""
+        self._executor = executor
+        self._running: list[None] = []
         """One item for each request from its arrival until its method returns."""
-        self._responding_requests: list[None] = []
+        self._responding: list[None] = []
         """One item for each request from the start of its method until its response is sent."""
-        self._counted_method_filter = CountedMethodFilter(None)
-
-    def refuse_new_requests(self) -> None:
-        """Refuse new requests with UNAVAILABLE from now on."""
-        self._is_accepting = False
+        self._methods = CountedMethods(None)
 
     def wait_until_finished(self, timeout_s: float) -> bool:
         """Wait until all requests are done and their responses sent, and return False on timeout."""
         deadline = time.monotonic() + timeout_s
-        while self._running_requests or self._responding_requests:
+        while self._running or self._responding:
             if time.monotonic() >= deadline:
                 return False
-            time.sleep(_DRAIN_POLL_INTERVAL_S)
+            time.sleep(_DRAIN_POLL_S)
         return True
 
-    def intercept_service(
-        self,
-        continuation: Callable[[grpc.HandlerCallDetails], grpc.RpcMethodHandler[Any, Any] | None],
-        handler_call_details: grpc.HandlerCallDetails,
-    ) -> grpc.RpcMethodHandler[Any, Any] | None:
-        """Refuse a request, or count it until its response is sent."""
-        self._request_executor.pool_for_next_call = None
-        if not self._counted_method_filter.includes(handler_call_details.method):
-            return continuation(handler_call_details)
+    def intercept_service(self, continuation: Continuation, details: grpc.HandlerCallDetails) -> Handler | None:
+        self._executor.next_pool = None
+        if not self._methods.includes(details.method):
+            return continuation(details)
         # Counted before the check, so that the server waits for every request that it has accepted.
-        request = _AdmittedRequest(self._running_requests, self._responding_requests)
-        if not self._is_accepting:
-            self._request_executor.pool_for_next_call = self._refusal_pool
-            return _build_refusal_handler(*SHUTDOWN_REFUSAL)
-        if len(self._running_requests) > self._max_concurrent_requests:
+        request = _AdmittedRequest(self._running, self._responding)
+        if not self.is_open:
+            self._executor.next_pool = self._refusal_pool
+            return _refusal(*SHUTDOWN_REFUSAL)
+        if len(self._running) > self._limit:
             request.end()
-            self._request_executor.pool_for_next_call = self._refusal_pool
-            return self._refuse_overload_and_count_failure(handler_call_details)
-        handler = continuation(handler_call_details)
+            self._executor.next_pool = self._refusal_pool
+            return self._refuse_overload(details)
+        handler = continuation(details)
         if handler is None:
             return None
-        request.function = get_handler_function(handler)
-        return with_handler_function(handler, request.stream if handler.response_streaming else request.answer)
+        request.function = function_of(handler)
+        return with_function(handler, request.stream if handler.response_streaming else request.answer)
 
-    def _refuse_overload_and_count_failure(
-        self, details: grpc.HandlerCallDetails
-    ) -> grpc.RpcMethodHandler[Any, Any] | None:
-        def build_overload_handler(_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
-            return _build_refusal_handler(*OVERLOAD_REFUSAL)
+    def _refuse_overload(self, details: grpc.HandlerCallDetails) -> Handler | None:
+        """Pass the refusal through the counters, for which it is a failed request."""
 
-        chain: Callable[[grpc.HandlerCallDetails], grpc.RpcMethodHandler[Any, Any] | None] = build_overload_handler
-        for counter in self._counting_interceptors:
+        def refuse(_details: grpc.HandlerCallDetails) -> Handler:
+            return _refusal(*OVERLOAD_REFUSAL)
+
+        chain: Continuation = refuse
+        for counter in self._counters:
             chain = partial(counter.intercept_service, chain)
         return chain(details)
 
 
-class _PoolSelectingInterceptor(grpc.ServerInterceptor):
-    """Tells the executor which dedicated thread pool, if any, a call's method uses.
+class _PoolChoice(grpc.ServerInterceptor):
+    """Tells the executor about a method's own threads. It must be the last interceptor, which sees the method."""
 
-    This must be the last interceptor, which is the one that sees the method.
-    """
+    def __init__(self, executor: RequestExecutor) -> None:
+        self._executor = executor
 
-    def __init__(self, threads: RequestExecutor) -> None:
-        self._request_executor = threads
-
-    def intercept_service(
-        self,
-        continuation: Callable[[grpc.HandlerCallDetails], grpc.RpcMethodHandler[Any, Any] | None],
-        handler_call_details: grpc.HandlerCallDetails,
-    ) -> grpc.RpcMethodHandler[Any, Any] | None:
-        handler = continuation(handler_call_details)
-        self._request_executor.pool_for_next_call = (
-            None if handler is None else get_dedicated_pool(get_handler_function(handler))
-        )
+    def intercept_service(self, continuation: Continuation, details: grpc.HandlerCallDetails) -> Handler | None:
+        handler = continuation(details)
+        self._executor.next_pool = None if handler is None else pool_of(function_of(handler))
         return handler
 
 
@@ -373,7 +320,6 @@ class _AdmittedRequest:
         self.end()
 
     def end(self) -> None:
-        """Stop counting the request as running; a second call has no effect."""
         if self._is_running:
             self._is_running = False
             self._running.pop()
@@ -398,7 +344,7 @@ class _AdmittedRequest:
             self._responding.pop()
 
 
-def _build_refusal_handler(code: grpc.StatusCode, reason: str) -> grpc.RpcMethodHandler[Any, Any]:
+def _refusal(code: grpc.StatusCode, reason: str) -> Handler:
     def refuse(_requests: Any, context: grpc.ServicerContext) -> NoReturn:
         refuse_call(context, code, reason)
         raise AssertionError("abort() raises")
@@ -407,65 +353,42 @@ def _build_refusal_handler(code: grpc.StatusCode, reason: str) -> grpc.RpcMethod
     return grpc.stream_stream_rpc_method_handler(refuse)
 
 
-def with_reuse_port_option(options: GrpcServerOptions | None) -> GrpcServerOptions:
-    """Return the server options with `grpc.so_reuseport` added, unless they already set it.
+class _ForkGuard:
+    """Keeps a server's signal handling out of the processes that it forks.
 
-    By default, only a member of a cluster shares its port.
+    A child inherits the handler of SIGTERM, so it would not end at that signal. It also inherits the descriptor to
+    which Python writes each signal, so an asyncio server would take the child's signals for its own. Programs that a
+    child executes inherit neither.
     """
-    given = tuple(options or ())
-    return (
-        given if _REUSE_PORT_OPTION in dict(given) else (*given, (_REUSE_PORT_OPTION, int(shared_port.MAY_SHARE_PORT)))
-    )
+
+    def __init__(self) -> None:
+        self._handler: object = None
+        """The server's for SIGTERM, or None if no server has started in this process."""
+        self._masks: dict[int, set[int | signal.Signals]] = {}
+        """The signal mask that each forking thread had before the fork."""
+        os.register_at_fork(before=self._block, after_in_parent=self._unblock, after_in_child=self._reset)
+
+    def arm(self) -> None:
+        """Call this once the server has installed its handler."""
+        self._handler = signal.getsignal(signal.SIGTERM)
+
+    def _block(self) -> None:
+        # The parent may signal the child before the child has run any code. That signal has to wait for the reset.
+        if self._handler is not None:
+            self._masks[threading.get_ident()] = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+
+    def _unblock(self) -> None:
+        if (mask := self._masks.pop(threading.get_ident(), None)) is not None:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+    def _reset(self) -> None:
+        if self._handler is not None:
+            signal.set_wakeup_fd(-1)
+            # A handler that the program has installed since then is its own matter.
+            if signal.getsignal(signal.SIGTERM) is self._handler:
+                signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            self._handler = None
+        self._unblock()
 
 
-def listen_on_all_addresses(
-    server: grpc.Server | grpc.aio.Server, *, host_name: str, port: int, options: GrpcServerOptions
-) -> int:
-    """Make a server listen on every address of a host name, and return the port.
-
-    gRPC itself is content with one of several addresses. Another process on 127.0.0.1 but not on ::1 would then
-    silently get half of the requests. So each address is bound separately, and must be free.
-
-    Args:
-        server: A server that has not started yet.
-        host_name: Name or literal address of this machine; `localhost` stands for both loopback addresses, if the
-            machine has them.
-        port: The port; 0: any free port, on the first address only.
-        options: The options of the server, from `with_reuse_port_option`.
-
-    Raises:
-        ConflictError: The port is taken.
-        OperationError: The name is unknown or not of this machine, or the port needs more rights.
-    """
-    place = f"[{host_name}]:{port}" if ":" in host_name else f"{host_name}:{port}"
-    is_shared = bool(dict(options)[_REUSE_PORT_OPTION])
-    try:
-        free = [each for each in resolve_addresses(host_name) if _is_bindable(*each, port=port, is_shared=is_shared)]
-    except OSError as error:
-        if error.errno == errno.EADDRINUSE:
-            raise ConflictError(f"cannot listen on {place}: the port is taken") from error
-        raise OperationError(f"cannot listen on {place}: {error.strerror}") from error
-    if not free:
-        raise OperationError(f"cannot listen on {place}: this machine has no such address")
-    bound = port
-    for family, host in free if port else free[:1]:
-        try:
-            bound = server.add_insecure_port(f"[{host}]:{port}" if family == socket.AF_INET6 else f"{host}:{port}")
-        except RuntimeError as error:
-            raise ConflictError(f"cannot listen on {place}: is the port taken?") from error
-    return bound
-
-
-def _is_bindable(family: int, host: str, *, port: int, is_shared: bool) -> bool:
-    """Try to bind an address. Return True on success, and False if this machine does not have it.
-
-    Any other failure raises OSError. This check gives the reason for a failure, whereas gRPC would only report that
-    binding failed, and write its own lines to stderr.
-    """
-    try:
-        try_to_bind(family, host, port, is_shared=is_shared)
-    except OSError as error:
-        if error.errno in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}:
-            return False
-        raise
-    return True
+fork_guard = _ForkGuard()

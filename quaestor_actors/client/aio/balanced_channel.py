@@ -10,28 +10,22 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Callable, Generator, Sequence
 from concurrent.futures import Future
 from contextvars import ContextVar
 from functools import partial
-from types import TracebackType
-from typing import Any, NamedTuple, Self
-from weakref import WeakSet
+from typing import Any, NamedTuple, NoReturn, Self
+from weakref import WeakSet, finalize
 
 import grpc
 
 from quaestor_actors.client.aio.balancers import Balancers
-from quaestor_actors.client.aio.calls import FailedCall, OwnedStream, ReadAheadCall
 from quaestor_actors.client.balanced_channel import GrpcChannelOptions
-from quaestor_actors.client.choice import DurationEstimate
+from quaestor_actors.client.choice import UsualDuration
 from quaestor_actors.client.connections import ChannelPool, open_channel
 from quaestor_actors.client.errors import ClientError
 from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, CallTries
-from quaestor_actors.client.routing import (
-    AskBalancerStep,
-    CallAttempt,
-    CallRouter,
-)
+from quaestor_actors.client.routing import AskBalancer, Attempt, Router
 from quaestor_actors.client.service_location import ServiceLocation
 
 
@@ -66,21 +60,16 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
     connections = ChannelPool[ServiceLocation, grpc.aio.Channel](
         lambda location: open_channel(grpc.aio, location.address, credentials, options, compression), idle_s=idle_s
     )
-    router = CallRouter(service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds)
-    return _BalancedChannel(AsyncCallRouter(router, balancers, max_tries=max_tries), interceptors or ())
+    router = Router(service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds)
+    return _BalancedChannel(_Caller(router, balancers, max_tries=max_tries), interceptors or ())
 
 
 class _BalancedChannel(grpc.aio.Channel):
-    """An asyncio gRPC channel whose interceptors send each call to a location of the service.
-
-    Calls start on `_interceptor_only_channel`, which never connects.
-    """
-
-    def __init__(self, caller: AsyncCallRouter, interceptors: Sequence[grpc.aio.ClientInterceptor]) -> None:
+    def __init__(self, caller: _Caller, interceptors: Sequence[grpc.aio.ClientInterceptor]) -> None:
         self._router = caller.router
-        all_interceptors = [*interceptors, *_make_interceptors(caller)]
-        self._interceptor_only_channel = grpc.aio.insecure_channel("localhost:0", interceptors=all_interceptors)
-        self._call_tracker = _ChannelCallTracker(caller.router)
+        own = _UnaryUnary(caller), _UnaryStream(caller), _StreamUnary(caller), _StreamStream(caller)
+        self._dummy = grpc.aio.insecure_channel("localhost:0", interceptors=[*interceptors, *own])
+        self._calls = _Calls(caller.router)
 
     def unary_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
         return self._bind("unary_unary", method, serializers, named)
@@ -94,20 +83,19 @@ class _BalancedChannel(grpc.aio.Channel):
     def stream_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
         return self._bind("stream_stream", method, serializers, named)
 
-    def _bind(self, kind: str, method: str, serializers: tuple[Any, ...], named: dict[str, Any]) -> _BalancedMethod:
-        entry = getattr(self._interceptor_only_channel, kind)(method)
-        return _BalancedMethod(self._call_tracker, entry, kind, serializers, named)
+    def _bind(self, kind: str, method: str, serializers: tuple[Any, ...], named: dict[str, Any]) -> _Method:
+        return _Method(self._calls, getattr(self._dummy, kind)(method), kind, serializers, named)
 
     def get_state(self, try_to_connect: bool = False) -> grpc.ChannelConnectivity:  # noqa: FBT001, FBT002 - gRPC's signature
-        if self._call_tracker.is_closed:
+        if self._calls.is_closed:
             return grpc.ChannelConnectivity.SHUTDOWN
         if try_to_connect:
-            self._router.service_watch.keep_active(time.monotonic())
-        return self._router.service_watch.connectivity
+            self._router.watch.keep_active(time.monotonic())
+        return self._router.watch.connectivity
 
     async def wait_for_state_change(self, last_observed_state: grpc.ChannelConnectivity) -> None:
         while self.get_state() is last_observed_state:
-            await _wait_for_future(REDISCOVERY_DELAY_S, self._router.service_watch.next_update_future)
+            await _wait(REDISCOVERY_DELAY_S, self._router.watch.next_update)
 
     async def channel_ready(self) -> None:
         while (state := self.get_state(try_to_connect=True)) is not grpc.ChannelConnectivity.READY:
@@ -117,25 +105,23 @@ class _BalancedChannel(grpc.aio.Channel):
 
     async def close(self, grace: float | None = None) -> None:
         # Some calls may have no location yet, so the connections do not know all of them.
-        await self._call_tracker.close(grace)
-        await asyncio.gather(*(channel.close() for channel in self._router.connections.close_and_pop_channels()))
-        await self._interceptor_only_channel.close()
+        await self._calls.close(grace)
+        await asyncio.gather(*(channel.close() for channel in self._router.connections.close()))
+        await self._dummy.close()
 
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.close()
 
 
-class _ChannelCallTracker:
+class _Calls:
     """Holds weak references to a channel's calls, so that closing the channel can cancel them."""
 
-    def __init__(self, router: CallRouter[grpc.aio.Channel]) -> None:
-        self._picker = router.service_watch.picker
-        self.started_calls = WeakSet[grpc.aio.Call]()
+    def __init__(self, router: Router[grpc.aio.Channel]) -> None:
+        self._picker = router.watch.picker
+        self.started = WeakSet[grpc.aio.Call]()
         self.is_closed = False
 
     def free_slot(self, call: grpc.aio.Call, loop: asyncio.AbstractEventLoop) -> None:
@@ -146,149 +132,132 @@ class _ChannelCallTracker:
     async def close(self, grace_s: float | None) -> None:
         """Refuse new calls, and cancel the calls that are still running after the grace period."""
         self.is_closed = True
-        ends = [_make_done_future(call) for call in self.started_calls if grace_s and not call.done()]
+        ends = [_end_of(call) for call in self.started if grace_s and not call.done()]
         if ends:
             await asyncio.wait(ends, timeout=grace_s)
-        for call in list(self.started_calls):
+        for call in list(self.started):
             call.cancel()
 
 
-def _make_done_future(call: grpc.aio.Call) -> asyncio.Future[None]:
+def _end_of(call: grpc.aio.Call) -> asyncio.Future[None]:
     end = asyncio.get_running_loop().create_future()
     call.add_done_callback(lambda _: end.set_result(None))
     return end
 
 
-class _BalancedMethod:
-    """The callable for a unary or streaming method of a balanced channel, like gRPC's multi-callable."""
+class _Method:
+    """Stands in for gRPC's multi-callable of any kind. `dummy` is that of the dummy channel."""
 
     def __init__(
-        self,
-        calls: _ChannelCallTracker,
-        entry_method: Any,
-        kind: str,
-        serializers: tuple[Any, ...],
-        named: dict[str, Any],
+        self, calls: _Calls, dummy: Any, kind: str, serializers: tuple[Any, ...], named: dict[str, Any]
     ) -> None:
-        self._call_tracker = calls
-        self._interceptor_channel_method = entry_method
-        self._method_kind = kind
+        self._calls = calls
+        self._dummy = dummy
+        self._kind = kind
         self._serializers = serializers
-        self._keyword_arguments = named
+        self._named = named
 
     def __call__(self, *request: Any, compression: grpc.Compression | None = None, **options: Any) -> Any:
-        if self._call_tracker.is_closed:
+        if self._calls.is_closed:
             raise grpc.aio.UsageError("Channel is closed.")
         # The call's task copies the context.
-        token = _STARTING_CALL_CONTEXTVAR.set(_CallContext(self, compression))
+        token = _STARTING.set(_CallContext(self, compression))
         try:
-            call = self._interceptor_channel_method(*request, **options)
+            call = self._dummy(*request, **options)
         finally:
-            _STARTING_CALL_CONTEXTVAR.reset(token)
-        self._call_tracker.started_calls.add(call)
+            _STARTING.reset(token)
+        self._calls.started.add(call)
         timeout_s = options.get("timeout")
         # gRPC leaves this method out of intercepted calls.
-        call.time_remaining = partial(_compute_remaining_s, None if timeout_s is None else time.monotonic() + timeout_s)
-        if self._method_kind.endswith("stream"):
-            return OwnedStream(call, partial(self._call_tracker.free_slot, call, asyncio.get_event_loop()))
+        call.time_remaining = partial(_remaining_s, None if timeout_s is None else time.monotonic() + timeout_s)
+        if self._kind.endswith("stream"):
+            return OwnedStream(call, partial(self._calls.free_slot, call, asyncio.get_event_loop()))
         return call
 
-    def bind_to_channel(self, channel: grpc.aio.Channel, name: str | bytes) -> Any:
-        """Return gRPC's own callable for the named method on a location's channel.
-
-        The name is the one that the interceptors have passed on.
-        """
+    def bind(self, channel: grpc.aio.Channel, name: str | bytes) -> Any:
+        """Return gRPC's own callable on a location's channel, for the name that the interceptors have passed on."""
         text = name.decode() if isinstance(name, bytes) else name
-        return getattr(channel, self._method_kind)(text, *self._serializers, **self._keyword_arguments)
+        return getattr(channel, self._kind)(text, *self._serializers, **self._named)
 
 
 class _CallContext(NamedTuple):
     """The method and compression of a call, which gRPC does not pass to interceptors."""
 
-    method: _BalancedMethod
+    method: _Method
     compression: grpc.Compression | None
 
 
-_STARTING_CALL_CONTEXTVAR = ContextVar[_CallContext]("starting")
+_STARTING = ContextVar[_CallContext]("starting")
 
 
-def _compute_remaining_s(deadline: float | None) -> float | None:
+def _remaining_s(deadline: float | None) -> float | None:
     return None if deadline is None else max(0.0, deadline - time.monotonic())
 
 
-class AsyncCallRouter:
+class _Caller:
     """Makes asyncio calls at the locations that the router chooses, with retries."""
 
-    def __init__(self, router: CallRouter[grpc.aio.Channel], balancers: Balancers, *, max_tries: int) -> None:
-        """Store the router, the balancers, and the maximum number of attempts of one call.
-
-        `max_tries` does not apply to calls with a stream of requests, which are attempted only once.
-        """
+    def __init__(self, router: Router[grpc.aio.Channel], balancers: Balancers, *, max_tries: int) -> None:
         self.router = router
         self._balancers = balancers
         self._max_tries = max_tries
-        self._durations_by_method: defaultdict[str | bytes, DurationEstimate] = defaultdict(DurationEstimate)
-        self._cleanup_tasks: set[asyncio.Task[None]] = set()
+        self._durations: defaultdict[str | bytes, UsualDuration] = defaultdict(UsualDuration)
+        self._ending: set[asyncio.Task[None]] = set()
 
-    async def call_unary_unary(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
-        """Make a unary call with retries, and return the finished call object."""
-        attempts = self._begin_call(
-            details, max_tries=self._max_tries, usual_duration=self._durations_by_method[details.method]
-        )
+    async def unary_unary(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
+        """Return the call once it has ended."""
+        tries = self._begin(details, max_tries=self._max_tries, usual_duration=self._durations[details.method])
         while True:
             try:
-                attempt, code, reason = await self._route_next_attempt(attempts), None, None
+                attempt, code, reason = await self._route(tries), None, None
             except ClientError as error:
                 return FailedCall(error)
             try:
-                call = _start_attempt(details, attempt, attempts, request)
+                call = _send(details, attempt, tries, request)
                 await call
             except grpc.aio.AioRpcError as error:
                 code, reason = error.code(), error.details()
-                if not attempts.should_retry_after_failure(error, attempt.connection.location):
+                if not tries.should_retry(error, attempt.connection.location):
                     return call
             else:
                 code = grpc.StatusCode.OK
                 return call
             finally:
-                self.router.end_attempt(attempt, code, reason, attempts.method_duration_estimate)
+                self.router.end(attempt, code, reason, tries.usual_duration)
 
-    async def call_unary_stream(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
-        """Start a server-streaming call with retries, and return it once it has output or has ended."""
-        attempts = self._begin_call(details, max_tries=self._max_tries)
+    async def unary_stream(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
+        """Return the call once it has output or has ended."""
+        tries = self._begin(details, max_tries=self._max_tries)
         while True:
             try:
-                call, location = await self._start_stream(details, attempts, request)
+                call, location = await self._start_stream(details, tries, request)
             except ClientError as error:
                 return FailedCall(error)
             try:
                 # Without any metadata, it is not known yet whether a server has answered.
                 return call if await call.initial_metadata() else ReadAheadCall(call, [await call.read()])
             except grpc.aio.AioRpcError as error:
-                if not attempts.should_retry_after_failure(error, location):
+                if not tries.should_retry(error, location):
                     # Not the call itself: after `read`, gRPC does not allow iteration.
                     return ReadAheadCall(call, [], error)
             except BaseException:
                 call.cancel()
                 raise
 
-    async def call_with_request_stream(self, details: grpc.aio.ClientCallDetails, requests: Any) -> Any:
-        """Start and return a client-streaming call.
-
-        It is tried only once, because an attempt uses up the stream of requests.
-        """
+    async def stream_requests(self, details: grpc.aio.ClientCallDetails, requests: Any) -> Any:
+        """Return the call once it has started. It has only one try, which uses up the requests."""
         try:
-            call, _ = await self._start_stream(details, self._begin_call(details, max_tries=1), requests)
+            call, _ = await self._start_stream(details, self._begin(details, max_tries=1), requests)
         except ClientError as error:
             return FailedCall(error)
         return call
 
-    def _begin_call(
-        self, details: grpc.aio.ClientCallDetails, *, max_tries: int, usual_duration: DurationEstimate | None = None
+    def _begin(
+        self, details: grpc.aio.ClientCallDetails, *, max_tries: int, usual_duration: UsualDuration | None = None
     ) -> CallTries:
         self._balancers.watches.loop = asyncio.get_running_loop()
         return CallTries(
-            self.router.retry_budget,
+            self.router.budget,
             max_tries=max_tries,
             timeout_s=details.timeout,
             metadata=details.metadata,
@@ -296,16 +265,15 @@ class AsyncCallRouter:
             usual_duration=usual_duration,
         )
 
-    async def _route_next_attempt(self, attempts: CallTries) -> CallAttempt[grpc.aio.Channel]:
-        """Choose the location of a call's next attempt, asking balancers or waiting as needed."""
-        for channel in self.router.connections.remove_unused_channels(time.monotonic()):
+    async def _route(self, tries: CallTries) -> Attempt[grpc.aio.Channel]:
+        for channel in self.router.connections.sweep(time.monotonic()):
             await channel.close()
-        steps = self.router.route(attempts)
+        steps = self.router.route(tries)
         try:
             step = next(steps)
             while True:
-                if not isinstance(step, AskBalancerStep):
-                    await _wait_for_future(step.seconds, step.until)
+                if not isinstance(step, AskBalancer):
+                    await _wait(step.seconds, step.until)
                     step = next(steps)
                     continue
                 try:
@@ -315,54 +283,51 @@ class AsyncCallRouter:
                 else:
                     step = steps.send(found)
         except StopIteration as stop:
-            attempt: CallAttempt[grpc.aio.Channel] = stop.value
+            attempt: Attempt[grpc.aio.Channel] = stop.value
             return attempt
         finally:
             steps.close()
 
     async def _start_stream(
-        self, details: grpc.aio.ClientCallDetails, attempts: CallTries, request: Any
+        self, details: grpc.aio.ClientCallDetails, tries: CallTries, request: Any
     ) -> tuple[Any, ServiceLocation]:
-        attempt = await self._route_next_attempt(attempts)
+        attempt = await self._route(tries)
         try:
-            call = _start_attempt(details, attempt, attempts, request)
+            call = _send(details, attempt, tries, request)
         except BaseException:
-            self.router.end_attempt(attempt, None)
+            self.router.end(attempt, None)
             raise
         call.add_done_callback(partial(self._on_stream_done, attempt))
         return call, attempt.connection.location
 
-    def _on_stream_done(self, attempt: CallAttempt[grpc.aio.Channel], call: Any) -> None:
+    def _on_stream_done(self, attempt: Attempt[grpc.aio.Channel], call: Any) -> None:
         if call.cancelled():
-            self.router.end_attempt(attempt, None)
+            self.router.end(attempt, None)
             return
 
         async def end() -> None:
-            self.router.end_attempt(attempt, await call.code(), await call.details())
+            self.router.end(attempt, await call.code(), await call.details())
 
-        cleanup_task = asyncio.create_task(end())
-        self._cleanup_tasks.add(cleanup_task)
-        cleanup_task.add_done_callback(self._cleanup_tasks.discard)
+        task = asyncio.create_task(end())
+        self._ending.add(task)
+        task.add_done_callback(self._ending.discard)
 
 
-def _start_attempt(
-    details: grpc.aio.ClientCallDetails, attempt: CallAttempt[grpc.aio.Channel], attempts: CallTries, request: Any
+def _send(
+    details: grpc.aio.ClientCallDetails, attempt: Attempt[grpc.aio.Channel], tries: CallTries, request: Any
 ) -> Any:
-    """Start the gRPC call for one attempt at its location.
-
-    It does not get `wait_for_ready`, because it would wait for one location while others are ready.
-    """
-    method, compression = _STARTING_CALL_CONTEXTVAR.get()
-    return method.bind_to_channel(attempt.connection.channel, details.method)(
+    """Start gRPC's own call. With `wait_for_ready`, it would wait for one location while others are ready."""
+    method, compression = _STARTING.get()
+    return method.bind(attempt.connection.channel, details.method)(
         request,
-        timeout=attempts.compute_remaining_s(time.monotonic()),
+        timeout=tries.remaining_s(time.monotonic()),
         metadata=details.metadata,
         credentials=details.credentials,
         compression=compression,
     )
 
 
-async def _wait_for_future(seconds: float, until: Future[None] | None) -> None:
+async def _wait(seconds: float, until: Future[None] | None) -> None:
     """Wait for some seconds, or until a future is done. `asyncio.wait` would leave a granted slot idle for longer."""
     loop, woken = asyncio.get_running_loop(), asyncio.Event()
     timer = loop.call_later(seconds, woken.set)
@@ -374,47 +339,157 @@ async def _wait_for_future(seconds: float, until: Future[None] | None) -> None:
         timer.cancel()
 
 
-def _make_interceptors(caller: AsyncCallRouter) -> list[grpc.aio.ClientInterceptor]:
-    """Return one routing interceptor for each kind of gRPC method.
+class _Interceptor:
+    """gRPC does not accept one object for several kinds of method."""
 
-    gRPC does not accept one object for several kinds.
+    def __init__(self, caller: _Caller) -> None:
+        self._caller = caller
+
+
+class _UnaryUnary(_Interceptor, grpc.aio.UnaryUnaryClientInterceptor):
+    async def intercept_unary_unary(self, _next: Any, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
+        return await self._caller.unary_unary(details, request)
+
+
+class _UnaryStream(_Interceptor, grpc.aio.UnaryStreamClientInterceptor):
+    async def intercept_unary_stream(self, _next: Any, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
+        return await self._caller.unary_stream(details, request)
+
+
+class _StreamUnary(_Interceptor, grpc.aio.StreamUnaryClientInterceptor):
+    async def intercept_stream_unary(self, _next: Any, details: grpc.aio.ClientCallDetails, requests: Any) -> Any:
+        return await self._caller.stream_requests(details, requests)
+
+
+class _StreamStream(_Interceptor, grpc.aio.StreamStreamClientInterceptor):
+    async def intercept_stream_stream(self, _next: Any, details: grpc.aio.ClientCallDetails, requests: Any) -> Any:
+        return await self._caller.stream_requests(details, requests)
+
+
+class ReadAheadCall(grpc.aio.UnaryStreamCall[Any, Any]):
+    """Wraps a streaming gRPC call whose first message or final error has already been read."""
+
+    def __init__(self, call: Any, messages: list[Any], error: grpc.aio.AioRpcError | None = None) -> None:
+        self._call = call
+        self._messages = messages
+        self._error = error
+        """An intercepted gRPC call raises it only once."""
+
+    async def read(self) -> Any:
+        if self._error is not None:
+            raise self._error
+        return self._messages.pop() if self._messages else await self._call.read()
+
+    async def __aiter__(self) -> AsyncIterator[Any]:
+        while (message := await self.read()) is not grpc.aio.EOF:
+            yield message
+
+    def cancel(self) -> bool:
+        return bool(self._call.cancel())
+
+    def cancelled(self) -> bool:
+        return bool(self._call.cancelled())
+
+    def done(self) -> bool:
+        return bool(self._call.done())
+
+    def add_done_callback(self, callback: Callable[[Any], None]) -> None:
+        self._call.add_done_callback(lambda _: callback(self))
+
+    def time_remaining(self) -> float | None:
+        return self._call.time_remaining()  # type: ignore[no-any-return] # calls are Any: gRPC has many kinds
+
+    async def initial_metadata(self) -> grpc.aio.Metadata:
+        return await self._call.initial_metadata()  # type: ignore[no-any-return] # see above
+
+    async def trailing_metadata(self) -> grpc.aio.Metadata:
+        return await self._call.trailing_metadata()  # type: ignore[no-any-return] # see above
+
+    async def code(self) -> grpc.StatusCode:
+        return await self._call.code()  # type: ignore[no-any-return] # see above
+
+    async def details(self) -> str:
+        return await self._call.details()  # type: ignore[no-any-return] # see above
+
+    async def debug_error_string(self) -> str | None:
+        return await self._call.debug_error_string()  # type: ignore[no-any-return] # see above
+
+    async def wait_for_connection(self) -> None:
+        await self._call.wait_for_connection()
+
+
+class OwnedStream(ReadAheadCall, grpc.aio.StreamStreamCall[Any, Any]):
+    """A stream of responses that notices at once when its caller drops it.
+
+    gRPC's own refers to itself, and it does not end until its messages are read.
     """
-    return [
-        _UnaryUnaryInterceptor(caller),
-        _UnaryStreamInterceptor(caller),
-        _StreamUnaryInterceptor(caller),
-        _StreamStreamInterceptor(caller),
-    ]
+
+    def __init__(self, call: Any, on_dropped: Callable[[], object]) -> None:
+        super().__init__(call, [])
+        finalize(self, on_dropped)
+
+    async def write(self, request: Any) -> None:
+        await self._call.write(request)
+
+    async def done_writing(self) -> None:
+        await self._call.done_writing()
 
 
-class _RoutingInterceptor:
-    def __init__(self, caller: AsyncCallRouter) -> None:
-        self._call_router = caller
+class FailedCall(
+    grpc.aio.UnaryUnaryCall[Any, Any],
+    grpc.aio.UnaryStreamCall[Any, Any],
+    grpc.aio.StreamUnaryCall[Any, Any],
+    grpc.aio.StreamStreamCall[Any, Any],
+):
+    """A call of any kind that has found no location. Interceptors get it like any other failed call."""
 
+    def __init__(self, error: ClientError) -> None:
+        self._error = error
 
-class _UnaryUnaryInterceptor(_RoutingInterceptor, grpc.aio.UnaryUnaryClientInterceptor):
-    async def intercept_unary_unary(
-        self, _continuation: Any, client_call_details: grpc.aio.ClientCallDetails, request: Any
-    ) -> Any:
-        return await self._call_router.call_unary_unary(client_call_details, request)
+    def __await__(self) -> Generator[Any, None, Any]:
+        return self.read().__await__()
 
+    async def __aiter__(self) -> AsyncIterator[Any]:
+        yield await self.read()
 
-class _UnaryStreamInterceptor(_RoutingInterceptor, grpc.aio.UnaryStreamClientInterceptor):
-    async def intercept_unary_stream(
-        self, _continuation: Any, client_call_details: grpc.aio.ClientCallDetails, request: Any
-    ) -> Any:
-        return await self._call_router.call_unary_stream(client_call_details, request)
+    async def read(self) -> Any:
+        raise self._error
 
+    async def write(self, request: Any) -> NoReturn:  # noqa: ARG002 - gRPC's signature
+        raise self._error
 
-class _StreamUnaryInterceptor(_RoutingInterceptor, grpc.aio.StreamUnaryClientInterceptor):
-    async def intercept_stream_unary(
-        self, _continuation: Any, client_call_details: grpc.aio.ClientCallDetails, request_iterator: Any
-    ) -> Any:
-        return await self._call_router.call_with_request_stream(client_call_details, request_iterator)
+    async def wait_for_connection(self) -> NoReturn:
+        raise self._error
 
+    async def done_writing(self) -> None:
+        pass
 
-class _StreamStreamInterceptor(_RoutingInterceptor, grpc.aio.StreamStreamClientInterceptor):
-    async def intercept_stream_stream(
-        self, _continuation: Any, client_call_details: grpc.aio.ClientCallDetails, request_iterator: Any
-    ) -> Any:
-        return await self._call_router.call_with_request_stream(client_call_details, request_iterator)
+    def cancel(self) -> bool:
+        return False
+
+    def cancelled(self) -> bool:
+        return False
+
+    def done(self) -> bool:
+        return True
+
+    def add_done_callback(self, callback: Callable[[Any], None]) -> None:
+        callback(self)
+
+    def time_remaining(self) -> float | None:
+        return None
+
+    async def initial_metadata(self) -> grpc.aio.Metadata:
+        return self._error.initial_metadata()
+
+    async def trailing_metadata(self) -> grpc.aio.Metadata:
+        return self._error.trailing_metadata()
+
+    async def code(self) -> grpc.StatusCode:
+        return self._error.code()
+
+    async def details(self) -> str:
+        return str(self._error)
+
+    async def debug_error_string(self) -> str:
+        return str(self._error)

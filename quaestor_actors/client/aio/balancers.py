@@ -11,22 +11,16 @@ from typing import Any, ClassVar, Self
 
 import grpc
 
-from quaestor_actors.client.balancers import BaseBalancers, choose_location
+from quaestor_actors.client.balancers import BaseBalancers, XdsTarget, build_xds_target, choose_location
 from quaestor_actors.client.service_location import ServiceLocation, parse_locations
-from quaestor_actors.client.xds import XdsTarget, build_xds_target
-from quaestor_actors.rpc.service_discovery_pb2 import (
-    DiscoverServicesRequest,
-    DiscoverServicesResponse,
-    FindXdsRequest,
-)
+from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, DiscoverServicesResponse, FindXdsRequest
 
 
 class Balancers(BaseBalancers):
     """A client for several balancers with failover. The asyncio twin of `quaestor_actors.client.Balancers`.
 
-    It is used on one event loop.
-
-    Like gRPC's own asynchronous channels, it must be made while the loop runs.
+    It has the same arguments and errors. Like gRPC's own asynchronous channels, it is used on one event loop, and must
+    be made while that runs.
     """
 
     _GRPC_API: ClassVar[ModuleType] = grpc.aio
@@ -34,40 +28,32 @@ class Balancers(BaseBalancers):
     async def pick(
         self, service: str, *, avoid: Collection[ServiceLocation] = (), timeout_s: float | None = None
     ) -> ServiceLocation:
-        """Return the best location of a service.
-
-        The arguments and errors are those of the synchronous class.
-        """
+        """Return the best location of a service."""
         request = DiscoverServicesRequest(scope=self._scope, service_name=service, max_count=1 + len(avoid))
-        response = await self._ask_with_failover(partial(_request_best_locations, request), timeout_s)
+        response = await self._ask(partial(_ask_for_best, request), timeout_s)
         return choose_location(parse_locations(response), service=service, scope=self._scope, avoid=avoid)
 
     async def discover(
         self, service: str, max_count: int = 0, *, timeout_s: float | None = None
     ) -> tuple[ServiceLocation, ...]:
-        """Return healthy locations of a service in random order.
-
-        The arguments and errors are those of the synchronous class.
-        """
+        """Return healthy locations of a service in random order."""
         request = DiscoverServicesRequest(scope=self._scope, service_name=service, max_count=max_count)
-        response = await self._ask_with_failover(
-            lambda stub, limit_s: stub.DiscoverServices(request, timeout=limit_s), timeout_s
-        )
+        response = await self._ask(lambda stub, limit_s: stub.DiscoverServices(request, timeout=limit_s), timeout_s)
         return parse_locations(response)
 
     async def find_xds(self, service: str) -> XdsTarget | None:
         """Return the xDS target of a service, or None if no balancer offers one or the balancers use TLS."""
         request = FindXdsRequest(scope=self._scope, service_name=service)
-        for number, losses in self._list_xds_sources():
+        for number, outages in self._list_xds_sources():
             with self._asking_for_xds(number) as stub:
                 if (answer := await stub.FindXds(request, timeout=self._timeout_s)).port:
-                    return build_xds_target(self._addresses[number], answer, balancer=number, losses=losses)
+                    return build_xds_target(self._addresses[number], answer, balancer=number, outages=outages)
         return None
 
     async def close(self) -> None:
         """Close the connections to the balancers. Pending requests fail."""
         await asyncio.to_thread(self.watches.close)
-        for channel, _ in self._connections.close_and_pop_channels():
+        for channel, _ in self._connections.close():
             await channel.close()
 
     async def __aenter__(self) -> Self:
@@ -78,26 +64,21 @@ class Balancers(BaseBalancers):
     ) -> None:
         await self.close()
 
-    async def _ask_with_failover(
+    async def _ask(
         self, ask: Callable[[Any, float], Awaitable[DiscoverServicesResponse]], timeout_s: float | None
     ) -> DiscoverServicesResponse:
         now = time.monotonic()
-        for channel, _ in self._connections.remove_unused_channels(now):
+        for channel, _ in self._connections.sweep(now):
             await channel.close()
         failover = self.watches.begin_failover(timeout_s)
-        for number in self.watches.balancer_rotation.choose_balancer_order(now):
+        for number in self.watches.rotation.next_order(now):
             with self._asking(failover, number) as (stub, limit_s):
                 return await ask(stub, limit_s)
-        raise failover.build_final_error(time.monotonic())
+        raise failover.final_error(time.monotonic())
 
 
-async def _request_best_locations(
-    request: DiscoverServicesRequest, stub: Any, limit_s: float
-) -> DiscoverServicesResponse:
-    """Ask a balancer for the least loaded locations. If it returns none, ask it for any healthy ones.
-
-    The first answer can be empty because the balancer ranks only locations that report their load.
-    """
+async def _ask_for_best(request: DiscoverServicesRequest, stub: Any, limit_s: float) -> DiscoverServicesResponse:
+    """Ask for the least loaded locations, or else for any: a balancer ranks only those that report their load."""
     deadline = time.monotonic() + limit_s
     best: DiscoverServicesResponse = await stub.DiscoverTopServices(request, timeout=limit_s)
     if best.service_locations:

@@ -4,7 +4,6 @@
 """
 
 from quaestor_actors.worker.aio.counting import CountRequests
-from quaestor_actors.worker.aio.reporter import LoadReporter
-from quaestor_actors.worker.aio.server import WorkerServer
+from quaestor_actors.worker.aio.server import LoadReporter, WorkerServer
 
 __all__ = ["CountRequests", "LoadReporter", "WorkerServer"]

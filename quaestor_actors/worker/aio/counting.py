@@ -1,18 +1,35 @@
-"""An interceptor that counts the requests of an asyncio server."""
+"""Wraps each call of an asyncio server, to count it in a `ServiceLoad`."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection
-from typing import Any
+import inspect
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator
+from contextlib import aclosing
+from time import monotonic
+from typing import Any, Self, TypeAlias
 
 import grpc
 import grpc.aio
 
-from quaestor_actors.worker.aio.orca import prepare_load_report
-from quaestor_actors.worker.counting import MAX_CACHED_METHODS, CountedMethodFilter
+from quaestor_actors.util.server_errors import DEADLINE_REFUSAL
+from quaestor_actors.worker.counting import (
+    MAX_CACHED_METHODS,
+    CountedMethods,
+    CountingSerializer,
+    Handler,
+    Outcome,
+    function_of,
+    refuse_call,
+    with_function,
+)
 from quaestor_actors.worker.load import ServiceLoad
-from quaestor_actors.worker.orca import OrcaTrailer
+from quaestor_actors.worker.reporter import OrcaTrailer
+
+Continuation: TypeAlias = "Callable[[grpc.HandlerCallDetails], Awaitable[Handler | None]]"
+
+_SENDABLE_TYPES = (bytes, type(None))
+"""The results of a serializer that an asyncio server sends. None becomes an empty message."""
 
 
 class CountRequests(grpc.aio.ServerInterceptor):
@@ -26,42 +43,37 @@ class CountRequests(grpc.aio.ServerInterceptor):
     """
 
     def __init__(self, load: ServiceLoad, methods: Collection[str] | None = None) -> None:
-        """Store the load in which the requests of the given methods are counted.
-
-        See `CountedMethodFilter` for `methods` and its default.
-        """
-        self._service_load = load
-        self._orca_trailer_provider = OrcaTrailer(load)
-        self._counted_method_filter = CountedMethodFilter(methods)
-        self._handler_wrappers: dict[str, tuple[object, Callable[[], grpc.RpcMethodHandler[Any, Any]]]] = {}
+        """Count the requests of some methods in `load`. The arguments are those of the synchronous class."""
+        self._load = load
+        self._trailer = OrcaTrailer(load)
+        self._methods = CountedMethods(methods)
+        self._wrappers: dict[str, tuple[object, Callable[[], Handler]]] = {}
         """The last handler of each method and its wrapper. Most methods have the same handler for all calls."""
 
     async def intercept_service(
-        self,
-        continuation: Callable[[grpc.HandlerCallDetails], Awaitable[grpc.RpcMethodHandler[Any, Any] | None]],
-        handler_call_details: grpc.HandlerCallDetails,
-    ) -> grpc.RpcMethodHandler[Any, Any] | None:
+        self, continuation: Continuation, handler_call_details: grpc.HandlerCallDetails
+    ) -> Handler | None:
         """Count a request until its call ends."""
-        if not self._counted_method_filter.includes(handler_call_details.method):
+        if not self._methods.includes(handler_call_details.method):
             return await continuation(handler_call_details)
         try:
             handler = await continuation(handler_call_details)
         except Exception:
             # A later interceptor has raised, and gRPC answers with UNKNOWN.
-            self._service_load.add_failure()
+            self._load.add_failure()
             raise
         if handler is None:
             # gRPC answers with UNIMPLEMENTED.
-            self._service_load.add_failure()
+            self._load.add_failure()
             return None
-        self._service_load.start_request()
-        get_call_task().add_done_callback(lambda _: self._service_load.end_request())
-        known = self._handler_wrappers.get(handler_call_details.method)
+        self._load.start_request()
+        get_call_task().add_done_callback(lambda _: self._load.end_request())
+        known = self._wrappers.get(handler_call_details.method)
         if known is None or known[0] is not handler:
-            if len(self._handler_wrappers) >= MAX_CACHED_METHODS:
-                self._handler_wrappers.clear()
-            known = handler, prepare_load_report(handler, self._service_load, self._orca_trailer_provider)
-            self._handler_wrappers[handler_call_details.method] = known
+            if len(self._wrappers) >= MAX_CACHED_METHODS:
+                self._wrappers.clear()
+            known = handler, _make_wrapper(handler, self._load, self._trailer)
+            self._wrappers[handler_call_details.method] = known
         return known[1]()
 
 
@@ -75,3 +87,117 @@ def get_call_task() -> asyncio.Task[Any]:
     if task is None:
         raise RuntimeError("gRPC runs interceptors in tasks")
     return task
+
+
+class _CountingContext:
+    """Wraps a call's gRPC context to count its outcome and add the ORCA load report to its trailers.
+
+    It overrides `abort`, because gRPC sends the response of an aborted call at once. It also remembers the status code
+    and the trailers that the method sets, because they cannot be read back from the context of a method that runs on a
+    thread.
+    """
+
+    def __init__(self, context: Any, load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer) -> None:
+        self._wrapped = context
+        self._serializer = serializer
+        self._outcome = serializer.outcome = Outcome(load, context.time_remaining())
+        self._trailer = trailer
+        self._code: Any = None
+        self._metadata: tuple[Any, ...] = ()
+        self._is_aborted = False
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._wrapped, name)
+
+    def set_code(self, code: Any) -> None:
+        self._wrapped.set_code(code)
+        self._code = code
+
+    def set_trailing_metadata(self, metadata: Any) -> None:
+        self._wrapped.set_trailing_metadata(metadata)
+        self._metadata = metadata
+
+    def abort(self, code: Any, details: str = "", trailing_metadata: Any = ()) -> Any:
+        self._is_aborted = True
+        self._outcome.count_status(code)
+        return self._wrapped.abort(code, details, (*(trailing_metadata or self._metadata), *self._trailer()))
+
+    def abort_with_status(self, status: grpc.Status) -> Any:
+        return self.abort(status.code, status.details, status.trailing_metadata)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if self._is_aborted:
+            return
+        if error is None or isinstance(error, Exception):
+            self._serializer.count_method_end(self._code if error is None else self._code or grpc.StatusCode.UNKNOWN)
+        else:
+            self._outcome.count_disconnect()
+        if report := self._trailer():
+            self._wrapped.set_trailing_metadata((*self._metadata, *report))
+
+
+def _make_wrapper(handler: Handler, load: ServiceLoad, trailer: OrcaTrailer) -> Callable[[], Handler]:
+    """Return a function that wraps a handler for one call, so that its method gets a `_CountingContext`."""
+    function = function_of(handler)
+    # gRPC uses the same checks to decide how to run a method.
+    if inspect.iscoroutinefunction(function):
+        wrapper = _wrap_coroutine
+    elif inspect.isasyncgenfunction(function):
+        wrapper = _wrap_async_generator
+    else:
+        wrapper = _wrap_generator if handler.response_streaming else _wrap_function
+
+    def wrap_handler() -> Handler:
+        serializer = CountingSerializer(handler, _SENDABLE_TYPES)
+        return with_function(handler, wrapper(function, load, trailer, serializer), serializer.serialize)
+
+    return wrap_handler
+
+
+def _wrap_coroutine(function: Any, load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer) -> Any:
+    arrived_at = monotonic()
+
+    async def answer(request: Any, context: Any) -> Any:
+        with (
+            _CountingContext(context, load, trailer, serializer) as call,
+            load.admit(arrived_at, call.time_remaining()) as is_admitted,
+        ):
+            return await (function(request, call) if is_admitted else refuse_call(call, *DEADLINE_REFUSAL))
+
+    return answer
+
+
+def _wrap_async_generator(
+    function: Any, load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer
+) -> Any:
+    async def stream(request: Any, context: Any) -> AsyncIterator[Any]:
+        with _CountingContext(context, load, trailer, serializer) as call:
+            async with aclosing(function(request, call)) as responses:
+                async for response in responses:
+                    yield response
+
+    return stream
+
+
+def _wrap_function(function: Any, load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer) -> Any:
+    arrived_at = monotonic()
+
+    def answer_on_thread(request: Any, context: Any) -> Any:
+        with (
+            _CountingContext(context, load, trailer, serializer) as call,
+            load.admit(arrived_at, call.time_remaining()) as is_admitted,
+        ):
+            return function(request, call) if is_admitted else refuse_call(call, *DEADLINE_REFUSAL)
+
+    return answer_on_thread
+
+
+def _wrap_generator(function: Any, load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer) -> Any:
+    def stream_on_thread(request: Any, context: Any) -> Iterator[Any]:
+        with _CountingContext(context, load, trailer, serializer) as call:
+            yield from function(request, call)
+
+    return stream_on_thread

@@ -1,7 +1,4 @@
-"""An asyncio gRPC server for a balanced service, with health checks, load reports and graceful shutdown.
-
-It also offers reflection.
-"""
+"""An asyncio gRPC server for a balanced service, with health checks, load reports, reflection and graceful shutdown."""
 
 from __future__ import annotations
 
@@ -9,39 +6,48 @@ import asyncio
 import math
 import signal
 from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from concurrent.futures import Executor
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
 import grpc
 import grpc.aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
-from grpc_reflection.v1alpha import reflection
 
-from quaestor_actors.rpc import load_reporting_pb2_grpc, process_admin_pb2, process_admin_pb2_grpc
+from quaestor_actors.rpc import load_reporting_pb2_grpc, process_admin_pb2_grpc
+from quaestor_actors.rpc.load_reporting_pb2 import LoadReportRequest, LoadReportResponse
+from quaestor_actors.rpc.orca_pb2 import OrcaLoadReportRequest
+from quaestor_actors.rpc.process_admin_pb2 import CancelRequest, CancelResponse
 from quaestor_actors.util.broken_server import is_server_killed_by_request
 from quaestor_actors.util.server_errors import OVERLOAD_REFUSAL, SHUTDOWN_REFUSAL
 from quaestor_actors.worker import shared_port
-from quaestor_actors.worker.aio.counting import CountRequests, get_call_task
-from quaestor_actors.worker.aio.orca import stream_orca_reports
-from quaestor_actors.worker.aio.reporter import LoadReporter
+from quaestor_actors.worker.aio.counting import Continuation, CountRequests, get_call_task
 from quaestor_actors.worker.cancellation import CancellableRequests
-from quaestor_actors.worker.counting import CountedMethodFilter
-from quaestor_actors.worker.forks import reset_signals_in_forked_children
-from quaestor_actors.worker.handlers import refuse_call
+from quaestor_actors.worker.counting import CountedMethods, Handler, refuse_call
 from quaestor_actors.worker.load import ServiceLoad
-from quaestor_actors.worker.orca import build_orca_service
-from quaestor_actors.worker.server import (
-    CONNECTION_CLOSE_GRACE_S,
-    RESPONSE_FLUSH_DELAY_S,
-    WHOLE_SERVER_HEALTH_NAME,
-    GrpcServerOptions,
-    list_builtin_services,
-    listen_on_all_addresses,
-    with_reuse_port_option,
+from quaestor_actors.worker.reporter import (
+    KEEP_ALIVE_S,
+    MAX_LOAD_WATCHERS,
+    TOO_MANY_WATCHERS,
+    Pacer,
+    UnknownServiceError,
+    build_orca_report,
+    build_orca_service,
+    find_load,
+    orca_interval_s,
 )
+from quaestor_actors.worker.server import (
+    CLOSE_GRACE_S,
+    RESPONSE_FLUSH_DELAY_S,
+    WHOLE_SERVER,
+    add_reflection,
+    fork_guard,
+)
+from quaestor_actors.worker.shared_port import GrpcServerOptions
 
+Context = grpc.aio.ServicerContext[Any, Any]
 HealthStatus = health_pb2.HealthCheckResponse.ServingStatus
 
 
@@ -85,25 +91,24 @@ class WorkerServer:
         """
         self.port = port
         self._host_name = host_name
-        self._health_service_names = (WHOLE_SERVER_HEALTH_NAME, *loads)
-        self._service_loads = tuple(loads.values())
+        self._health_names = (WHOLE_SERVER, *loads)
+        self._loads = tuple(loads.values())
         self._reporter = LoadReporter(dict(loads), scope=scope)
         self._grace_s = grace_s
-        self._reflected_services = reflected
-        self._cancellable_requests = cancellable
-        self._stopped_event = asyncio.Event()
+        self._reflected = reflected
+        self._cancellable = cancellable
+        self._stopped = asyncio.Event()
         self._stop_task: asyncio.Task[None] | None = None
         self._fatal_error: BaseException | None = None
-        self._previous_exception_handler: Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object] | None = None
+        self._previous_handler: Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object] | None = None
         self.health = HealthServicer()
-        self._admission_interceptor = AdmissionInterceptor(
-            limit=maximum_concurrent_rpcs, counters=[each for each in interceptors if isinstance(each, CountRequests)]
-        )
-        self._options = with_reuse_port_option(options)
+        counters = [each for each in interceptors if isinstance(each, CountRequests)]
+        self._admission = _Admission(limit=maximum_concurrent_rpcs, counters=counters)
+        self._options = shared_port.add_option(options)
         self.grpc_server = grpc.aio.server(
             migration_thread_pool,
             handlers=handlers,
-            interceptors=[self._admission_interceptor, *interceptors],
+            interceptors=[self._admission, *interceptors],
             options=self._options,
             compression=compression,
         )
@@ -117,33 +122,28 @@ class WorkerServer:
         """
         self._add_builtin_services()
         loop = asyncio.get_running_loop()
-        self._previous_exception_handler = loop.get_exception_handler()
-        loop.set_exception_handler(self._handle_loop_exception)
-        self.port = listen_on_all_addresses(
+        self._previous_handler = loop.get_exception_handler()
+        loop.set_exception_handler(self._on_loop_error)
+        self.port = shared_port.listen(
             self.grpc_server, host_name=self._host_name, port=self.port, options=self._options
         )
         self.set_serving(is_serving=True)
         loop.add_signal_handler(signal.SIGTERM, self._start_draining)
-        reset_signals_in_forked_children()
+        fork_guard.arm()
         await self.grpc_server.start()
 
     def _add_builtin_services(self) -> None:
         health_pb2_grpc.add_HealthServicer_to_server(self.health, self.grpc_server)
         load_reporting_pb2_grpc.add_LoadReportingGrpcServicer_to_server(self._reporter, self.grpc_server)
-        self.grpc_server.add_generic_rpc_handlers(
-            (build_orca_service(partial(stream_orca_reports, self._service_loads)),)
-        )
-        if self._cancellable_requests is not None:
-            administration = CancelRequestsServicer(self._cancellable_requests)
+        self.grpc_server.add_generic_rpc_handlers((build_orca_service(partial(stream_orca_reports, self._loads)),))
+        if self._cancellable is not None:
+            administration = _CancelServicer(self._cancellable)
             process_admin_pb2_grpc.add_ProcessAdministrationGrpcServicer_to_server(administration, self.grpc_server)
-        names = list_builtin_services(has_administration=self._cancellable_requests is not None)
-        reflection.enable_server_reflection(
-            (*names, *self._reflected_services, reflection.SERVICE_NAME), self.grpc_server
-        )
+        add_reflection(self.grpc_server, self._reflected, has_administration=self._cancellable is not None)
 
     def set_serving(self, *, is_serving: bool, service_name: str | None = None) -> None:
         """Set the health status of one service, or of all services and the whole server if none is named."""
-        for name in self._health_service_names if service_name is None else (service_name,):
+        for name in self._health_names if service_name is None else (service_name,):
             self.health.set(name, HealthStatus.SERVING if is_serving else HealthStatus.NOT_SERVING)
 
     async def wait(self) -> None:
@@ -154,7 +154,7 @@ class WorkerServer:
                 Let the process end, so that the cluster starts it again.
             Exception: The graceful shutdown failed.
         """
-        await self._stopped_event.wait()
+        await self._stopped.wait()
         if self._fatal_error is not None:
             raise RuntimeError("a request whose path is not UTF-8 has ended the gRPC server") from self._fatal_error
         if self._stop_task is not None:
@@ -167,24 +167,24 @@ class WorkerServer:
             shared_port.route_to_successor(self.port)
             # First the balancer stops sending clients, then the server refuses new requests.
             self.health.enter_graceful_shutdown()
-            self._admission_interceptor.refuse_new_requests()
-            is_finished = await self._admission_interceptor.wait_until_finished(self._grace_s)
+            self._admission.is_open = False
+            is_finished = await self._admission.wait_until_finished(self._grace_s)
             await asyncio.sleep(RESPONSE_FLUSH_DELAY_S)
             shared_port.stop_routing_to_successor(self.port)
             if is_finished:
                 shared_port.close_connections(self.port)
             # Only the streams of watchers are still open; they never end by themselves.
-            await self.grpc_server.stop(CONNECTION_CLOSE_GRACE_S)
+            await self.grpc_server.stop(CLOSE_GRACE_S)
         finally:
-            self._stopped_event.set()
+            self._stopped.set()
 
-    def _handle_loop_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    def _on_loop_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
         if is_server_killed_by_request(error):
             self._fatal_error = error
-            self._stopped_event.set()
-        elif self._previous_exception_handler is not None:
-            self._previous_exception_handler(loop, context)
+            self._stopped.set()
+        elif self._previous_handler is not None:
+            self._previous_handler(loop, context)
         else:
             loop.default_exception_handler(context)
 
@@ -193,7 +193,7 @@ class WorkerServer:
             self._stop_task = asyncio.create_task(self.stop(), name="drain")
 
 
-class AdmissionInterceptor(grpc.aio.ServerInterceptor):
+class _Admission(grpc.aio.ServerInterceptor):
     """Refuses new requests while the server is shutting down or at its concurrency limit.
 
     Health and load calls are exempt. This must be the first interceptor.
@@ -203,59 +203,43 @@ class AdmissionInterceptor(grpc.aio.ServerInterceptor):
     """
 
     def __init__(self, *, limit: int | None, counters: Sequence[CountRequests]) -> None:
-        """Store the limit on concurrent requests, where None means no limit.
-
-        `counters` are the server's `CountRequests` interceptors. They count each request that the limit refuses as
-        failed.
-        """
-        self._max_concurrent_requests = math.inf if limit is None else limit
-        self._counting_interceptors = counters
-        self._is_accepting = True
-        self._running_tasks: set[asyncio.Task[Any]] = set()
-        self._counted_method_filter = CountedMethodFilter(None)
-
-    def refuse_new_requests(self) -> None:
-        """Refuse new requests with UNAVAILABLE from now on."""
-        self._is_accepting = False
+        self.is_open = True
+        self._limit = math.inf if limit is None else limit
+        self._counters = counters
+        self._running: set[asyncio.Task[Any]] = set()
+        self._methods = CountedMethods(None)
 
     async def wait_until_finished(self, timeout_s: float) -> bool:
         """Wait until all requests are done and their responses sent, and return False on timeout."""
-        if self._running_tasks:
-            await asyncio.wait(self._running_tasks, timeout=timeout_s)
-        return not self._running_tasks
+        if self._running:
+            await asyncio.wait(self._running, timeout=timeout_s)
+        return not self._running
 
-    async def intercept_service(
-        self,
-        continuation: Callable[[grpc.HandlerCallDetails], Awaitable[grpc.RpcMethodHandler[Any, Any] | None]],
-        handler_call_details: grpc.HandlerCallDetails,
-    ) -> grpc.RpcMethodHandler[Any, Any] | None:
-        """Refuse a request, or count it until its response is sent."""
-        if self._counted_method_filter.includes(handler_call_details.method):
-            if not self._is_accepting:
-                return _build_refusal_handler(*SHUTDOWN_REFUSAL)
-            if len(self._running_tasks) >= self._max_concurrent_requests:
-                return await self._refuse_overload_and_count_failure(handler_call_details)
+    async def intercept_service(self, continuation: Continuation, details: grpc.HandlerCallDetails) -> Handler | None:
+        if self._methods.includes(details.method):
+            if not self.is_open:
+                return _refusal(*SHUTDOWN_REFUSAL)
+            if len(self._running) >= self._limit:
+                return await self._refuse_overload(details)
             task = get_call_task()
-            self._running_tasks.add(task)
-            task.add_done_callback(self._running_tasks.discard)
-        return await continuation(handler_call_details)
+            self._running.add(task)
+            task.add_done_callback(self._running.discard)
+        return await continuation(details)
 
-    async def _refuse_overload_and_count_failure(
-        self, details: grpc.HandlerCallDetails
-    ) -> grpc.RpcMethodHandler[Any, Any] | None:
-        async def build_overload_handler(_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
-            return _build_refusal_handler(*OVERLOAD_REFUSAL)
+    async def _refuse_overload(self, details: grpc.HandlerCallDetails) -> Handler | None:
+        """Pass the refusal through the counters, for which it is a failed request."""
 
-        chain: Callable[[grpc.HandlerCallDetails], Awaitable[grpc.RpcMethodHandler[Any, Any] | None]] = (
-            build_overload_handler
-        )
-        for counter in self._counting_interceptors:
+        async def refuse(_details: grpc.HandlerCallDetails) -> Handler:
+            return _refusal(*OVERLOAD_REFUSAL)
+
+        chain: Continuation = refuse
+        for counter in self._counters:
             chain = partial(counter.intercept_service, chain)
         return await chain(details)
 
 
-def _build_refusal_handler(code: grpc.StatusCode, reason: str) -> grpc.RpcMethodHandler[Any, Any]:
-    async def refuse(_requests: Any, context: grpc.aio.ServicerContext[Any, Any]) -> None:
+def _refusal(code: grpc.StatusCode, reason: str) -> Handler:
+    async def refuse(_requests: Any, context: Context) -> None:
         await refuse_call(context, code, reason)
 
     # A stream-stream method answers without reading the request, and callers of every kind accept its status.
@@ -270,72 +254,144 @@ class HealthServicer(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # gr
     """
 
     def __init__(self) -> None:
-        """Create a health service that knows no services yet."""
-        self._status_by_service: dict[str, int] = {}
-        self._watcher_events_by_service: defaultdict[str, set[asyncio.Event]] = defaultdict(set)
+        self._statuses: dict[str, int] = {}
+        self._watchers: defaultdict[str, set[asyncio.Event]] = defaultdict(set)
         self._is_shutting_down = False
 
     def set(self, service: str, status: int) -> None:
         """Set the health status of a service. This has no effect after `enter_graceful_shutdown`."""
         if self._is_shutting_down:
             return
-        self._status_by_service[service] = status
-        for changed in self._watcher_events_by_service.get(service, ()):
+        self._statuses[service] = status
+        for changed in self._watchers.get(service, ()):
             changed.set()
 
     def enter_graceful_shutdown(self) -> None:
         """Report NOT_SERVING for every service from now on."""
-        for service in self._status_by_service:
+        for service in self._statuses:
             self.set(service, HealthStatus.NOT_SERVING)
         self._is_shutting_down = True
 
-    async def Check(  # noqa: N802 - the protocol's name
-        self, request: health_pb2.HealthCheckRequest, context: grpc.aio.ServicerContext[object, object]
-    ) -> health_pb2.HealthCheckResponse:
-        """Return the health status of a service, or abort with NOT_FOUND if the name is unknown."""
-        status = self._status_by_service.get(request.service)
+    async def Check(self, request: health_pb2.HealthCheckRequest, context: Context) -> health_pb2.HealthCheckResponse:  # noqa: N802
+        status = self._statuses.get(request.service)
         if status is None:
             await context.abort(grpc.StatusCode.NOT_FOUND)
         return health_pb2.HealthCheckResponse(status=status)
 
     async def Watch(  # noqa: N802 - the protocol's name
-        self, request: health_pb2.HealthCheckRequest, context: grpc.aio.ServicerContext[object, object]
+        self, request: health_pb2.HealthCheckRequest, context: Context
     ) -> AsyncIterator[health_pb2.HealthCheckResponse]:
         """Send the status of a service now and at each change, until the watcher leaves."""
         del context
         service = request.service
         changed = asyncio.Event()
-        self._watcher_events_by_service[service].add(changed)
+        self._watchers[service].add(changed)
         sent = None
         try:
             while True:
                 changed.clear()
-                status = self._status_by_service.get(service, HealthStatus.SERVICE_UNKNOWN)
+                status = self._statuses.get(service, HealthStatus.SERVICE_UNKNOWN)
                 if status != sent:
                     sent = status
                     yield health_pb2.HealthCheckResponse(status=status)
                 await changed.wait()
         finally:
-            self._watcher_events_by_service[service].remove(changed)
-            if not self._watcher_events_by_service[service]:
-                del self._watcher_events_by_service[service]
+            self._watchers[service].remove(changed)
+            if not self._watchers[service]:
+                del self._watchers[service]
 
 
-class CancelRequestsServicer(process_admin_pb2_grpc.ProcessAdministrationGrpcServicer):
-    """The gRPC service that cancels running requests, for an asyncio server.
-
-    Like the synchronous one, it ignores the protocol's password.
-    """
+class _CancelServicer(process_admin_pb2_grpc.ProcessAdministrationGrpcServicer):
+    """Like the synchronous one, it ignores the protocol's password."""
 
     def __init__(self, requests: CancellableRequests) -> None:
-        """Store the registry of the requests that this service can cancel."""
-        self._cancellable_requests = requests
+        self._requests = requests
 
-    async def Cancel(  # noqa: N802 - the protocol's name
-        self,
-        request: process_admin_pb2.CancelRequest,
-        context: grpc.aio.ServicerContext[process_admin_pb2.CancelRequest, process_admin_pb2.CancelResponse],
-    ) -> process_admin_pb2.CancelResponse:
-        """Cancel requests of a user in an environment."""
-        del context
-        return process_admin_pb2.CancelResponse(success=self._cancellable_requests.cancel(request))
+    async def Cancel(self, request: CancelRequest, _context: Context) -> CancelResponse:  # noqa: N802 - the protocol's
+        return CancelResponse(success=self._requests.cancel(request))
+
+
+class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
+    """The gRPC service that reports the load of each service to balancers, for asyncio servers."""
+
+    def __init__(
+        self, loads: Mapping[str, ServiceLoad], *, scope: str = "", keep_alive_s: float = KEEP_ALIVE_S
+    ) -> None:
+        """Store the loads to report.
+
+        Args:
+            loads: By service name; read at every call.
+            scope: Partition of the registry in which the services are registered.
+            keep_alive_s: How often an unchanged report is repeated for watchers.
+        """
+        self._loads = loads
+        self._scope = scope
+        self._keep_alive_s = keep_alive_s
+        self._watchers = 0
+
+    async def ReportLoad(self, request: LoadReportRequest, context: Context) -> LoadReportResponse:  # noqa: N802 - the protocol's
+        """Return the load of one service."""
+        return (await self._find(request, context)).report()
+
+    # The stubs forget methods that write.
+    async def WatchLoad(self, request: LoadReportRequest, context: Context) -> None:  # type: ignore[override] # noqa: N802
+        """Send the load of one service now and at each change, until the watcher leaves."""
+        load = await self._find(request, context)
+        if self._watchers >= MAX_LOAD_WATCHERS:
+            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_MANY_WATCHERS)
+        self._watchers += 1
+        changed = _ThreadsafeEvent()
+        pacer = Pacer(load, min_interval_ms=request.min_interval_ms, keep_alive_s=self._keep_alive_s, wake=changed.set)
+        unsubscribe = load.on_change(pacer.on_change)
+        try:
+            while True:
+                # Cleared before the load is read, so that no change is missed.
+                changed.clear()
+                if (report := pacer.poll()) is not None:
+                    await context.write(report)
+                await changed.wait(pacer.next_poll_s())
+        finally:
+            unsubscribe()
+            self._watchers -= 1
+
+    async def _find(self, request: LoadReportRequest, context: Context) -> ServiceLoad:
+        try:
+            return find_load(self._loads, self._scope, request)
+        except UnknownServiceError as error:
+            await context.abort(grpc.StatusCode.OUT_OF_RANGE, str(error))
+            raise AssertionError("abort() raises") from error
+
+
+class _ThreadsafeEvent:
+    """An asyncio event that any thread may set. Several calls of `set` wake the loop only once."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._event = asyncio.Event()
+        self._is_set = False
+
+    def set(self) -> None:
+        if self._is_set:
+            return
+        self._is_set = True
+        # The loop may have ended.
+        with suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(self._event.set)
+
+    def clear(self) -> None:
+        self._event.clear()
+        self._is_set = False
+
+    async def wait(self, timeout_s: float) -> bool:
+        """Wait until the event is set, and return False on timeout."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await self._event.wait()
+        except TimeoutError:
+            return False
+
+
+async def stream_orca_reports(loads: Collection[ServiceLoad], request: OrcaLoadReportRequest, context: Context) -> None:
+    while True:
+        await context.write(build_orca_report(loads))
+        await asyncio.sleep(orca_interval_s(request))

@@ -43,7 +43,7 @@ def main() -> None:
 def _note_calls(server: WorkerServer, path: str, file: Path) -> None:
     notes = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
     # The first interceptor, which refuses calls. Others do not hear of those.
-    first = server._admission_interceptor
+    first = server._admission
     intercept = first.intercept_service
 
     def noting(

@@ -49,7 +49,7 @@ def short_calls(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[l
         picker = balancers.watches.get_or_create(SERVICE).picker
         try:
             wait_until(
-                lambda: picker.listed_members and not picker.needs_balancer(may_skip=True, now=time.monotonic()),
+                lambda: picker.members and not picker.needs_balancer(may_skip=True, now=time.monotonic()),
                 what="many calls",
             )
             yield failures

@@ -20,7 +20,7 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from quaestor_actors.rpc.load_reporting_pb2 import LoadReportResponse
 from quaestor_actors.rpc.orca_pb2 import OrcaLoadReport
 from quaestor_actors.worker import CountRequests, ServiceLoad, WorkerServer
-from quaestor_actors.worker.orca import build_orca_service
+from quaestor_actors.worker.reporter import build_orca_service
 
 SERVICES = ("python", "node", "envoy", "go")
 """Each client has a service of its own on the same servers, so that it cannot profit from the reports of another."""

@@ -11,7 +11,7 @@ from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.adapters.members.processes import ProcessExit
 from quaestor_actors.core.restart import Backoff, Intensity
 from quaestor_actors.util.ports import ListeningProcess
-from quaestor_actors.worker.throughput import Throughput
+from quaestor_actors.worker.meters import Throughput
 
 
 def accepts(today: list[str], released: list[str]) -> bool:

@@ -295,7 +295,7 @@ def test__cancelled__ends_at_the_server_and_releases_the_connection(make_field: 
         # A task that is cancelled before its start never reads.
         await asyncio.sleep(0)
         assert await asyncio.to_thread(worker.is_called.wait, DEADLINE_S)
-        (connection,) = connections._active_channels.values()
+        (connection,) = connections._active.values()
         assert connection.running_calls == 1
         match how:
             case "cancelled":

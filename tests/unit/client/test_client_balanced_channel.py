@@ -42,7 +42,7 @@ def connections_of(channel: Any) -> Any:
 
 
 def ports_of_connections(channel: Any) -> set[int]:
-    return {location.port for location in connections_of(channel)._active_channels}
+    return {location.port for location in connections_of(channel)._active}
 
 
 def test__proxy_in_the_environment__is_ignored(
@@ -137,12 +137,12 @@ def test__worker_that_refuses__another_is_asked_and_the_connection_closed(make_f
     def are_closed() -> bool:
         # Streams report their end on gRPC's own thread, and the next call closes unused connections.
         unary(b"a", timeout=DEADLINE_S)
-        return not any(one.running_calls for one in connections_of(channel)._retired_channels)
+        return not any(one.running_calls for one in connections_of(channel)._retired)
 
     refusing.refuses = False
     wait_until(are_closed, DEADLINE_S, "refused calls to end")
     unary(b"a", timeout=DEADLINE_S)
-    assert connections_of(channel)._retired_channels == []
+    assert connections_of(channel)._retired == []
 
 
 def test__every_worker_refuses__tries_are_limited(make_field: Any, open_channel: Open) -> None:
@@ -279,7 +279,7 @@ def test__stream_deleted_or_cancelled__ends_at_the_server(make_field: Any, open_
     gc.collect()
     for worker in field.workers:
         assert worker.cancelled.wait(DEADLINE_S)
-    in_use = connections_of(channel)._active_channels.values()
+    in_use = connections_of(channel)._active.values()
     wait_until(lambda: not any(one.running_calls for one in in_use), DEADLINE_S, "connections given back")
 
 

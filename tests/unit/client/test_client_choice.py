@@ -9,7 +9,7 @@ from collections import Counter
 import pytest
 
 from quaestor_actors.client import host_calls, service_watch
-from quaestor_actors.client.choice import ClientSideMemberPicker
+from quaestor_actors.client.choice import Picker
 from quaestor_actors.client.host_calls import HostCallTable
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceResponse
 
@@ -27,9 +27,9 @@ def answer(*members, **settings):
 
 
 def choice_of(*members, **settings):
-    choice = ClientSideMemberPicker("Worker", HostCallTable("test"))
+    choice = Picker("Worker", HostCallTable("test"))
     choice._random.seed(1)
-    choice.apply_balancer_answer(answer(*members, **settings), {"near"}, 0.0)
+    choice.update(answer(*members, **settings), {"near"}, 0.0)
     return choice
 
 
@@ -39,7 +39,7 @@ def start(choice, affinity=None):
 
 def call(choice, affinity=None, *, fails=()):
     member = start(choice, affinity)
-    choice.end_call(member, has_failed=member.location.port in fails)
+    choice.end(member, has_failed=member.location.port in fails)
     return member.location.port
 
 
@@ -61,11 +61,11 @@ def test__load_that_a_server_reports__counts_in_large_steps():
 
 def test__member_that_is_clearly_slower__gets_calls_only_under_load_and_is_tried_again():
     choice = choice_of({}, {})
-    slow, _ = sorted(choice.listed_members, key=lambda member: member.location.port)
-    slow.record_speed(math.log(10))
+    slow, _ = sorted(choice.members, key=lambda member: member.location.port)
+    slow.record_lag(math.log(10))
     assert slow.slowness == 1, "one call is chance"
     for _ in range(3):
-        slow.record_speed(math.log(10))
+        slow.record_lag(math.log(10))
     assert [start(choice).location.port for _ in range(12)].count(0) == 1
     choice.renew(60.0)
     assert slow.slowness == 1
@@ -73,8 +73,8 @@ def test__member_that_is_clearly_slower__gets_calls_only_under_load_and_is_tried
 
 def test__member_that_seems_faster__wins_ties_only_while_the_service_is_busy():
     choice = choice_of({}, {}, {})
-    fast = choice.listed_members[0]
-    fast.record_speed(-0.5)
+    fast = choice.members[0]
+    fast.record_lag(-0.5)
     assert len({call(choice) for _ in range(3)}) == 3
     for _ in range(3):
         start(choice)
@@ -84,19 +84,19 @@ def test__member_that_seems_faster__wins_ties_only_while_the_service_is_busy():
 def test__member_that_fails_at_once__gets_no_more_than_its_share_while_the_others_work():
     choice = choice_of({}, {}, {})
     members = [start(choice) for _ in range(3)]
-    choice.end_call(next(each for each in members if each.location.port == 0), has_failed=True)
+    choice.end(next(each for each in members if each.location.port == 0), has_failed=True)
     ports = []
     for _ in range(90):
         ports.append((member := start(choice)).location.port)
         if member.location.port == 0:
-            choice.end_call(member, has_failed=True)
+            choice.end(member, has_failed=True)
     assert ports.count(0) < 45
 
 
 def test__failing_member__gets_few_calls_without_a_balancer__until_it_succeeds():
     choice = choice_of({}, {}, {})
     assert [call(choice, fails={0}) for _ in range(300)].count(0) <= 50
-    assert [each.location.port for each in choice.listed_members if choice.distrusts(each.location)] == [0]
+    assert [each.location.port for each in choice.members if choice.distrusts(each.location)] == [0]
     assert [call(choice) for _ in range(90)][-30:].count(0) == 10
 
 
@@ -104,7 +104,7 @@ def test__shares__limit_members_unless_no_other_is_left():
     choice = choice_of({"share": 0.0}, {"share": 0.1}, {})
     ports = Counter(call(choice) for _ in range(1100))
     assert (ports[0], ports[1]) == (0, pytest.approx(100, abs=30))
-    locations = sorted((member.location for member in choice.listed_members), key=lambda location: location.port)
+    locations = sorted((member.location for member in choice.members), key=lambda location: location.port)
     assert choice.choose(affinity=None, avoided=locations[2:]).location == locations[1]
     assert choice.choose(affinity=None, avoided=locations[::-1]).location == locations[2]
 
@@ -160,15 +160,15 @@ def test__balancer_is_asked__while_members_have_calls_of_other_hosts_and_this_on
             "started": second * (own + foreign.get("started", 0)) - own // 5,
             "running": foreign.get("running", int(own > 0)),
         }
-        choice.apply_balancer_answer(answer({"reports_load": True, **load}), (), second)
+        choice.update(answer({"reports_load": True, **load}), (), second)
     assert choice.needs_balancer(may_skip=True, now=3.0) is asks
     assert choice.needs_balancer(may_skip=False, now=3.0)
 
 
 def test__report__fits_into_a_request_and_has_each_call_once():
     choice = choice_of(*[{"host_name": "h" * 200}] * 500)
-    for member in choice.listed_members:
-        choice.end_call(choice.start(member.location), has_failed=False)
+    for member in choice.members:
+        choice.end(choice.start(member.location), has_failed=False)
     reports = [list(choice.collect_report()) for _ in range(3)]
     assert [sum(each.ended for each in report) for report in reports] == [len(reports[0]), 500 - len(reports[0]), 0]
     assert sum(each.ByteSize() for each in reports[0]) < 60_000
@@ -176,28 +176,28 @@ def test__report__fits_into_a_request_and_has_each_call_once():
 
 def test__table__shows_the_calls_of_others_until_they_close_or_die(directory, monkeypatch):
     first, second, third = (HostCallTable("test") for _ in range(3))
-    row = first.renew([("a:1", 0)], started_calls=0)[0]["a:1"]
-    assert second.renew([("b:1", 9), ("a:1", 2)], started_calls=11)[0]["a:1"] == row
-    third.renew([("a:1", 300)], started_calls=300)
-    first.publish_counts(row, running_calls=1, started_calls=1)
-    assert (first.count_other_processes_calls(row), first.renew([("a:1", 1)], started_calls=1)[1]) == (257, 311)
-    second.publish_counts(row, running_calls=3, started_calls=12)
+    row = first.renew([("a:1", 0)], started=0)[0]["a:1"]
+    assert second.renew([("b:1", 9), ("a:1", 2)], started=11)[0]["a:1"] == row
+    third.renew([("a:1", 300)], started=300)
+    first.publish(row, running=1, started=1)
+    assert (first.count_others(row), first.renew([("a:1", 1)], started=1)[1]) == (257, 311)
+    second.publish(row, running=3, started=12)
     third.close()
-    assert (first.count_other_processes_calls(row), first.renew([("a:1", 1)], started_calls=1)[1]) == (3, 1)
-    monkeypatch.setattr(host_calls, "ROW_AND_COLUMN_EXPIRY_MS", -1)
-    first.renew([("a:1", 1)], started_calls=1)
-    assert first.count_other_processes_calls(row) == 0
+    assert (first.count_others(row), first.renew([("a:1", 1)], started=1)[1]) == (3, 1)
+    monkeypatch.setattr(host_calls, "CLAIM_EXPIRY_MS", -1)
+    first.renew([("a:1", 1)], started=1)
+    assert first.count_others(row) == 0
     first.close()
     assert not list(directory.iterdir())
 
 
 def test__table_whose_file_is_removed__is_shared_again_after_a_renewal(directory):
     first, second = HostCallTable("test"), HostCallTable("test")
-    first.renew([("a:1", 2)], started_calls=2)
+    first.renew([("a:1", 2)], started=2)
     next(directory.iterdir()).unlink()
-    row = second.renew([("a:1", 0)], started_calls=0)[0]["a:1"]
-    first.renew([("a:1", 2)], started_calls=2)
-    assert second.count_other_processes_calls(row) == 2
+    row = second.renew([("a:1", 0)], started=0)[0]["a:1"]
+    first.renew([("a:1", 2)], started=2)
+    assert second.count_others(row) == 2
 
 
 def test__directory_that_others_can_change__is_not_used(directory):

@@ -71,7 +71,7 @@ def test__member_that_fails__is_ejected_for_all_clients_and_comes_back(make_fiel
     def is_ejected_by_the_balancer():
         channel.try_call()
         other.balancers.watches.get_or_create("Worker").keep_active(time.monotonic())
-        return any(member.share == 0 for member in picker.listed_members)
+        return any(member.share == 0 for member in picker.members)
 
     wait_until(is_ejected_by_the_balancer, what="the ejection")
     assert [other.try_call() for _ in range(100)].count(None) <= 5
@@ -89,9 +89,7 @@ def test__errors_of_callers_and_of_all_members__eject_none(make_field, connect):
         worker.fails_with = grpc.StatusCode.INTERNAL
     for _ in range(150):
         channel.try_call()
-    assert all(
-        member.share is None for member in channel.balancers.watches.get_or_create("Worker").picker.listed_members
-    )
+    assert all(member.share is None for member in channel.balancers.watches.get_or_create("Worker").picker.members)
     assert min(len(worker.requests) for worker in field.workers) >= 40
 
 

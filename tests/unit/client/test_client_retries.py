@@ -22,7 +22,7 @@ def count_tries(status, *, budget=None, max_tries=3, members=100, trailers=(REFU
     for count in itertools.count(1):
         port = count % members
         error = AioRpcError(code, Metadata(), Metadata(*trailers), details.format(port=port))
-        if not tries.should_retry_after_failure(error, ServiceLocation("S", "a", port)):
+        if not tries.should_retry(error, ServiceLocation("S", "a", port)):
             return count
     raise AssertionError
 

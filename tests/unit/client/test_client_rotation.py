@@ -16,7 +16,7 @@ from quaestor_actors.client.errors import (
     DiscoveryTimeoutError,
     NoLocationError,
 )
-from quaestor_actors.client.rotation import MAX_BALANCER_BACKOFF_S, BalancerFailover, BalancerRotation
+from quaestor_actors.client.rotation import MAX_BACKOFF_S, BalancerRotation, Failover
 
 
 def failed_call(code: grpc.StatusCode) -> grpc.aio.AioRpcError:
@@ -25,7 +25,7 @@ def failed_call(code: grpc.StatusCode) -> grpc.aio.AioRpcError:
 
 def test__all_healthy__are_asked_in_turn() -> None:
     rotation = BalancerRotation(3, first=1)
-    assert [rotation.choose_balancer_order(0.0) for _ in range(4)] == [(1, 2, 0), (2, 0, 1), (0, 1, 2), (1, 2, 0)]
+    assert [rotation.next_order(0.0) for _ in range(4)] == [(1, 2, 0), (2, 0, 1), (0, 1, 2), (1, 2, 0)]
 
 
 def test__failures_in_a_row__pause_grows_each_time() -> None:
@@ -36,7 +36,7 @@ def test__failures_in_a_row__pause_grows_each_time() -> None:
         rotation.record_failure(0, asked_at=now, now=now)
         left_out_at = now
         # The other balancer comes first during the pause.
-        while {rotation.choose_balancer_order(now)[0] for _ in range(2)} == {1}:
+        while {rotation.next_order(now)[0] for _ in range(2)} == {1}:
             now += 0.05
         pauses.append(now - left_out_at)
         if len(pauses) == 12:
@@ -44,28 +44,28 @@ def test__failures_in_a_row__pause_grows_each_time() -> None:
     assert pauses[0] == pytest.approx(0.1, abs=0.06)
     assert pauses[1] == pytest.approx(0.2, abs=0.06)
     assert pauses[2] == pytest.approx(0.4, abs=0.06)
-    assert pauses[-1] == pytest.approx(MAX_BALANCER_BACKOFF_S, abs=0.06)
+    assert pauses[-1] == pytest.approx(MAX_BACKOFF_S, abs=0.06)
 
 
 def test__many_thousand_failures__still_have_a_pause() -> None:
     rotation = BalancerRotation(2)
     for failure in range(5000):
         rotation.record_failure(0, asked_at=failure, now=failure)
-    assert rotation.choose_balancer_order(4999.0 + MAX_BALANCER_BACKOFF_S - 1)[0] == 1
+    assert rotation.next_order(4999.0 + MAX_BACKOFF_S - 1)[0] == 1
 
 
 def test__questions_that_failed_at_the_same_time__count_as_one() -> None:
     rotation = BalancerRotation(2, first=1)
     for _ in range(16):
         rotation.record_failure(0, asked_at=0.0, now=1.0)
-    rotation.choose_balancer_order(1.15)
-    assert rotation.choose_balancer_order(1.15) == (0, 1)
+    rotation.next_order(1.15)
+    assert rotation.next_order(1.15) == (0, 1)
 
 
 def test__pause_over__one_question_tries_the_balancer_and_the_others_do_not() -> None:
     rotation = BalancerRotation(2)
     rotation.record_failure(0, asked_at=0.0, now=0.0)
-    orders = [rotation.choose_balancer_order(0.15) for _ in range(4)]
+    orders = [rotation.next_order(0.15) for _ in range(4)]
     assert [order[0] for order in orders] == [0, 1, 1, 1]
 
 
@@ -73,7 +73,7 @@ def test__answered__is_in_the_rotation_again() -> None:
     rotation = BalancerRotation(2)
     rotation.record_failure(0, asked_at=0.0, now=0.0)
     rotation.record_success(0)
-    assert {rotation.choose_balancer_order(0.01)[0] for _ in range(2)} == {0, 1}
+    assert {rotation.next_order(0.01)[0] for _ in range(2)} == {0, 1}
 
 
 def test__answered__the_next_failure_is_the_first_in_a_row() -> None:
@@ -82,8 +82,8 @@ def test__answered__the_next_failure_is_the_first_in_a_row() -> None:
         rotation.record_failure(0, asked_at=failure, now=failure)
     rotation.record_success(0)
     rotation.record_failure(0, asked_at=10.0, now=10.0)
-    assert {rotation.choose_balancer_order(10.09)[0] for _ in range(2)} == {1}
-    assert {rotation.choose_balancer_order(10.11)[0] for _ in range(2)} == {0, 1}
+    assert {rotation.next_order(10.09)[0] for _ in range(2)} == {1}
+    assert {rotation.next_order(10.11)[0] for _ in range(2)} == {0, 1}
 
 
 def test__failures_in_a_row__are_one_loss() -> None:
@@ -101,36 +101,36 @@ def test__all_paused__are_asked_nevertheless_by_the_end_of_their_pauses() -> Non
     rotation.record_failure(0, asked_at=0.0, now=0.02)
     rotation.record_failure(1, asked_at=0.0, now=0.0)
     rotation.record_failure(2, asked_at=0.0, now=0.01)
-    assert rotation.choose_balancer_order(0.03) == (1, 2, 0)
+    assert rotation.next_order(0.03) == (1, 2, 0)
 
 
 def test__short_timeout_of_the_caller__does_not_pause_the_balancer() -> None:
     rotation = BalancerRotation(2)
-    question = BalancerFailover(addresses=("a:1", "b:2"), rotation=rotation, timeout_s=1.0, deadline=0.2)
-    assert question.start_attempt_and_get_timeout(0.0) == 0.2
+    question = Failover(addresses=("a:1", "b:2"), rotation=rotation, timeout_s=1.0, deadline=0.2)
+    assert question.begin_try(0.0) == 0.2
     question.record_failure(0, failed_call(grpc.StatusCode.DEADLINE_EXCEEDED), 0.2)
-    assert isinstance(question.build_final_error(0.2), DiscoveryTimeoutError)
+    assert isinstance(question.final_error(0.2), DiscoveryTimeoutError)
     with pytest.raises(DiscoveryTimeoutError, match=r"a:1: no answer within the timeout$"):
-        question.start_attempt_and_get_timeout(0.2)
-    assert rotation.choose_balancer_order(0.2)[0] == 0
+        question.begin_try(0.2)
+    assert rotation.next_order(0.2)[0] == 0
 
 
 def test__slow_balancer__is_paused() -> None:
     rotation = BalancerRotation(2)
-    question = BalancerFailover(addresses=("a:1", "b:2"), rotation=rotation, timeout_s=1.0, deadline=math.inf)
-    assert question.start_attempt_and_get_timeout(0.0) == 1.0
+    question = Failover(addresses=("a:1", "b:2"), rotation=rotation, timeout_s=1.0, deadline=math.inf)
+    assert question.begin_try(0.0) == 1.0
     question.record_failure(0, failed_call(grpc.StatusCode.DEADLINE_EXCEEDED), 1.0)
-    assert rotation.choose_balancer_order(1.0) == (1, 0)
+    assert rotation.next_order(1.0) == (1, 0)
 
 
 def test__invalid_request__is_raised_and_pauses_no_balancer() -> None:
     rotation = BalancerRotation(2)
-    question = BalancerFailover(addresses=("a:1", "b:2"), rotation=rotation, timeout_s=1.0, deadline=math.inf)
+    question = Failover(addresses=("a:1", "b:2"), rotation=rotation, timeout_s=1.0, deadline=math.inf)
     error = failed_call(grpc.StatusCode.INVALID_ARGUMENT)
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         question.record_failure(0, error, 0.0)
     assert caught.value is error
-    assert rotation.choose_balancer_order(0.0)[0] == 0
+    assert rotation.next_order(0.0)[0] == 0
 
 
 @pytest.mark.parametrize("addresses", ["localhost:5150", [], ["localhost"], ["a:1", 7], None])

@@ -18,7 +18,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.client import Balancers, NoLocationError, ServiceLocation, balanced_channel
 from quaestor_actors.client.balancers import choose_location
-from quaestor_actors.client.routing import LocationPreference
+from quaestor_actors.client.routing import Preference
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, DiscoverServicesResponse
 
 TIMEOUT_S = 20.0
@@ -116,13 +116,13 @@ def test__only_location_ends_before_its_successor_is_known__the_second_try_waits
 
 def test__location_that_failed__is_avoided_for_a_second() -> None:
     first, second = (ServiceLocation("Worker", "localhost", port) for port in (1, 2))
-    preference = LocationPreference(stick_s=0.0)
-    preference.avoid_location(first, 10.0)
-    preference.avoid_location(second, 10.5)
-    assert list(preference.list_avoided_locations(10.9)) == [first, second]
-    assert list(preference.list_avoided_locations(11.0)) == [second]
-    preference.avoid_location(first, 11.1)
-    assert list(preference.list_avoided_locations(11.2)) == [second, first]
+    preference = Preference(stick_s=0.0)
+    preference.avoid(first, 10.0)
+    preference.avoid(second, 10.5)
+    assert list(preference.avoided(10.9)) == [first, second]
+    assert list(preference.avoided(11.0)) == [second]
+    preference.avoid(first, 11.1)
+    assert list(preference.avoided(11.2)) == [second, first]
 
 
 def test__every_location_has_failed__the_one_whose_failure_is_the_oldest_comes_next() -> None:

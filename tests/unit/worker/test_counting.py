@@ -17,7 +17,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
 from quaestor_actors.worker import Cancellation, CountRequests, LoadReporter, ServiceLoad, aio
-from quaestor_actors.worker.counting import CountedMethodFilter
+from quaestor_actors.worker.counting import CountedMethods
 
 KINDS = ["unary_unary", "unary_stream", "stream_unary", "stream_stream"]
 SERVERS = ["sync", "aio", "aio_writing", "aio_threads"]
@@ -288,9 +288,9 @@ def test__health_and_load__do_not_count(sync_channel: Channels) -> None:
 def test__counted_methods__are_those_of_the_service_or_the_named_ones(
     methods: list[str] | None, method: str, *, is_counted: bool
 ) -> None:
-    assert CountedMethodFilter(methods).includes(method) is is_counted
+    assert CountedMethods(methods).includes(method) is is_counted
 
 
 def test__counted_methods__given_as_one_string__is_an_error() -> None:
     with pytest.raises(TypeError, match="collection"):
-        CountedMethodFilter("/a.Greeter/Hello")
+        CountedMethods("/a.Greeter/Hello")

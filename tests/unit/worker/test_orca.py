@@ -14,11 +14,11 @@ import pytest
 from testbed.waiting import wait_until
 
 from quaestor_actors.rpc import orca_pb2
-from quaestor_actors.worker import CountRequests, ServiceLoad, aio, orca, throughput
+from quaestor_actors.worker import CountRequests, ServiceLoad, aio, meters, reporter
 from quaestor_actors.worker import load as load_module
-from quaestor_actors.worker.aio.orca import stream_orca_reports
-from quaestor_actors.worker.orca import OrcaStreamHandler, build_orca_report, build_orca_service
-from quaestor_actors.worker.throughput import ThroughputMeter
+from quaestor_actors.worker.aio.server import stream_orca_reports
+from quaestor_actors.worker.meters import ThroughputMeter
+from quaestor_actors.worker.reporter import OrcaStreamHandler, build_orca_report, build_orca_service
 
 KINDS = ["unary_unary", "unary_stream", "stream_unary", "stream_stream"]
 Channels = Callable[..., AbstractContextManager[grpc.Channel]]
@@ -142,7 +142,7 @@ def test__meter__forgets_old_marks() -> None:
     meter = ThroughputMeter()
     for tick in range(1000):
         meter.advance_to(tick / 10, running=1, capacity=1)
-    assert len(meter._samples) <= throughput.MAX_WINDOW_S / throughput.SAMPLE_INTERVAL_S + 2
+    assert len(meter._samples) <= meters.MAX_WINDOW_S / meters.SAMPLE_INTERVAL_S + 2
 
 
 OWN = (("own", "yes"),)
@@ -227,7 +227,7 @@ def test__response_of_each_call__also_of_a_failed_one__has_the_report_and_the_me
     request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, clock: Clock, server_kind: str, kind: str
 ) -> None:
     # gRPC's clients read the report themselves, and do not pass it on under its own name.
-    monkeypatch.setattr(orca, "ORCA_TRAILER_KEY", "shown-bin")
+    monkeypatch.setattr(reporter, "ORCA_TRAILER_KEY", "shown-bin")
     load = reporting_load()
     work(load, clock, requests=20, each_s=0.1)
     outcomes = {b"fine": grpc.StatusCode.OK, b"raise": grpc.StatusCode.UNKNOWN, b"abort": grpc.StatusCode.INTERNAL}
@@ -288,7 +288,7 @@ def test__watchers__get_reports_and_take_no_thread(
         for watcher in watchers:
             watcher.cancel()
         if isinstance(behaviour, OrcaStreamHandler):
-            wait_until(lambda: not behaviour._subscribers, what="the watchers to be forgotten")
+            wait_until(lambda: not behaviour._watchers, what="the watchers to be forgotten")
 
 
 @contextmanager

@@ -68,7 +68,7 @@ def test__a_miss_now_and_then__is_no_overload(monkeypatch):
 def overloaded_load():
     """Return the load of a server that is full, and whose calls take far longer than the deadline of the tests."""
     load = ServiceLoad(request_capacity=1, current_requests=2)
-    guard = load._overload_guard
+    guard = load._guard
     guard._refuses_until = math.inf
     guard._running.append(None)
     guard._turns[DEADLINE_S].record(1000)
@@ -88,7 +88,7 @@ def call(port, **options):
             return future.result()
         once = CallTries(RetryBudget(), max_tries=1, timeout_s=None)
         once.is_queued = True
-        assert once.should_retry_after_failure(future, ServiceLocation("Test", "127.0.0.1", port)), future
+        assert once.should_retry(future, ServiceLocation("Test", "127.0.0.1", port)), future
         return future.code(), future.details()
 
 
