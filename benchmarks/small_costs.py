@@ -66,7 +66,7 @@ def _ranking(count: int) -> Iterator[Figure]:
     order.update((RankingUpdate(each.location, each) for each in candidates), now=0.0)
 
     def hand_out() -> None:
-        (best,) = order.list_best_candidates(1, now=0.0)
+        (best,) = order.list_best(1, now=0.0)
         order.update([RankingUpdate(best.location, best.handed_out_to(best.handed_out + 1, now=0.0))], now=0.0)
 
     yield _cpu_us(hand_out, 2000), f"us  hand out the best of {count:,} locations that are kept sorted"

@@ -17,8 +17,8 @@ import grpc.aio
 from balancing.children import answer, questions
 from balancing.deployed_balancer import HOST_NAME, SERVICE_NAME, target
 from quaestor_actors.adapters.balancing.methods import (
-    RpcHandlerFunction,
-    RunOnGrpcThreadExecutor,
+    Handler,
+    InlineExecutor,
     ThreadPerCallExecutor,
     add_rpc_handlers,
 )
@@ -41,7 +41,7 @@ def _listen(server: Any, function: Callable[..., Any]) -> int:
 
 def _start_own_kind(running: AsyncExitStack) -> int:
     server = grpc.server(ThreadPerCallExecutor())
-    port = _listen(server, RpcHandlerFunction(lambda _request, _context: _RESPONSE, RunOnGrpcThreadExecutor()))
+    port = _listen(server, Handler(lambda _request, _context: _RESPONSE, InlineExecutor()))
     server.start()
     running.callback(server.stop, None)
     return port

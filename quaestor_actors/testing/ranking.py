@@ -233,13 +233,13 @@ class RankingContract(ABC):
                     case later_s:
                         now += later_s
                 order.update(
-                    [RankingUpdate(each, known[each]) for each in order.pop_locations_due_for_reranking(now=now)],
+                    [RankingUpdate(each, known[each]) for each in order.pop_due(now=now)],
                     now=now,
                 )
                 expected = _list_locations(ranking.rank(list(known.values()), now=now))
                 note(f"after {step}: {expected}")
-                assert _list_locations(order.list_best_candidates(0, now=now)) == expected
-                assert _list_locations(order.list_best_candidates(1, now=now)) == expected[:1]
+                assert _list_locations(order.list_best(0, now=now)) == expected
+                assert _list_locations(order.list_best(1, now=now)) == expected[:1]
 
         self._run_with_hypothesis(check, st.lists(changes, max_size=20))
 

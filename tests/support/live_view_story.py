@@ -11,7 +11,7 @@ from quaestor_actors.core.balancing.live_view import (
     LiveView,
     LoadReported,
     LocationListReplaced,
-    discover_shuffled_locations,
+    discover,
 )
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.ranking import LeastLoaded, Ranking
@@ -39,7 +39,7 @@ class Story:
     """A view, its effects, and a clock."""
 
     def __init__(self, *registrations: Registration, ranking: Ranking = RANKING) -> None:
-        self.top_locations = TopLocations(ranking, hand_out_lifetime_s=HAND_OUT_LIFETIME_S, load_report_max_age_s=10.0)
+        self.top_locations = TopLocations(ranking, lifetime_s=HAND_OUT_LIFETIME_S, report_max_age_s=10.0)
         self.now = 0.0
         self.effects: list[Effect] = []
         self.on(LocationListReplaced(registrations=registrations))
@@ -66,19 +66,17 @@ class Story:
         return [each.port for each in self.top_locations.discover_top((scope, service), count, now=self.now)]
 
     def count_hand_outs(self, one: Registration) -> int:
-        entry = self.view.find_live_location(one)
+        entry = self.view.find_entry(one)
         assert entry is not None
         candidate = self.top_locations.find_candidate(entry)
         assert candidate is not None
         return candidate.handed_out
 
     def all(self, *, service: str = "Worker", scope: str = "", count: int = 0) -> list[int]:
-        found = discover_shuffled_locations(
-            self.view, scope=scope, service_name=service, max_count=count, shuffle=lambda _locations: None
-        )
+        found = discover(self.view, (scope, service), max_count=count, shuffle=lambda _locations: None)
         return [location.port for location in found]
 
     def reason(self, one: Registration) -> str:
-        entry = self.view.find_live_location(one)
+        entry = self.view.find_entry(one)
         assert entry is not None
-        return entry.offer_status_reason
+        return entry.reason

@@ -17,8 +17,8 @@ from support.memory_store import MemoryStore
 from support.simple_traffic import SimpleTraffic
 
 from quaestor_actors.actors.environment import ActorEnvironment
-from quaestor_actors.adapters.balancing.balancer import BalancerEvent, BalancerServer, BalancerStatus, LocationStatus
-from quaestor_actors.adapters.balancing.frontend import FrontendLifecycleState
+from quaestor_actors.adapters.balancing.balancer import BalancerServer, BalancerStatus, LocationStatus, Notice
+from quaestor_actors.adapters.balancing.frontend import FrontendState
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.store_thread import StoreRequestExecutor, StoreThread
@@ -41,17 +41,13 @@ from quaestor_actors.core.balancing.live_view import (
     OfferStatus,
 )
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.objections import (
-    PublishedLocations,
-    collect_call_counts_per_location,
-    explain_unsafe_replacement,
-)
+from quaestor_actors.core.balancing.objections import PublishedLocations, count_calls, find_objection
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery, LocationCallCounts, ServiceAddress
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.registry.owner_record import LeaseOwner
-from quaestor_actors.core.registry.registrar_state import Event
+from quaestor_actors.core.registry.location_key import LeaseOwner
+from quaestor_actors.core.registry.registrar import Event
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, Slot
 from quaestor_actors.core.store import Store
 from quaestor_actors.core.store_requests import StoreRequest
@@ -317,7 +313,7 @@ class RecordingBalancer:
         world: World,
         spec: BalancerSpec,
         *,
-        on_notice: Callable[[BalancerEvent], None],
+        on_notice: Callable[[Notice], None],
         number: int,
         **_: Any,
     ) -> None:
@@ -367,7 +363,7 @@ class RecordingBalancer:
         return BalancerStatus(
             host_name=self._spec.host_name,
             port=self._spec.port,
-            state=FrontendLifecycleState.SERVING,
+            state=FrontendState.SERVING,
             requests_answered=0,
             locations=tuple(locations),
         )
@@ -392,16 +388,12 @@ class RecordingBalancer:
     def count_calls(self, places: Sequence[ServiceAddress]) -> tuple[LocationCallCounts, ...]:
         self.looks += 1
         self.follow_traffic()
-        return (
-            ()
-            if self.traffic is None
-            else collect_call_counts_per_location(self._view(lambda _: False), places, self.traffic.counts)
-        )
+        return () if self.traffic is None else count_calls(self._view(lambda _: False), places, self.traffic.counts)
 
     def find_objections(self, questions: Iterable[IsSuccessorOfferedQuery]) -> tuple[str, ...]:
         """Every location is offered, unless `World.withholds` says otherwise, or the registry has not spoken yet."""
         return tuple(
-            explain_unsafe_replacement(self._view(self._withholds), question, PublishedLocations())
+            find_objection(self._view(self._withholds), question, PublishedLocations())
             if self._has_registrations
             else "has not checked all locations since its start"
             for question in questions

@@ -1,6 +1,6 @@
 """The registry of a cluster with etcd, which also knows the locations of other hosts and clusters.
 
-It has its own process, because a process that uses gRPC must not start members.
+`core/registry/registrar.py` decides. The actor has its own process, because one that uses gRPC must not start members.
 """
 
 from __future__ import annotations
@@ -22,94 +22,144 @@ from quaestor_actors.adapters.records.lease_file import LeaseFile, SavedLease
 from quaestor_actors.adapters.records.takeovers import may_reuse_lease_after_restart
 from quaestor_actors.core.etcd.space import DatabaseSpace, describe_space_warning
 from quaestor_actors.core.location import Location, Registration, join_address
-from quaestor_actors.core.registry import location_key, registrar, store_followers
-from quaestor_actors.core.registry.owner_record import LeaseOwner
-from quaestor_actors.core.registry.registrar import classify_store_state
-from quaestor_actors.core.registry.registrar_state import (
-    AllLocalRegistrationsReceived,
-    Event,
-    LogWarning,
-    NotifySubscribers,
-    OwnRegistrationsChanged,
-    RegistrarSettings,
-    RegistrarState,
-)
+from quaestor_actors.core.registry import registrar
+from quaestor_actors.core.registry.location_key import LOCATION_KEY_PREFIX, LeaseOwner
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
 from quaestor_actors.core.store_requests import ClockAdvanced, compute_lease_renewal_interval_s
 
-SHUTDOWN_WRITE_TIMEOUT_S = 1.0
-"""The seconds for which a stopping registry waits for its pending writes to the store."""
+STOP_TIMEOUT_S = 1.0
+"""How long a stopping registry waits for its pending writes."""
 
 
 class EtcdRegistryActor(RegistryActor):
-    """Writes this host's registrations to etcd, and sends the balancers what etcd holds.
-
-    The decisions are in `core.registry.registrar`.
-    """
-
     _store: StoreThread
     _lease_file: LeaseFile
 
     def __init__(self) -> None:
-        """Create the actor without a store; StartRegistry brings the settings."""
         super().__init__()
-        self._registrar = RegistrarState()
-        self._store_events = Mailbox(self, self._handle_store_event)
+        self._state = registrar.RegistrarState()
+        self._mailbox = Mailbox(self, self._on_store_event)
         self._saved_lease: SavedLease | None = None
-        self._has_lease_save_failed = False
-        """Whether the last attempt to save the lease has failed, so that the failure is logged only once."""
+        self._has_save_failed = False
         self._space: DatabaseSpace | None = None
         self._is_stopping = False
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         """Also answer for the balancers that follow etcd, and that nobody can ask."""
         if isinstance(message, OffersRequest):
-            objections = (
-                store_followers.explain_why_successor_may_be_unknown(self._registrar, each, self.env.clock())
-                for each in message.questions
-            )
+            objections = (registrar.find_objection(self._state, each, self.env.clock()) for each in message.questions)
             self.send(sender, OffersReply(request_id=message.request_id, objections=tuple(objections)))
         else:
             super().receive(message, sender)
 
+    # From events to effects
+
+    def _publish(self, added: tuple[Registration, ...], removed: tuple[Location, ...]) -> None:
+        if added or removed:
+            self._apply(registrar.OwnRegistrationsChanged(added=added, removed=removed))
+        if self._registry.has_all_registrations and not self._state.has_all_own:
+            self._apply(registrar.AllAnnounced())
+
+    def _tick(self) -> None:
+        self._apply(ClockAdvanced())
+
+    def _on_store_event(self, event: registrar.Event | DatabaseSpace) -> None:
+        if isinstance(event, DatabaseSpace):
+            self._space = event
+            self._report()
+        else:
+            self._apply(event)
+
+    def _apply(self, event: registrar.Event) -> None:
+        now, had_view = self.env.clock(), self._state.view is not None
+        self._state, effects = registrar.decide(self._state, event, now, self._settings)
+        if not had_view and self._state.view is not None:
+            self._log_late_agents()
+        for effect in effects:
+            match effect:
+                case registrar.NotifySubscribers():
+                    self._notify(self._subscribers, effect.added, effect.removed, is_snapshot=effect.is_snapshot)
+                case registrar.LogWarning():
+                    self.log.warning("%s", effect.text)
+                case _:
+                    self._store.perform(effect)
+        self._save_lease()
+        self.call_at(self._tick, registrar.compute_next_deadline(self._state, now, self._settings))
+        self._report()
+        if self._is_stopping:
+            self._stop_if_written()
+
+    def _save_lease(self) -> None:
+        state = self._state
+        if state.lease == NO_LEASE:
+            return
+        lease = SavedLease(lease=state.lease, ttl_s=self._settings.ttl_s, kept_incarnations=state.kept_incarnations)
+        before, self._saved_lease = self._saved_lease, lease
+        # The directory may have been removed and created again.
+        if lease == before and self._lease_file.exists():
+            return
+        try:
+            self._lease_file.save(lease)
+        except OSError as error:
+            # After a crash, the next registry takes a new lease, and outdated keys stay until this one ends.
+            if not self._has_save_failed:
+                self.log.error("cannot save the lease: %s", error.strerror or error)  # noqa: TRY400 - a full disk is no bug
+            self._has_save_failed = True
+        else:
+            self._has_save_failed = False
+
     @property
     def _published(self) -> Collection[Registration] | None:
-        return None if self._registrar.view is None else self._registrar.view.values()
+        return None if self._state.view is None else self._state.view.values()
 
     @property
     def _is_complete(self) -> bool:
-        return self._registrar.knows_all_locations
+        return self._state.knows_all_locations
+
+    def _build_view(self) -> RegistryView:
+        connection, error = registrar.classify_store_state(self._state, self.env.clock()), self._state.last_error
+        endpoints = [join_address(*endpoint) for store in self._plan.stores for endpoint in store.endpoints]
+        space = {}
+        if self._space is not None:
+            warnings = describe_space_warning(self._space, is_managed=self._plan.etcd_space_rules.is_managed)
+            space = {**asdict(self._space), "space_warning": "; ".join(warnings or ())}
+        return replace(
+            super()._build_view(),
+            store=f"etcd at {', '.join(endpoints)}",
+            state=connection.value,
+            locations=len(self._state.view or ()),
+            reason="" if error is None or connection is StoreConnectionState.FOLLOWING else error.reason,
+            **space,
+        )
+
+    # Start and stop
 
     def _begin_publishing(self) -> None:
-        start = self._start_message
         # The lease has to suit any store, because the first one that answers is used.
-        ttl_s = min(store.lease_ttl_s for store in start.stores)
-        self._settings = RegistrarSettings(
-            ttl_s=ttl_s, refresh_interval_s=compute_lease_renewal_interval_s(ttl_s), tls=start.tls
-        )
-        self._lease_file = LeaseFile(start.directory)
-        self._registrar = self._restore_registrar()
+        ttl_s = min(store.lease_ttl_s for store in self._plan.stores)
+        interval_s = compute_lease_renewal_interval_s(ttl_s)
+        self._settings = registrar.RegistrarSettings(ttl_s=ttl_s, refresh_interval_s=interval_s, tls=self._plan.tls)
+        self._lease_file = LeaseFile(self._plan.directory)
+        self._state = self._restore_state()
         self._store = self._create_store()
         self._store.start()
         self._store.spawn(self._watch_space)
         self._tick()
 
-    def _restore_registrar(self) -> RegistrarState:
-        saved = self._lease_file.load()
+    def _restore_state(self) -> registrar.RegistrarState:
+        saved, takeovers = self._lease_file.load(), self._plan.directory / "registry.takeovers"
         lease = NO_LEASE if saved is None else saved.lease
-        can_reuse_lease = (
+        may_reuse = (
             saved is not None
             and saved.ttl_s == self._settings.ttl_s
-            and may_reuse_lease_after_restart(
-                self._start_message.directory / "registry.takeovers", now=self.env.boot_clock(), ttl_s=saved.ttl_s
-            )
+            and may_reuse_lease_after_restart(takeovers, now=self.env.boot_clock(), ttl_s=saved.ttl_s)
         )
         return registrar.create_registrar(
             now=self.env.clock(),
-            fallback=self._start_message.static_registrations,
-            lease=lease if can_reuse_lease else NO_LEASE,
-            previous_lease=NO_LEASE if can_reuse_lease else lease,
+            fallback=self._plan.static_registrations,
+            lease=lease if may_reuse else NO_LEASE,
+            previous_lease=NO_LEASE if may_reuse else lease,
             kept_incarnations=None if saved is None else saved.kept_incarnations,
         )
 
@@ -118,111 +168,33 @@ class EtcdRegistryActor(RegistryActor):
         from quaestor_actors.adapters.etcd.store import EtcdStore  # noqa: PLC0415
 
         # An etcd that answers later than the next request is due hangs, and the next endpoint is better.
-        timeout_s, post = self._settings.refresh_interval_s, self._store_events.post
+        timeout_s, post = self._settings.refresh_interval_s, self._mailbox.post
         stores = [
             self.env.create_adapter(EtcdStore, spec, environ=os.environ, log=self.log, keep_alive_timeout_s=timeout_s)
-            for spec in self._start_message.stores
+            for spec in self._plan.stores
         ]
         owner = LeaseOwner(cluster=self.identity.cluster, host=socket.gethostname(), pid=os.getpid())
         return self.env.create_adapter(
-            StoreThread, stores, prefix=location_key.LOCATION_KEY_PREFIX, owner=owner, on_event=post, on_crash=post
+            StoreThread, stores, prefix=LOCATION_KEY_PREFIX, owner=owner, on_event=post, on_crash=post
         )
 
     async def _watch_space(self) -> None:
-        """Report each change of etcd's database size to the actor. This runs on the store's thread."""
+        """Post each change of the database's size. This runs on the store's thread."""
         from quaestor_actors.adapters.etcd.space import DatabaseSizeReader  # noqa: PLC0415 - like `EtcdStore`
 
-        reader = DatabaseSizeReader(
-            self._start_message.stores, self._start_message.etcd_space_rules, environ=os.environ
-        )
-        await reader.report_changes(self._store_events.post)
-
-    # From events to effects
-
-    def _publish(self, added: tuple[Registration, ...], removed: tuple[Location, ...]) -> None:
-        if added or removed:
-            self._apply(OwnRegistrationsChanged(added_registrations=added, removed_locations=removed))
-        if self._registry.has_all_registrations and not self._registrar.have_all_local_agents_registered:
-            self._apply(AllLocalRegistrationsReceived())
-
-    def _tick(self) -> None:
-        self._apply(ClockAdvanced())
-
-    def _handle_store_event(self, event: Event | DatabaseSpace) -> None:
-        if isinstance(event, DatabaseSpace):
-            self._space = event
-            self._report_changes()
-        else:
-            self._apply(event)
-
-    def _apply(self, event: Event) -> None:
-        now, had_view = self.env.clock(), self._registrar.view is not None
-        self._registrar, effects = registrar.decide(self._registrar, event, now, self._settings)
-        if not had_view and self._registrar.view is not None:
-            self._log_late_agents()
-        for effect in effects:
-            match effect:
-                case NotifySubscribers(added_registrations=added, removed_locations=removed):
-                    self._notify(self._subscribers, added, removed, is_snapshot=effect.is_snapshot)
-                case LogWarning():
-                    self.log.warning("%s", effect.text)
-                case _:
-                    self._store.perform(effect)
-        self._save_lease()
-        self.call_at(self._tick, registrar.compute_next_deadline(self._registrar, now, self._settings))
-        self._report_changes()
-        if self._is_stopping:
-            self._finish_stop_if_writes_done()
-
-    def _save_lease(self) -> None:
-        if self._registrar.lease == NO_LEASE:
-            return
-        found = SavedLease(
-            lease=self._registrar.lease,
-            ttl_s=self._settings.ttl_s,
-            kept_incarnations=self._registrar.kept_incarnations,
-        )
-        saved, self._saved_lease = self._saved_lease, found
-        # The directory may have been removed and created again.
-        if found == saved and self._lease_file.exists():
-            return
-        try:
-            self._lease_file.save(found)
-        except OSError as error:
-            # After a crash, the next registry takes a new lease, and outdated keys stay until this one ends.
-            if not self._has_lease_save_failed:
-                self.log.error("cannot save the lease: %s", error.strerror or error)  # noqa: TRY400 - a full disk is no bug
-            self._has_lease_save_failed = True
-        else:
-            self._has_lease_save_failed = False
-
-    def _build_view(self) -> RegistryView:
-        state, error = classify_store_state(self._registrar, self.env.clock()), self._registrar.last_error
-        endpoints = [join_address(*endpoint) for store in self._start_message.stores for endpoint in store.endpoints]
-        view = replace(
-            super()._build_view(),
-            store=f"etcd at {', '.join(endpoints)}",
-            state=state.value,
-            locations=len(self._registrar.view or ()),
-            reason="" if error is None or state is StoreConnectionState.FOLLOWING else error.reason,
-        )
-        if self._space is None:
-            return view
-        shortage = describe_space_warning(self._space, is_managed=self._start_message.etcd_space_rules.is_managed)
-        return replace(view, **asdict(self._space), space_warning="; ".join(shortage or ()))
-
-    # Stopping
+        reader = DatabaseSizeReader(self._plan.stores, self._plan.etcd_space_rules, environ=os.environ)
+        await reader.report_changes(self._mailbox.post)
 
     def _stop(self) -> None:
         self._is_stopping = True
-        self.call_in(self._finish_stop, SHUTDOWN_WRITE_TIMEOUT_S)
-        self._finish_stop_if_writes_done()
+        self.call_in(self._stop_now, STOP_TIMEOUT_S)
+        self._stop_if_written()
 
-    def _finish_stop_if_writes_done(self) -> None:
-        if self._registrar.last_error is not None or not (self._registrar.keys_to_sync or self._registrar.is_writing):
-            self._finish_stop()
+    def _stop_if_written(self) -> None:
+        if self._state.last_error is not None or not (self._state.dirty or self._state.is_writing):
+            self._stop_now()
 
-    def _finish_stop(self) -> None:
+    def _stop_now(self) -> None:
         if self._is_ending:
             return
         # Members that keep running stay registered until the lease ends, or the next registry reuses the lease.

@@ -1,4 +1,4 @@
-"""The keeper actor: manages the etcd that the cluster runs on this host, with `adapters.keeper`."""
+"""The keeper's actor: it founds, repairs and compacts this host's etcd, with `adapters.keeper` on a loop."""
 
 from __future__ import annotations
 
@@ -25,27 +25,20 @@ ACCOUNT_POLL_INTERVAL_S = 5.0
 
 
 class KeeperActor(ProcessActor):
-    """The actor that founds, repairs and compacts this host's etcd.
-
-    It runs `EtcdMaintainer` on an event loop thread.
-    """
-
     def __init__(self) -> None:
-        """Create the actor, which stays idle until `StartKeeper` brings its settings."""
         super().__init__()
         self._mailbox = Mailbox(self, self._send_to_parent)
-        self._event_loop_thread = self.env.create_adapter(LoopThread, name="keeper", on_crash=self._mailbox.post)
+        self._loop = self.env.create_adapter(LoopThread, name="keeper", on_crash=self._mailbox.post)
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
-        """Handle messages of the root."""
         match message:
             case StartKeeper():
                 self.begin(message.identity, sender)
-                self._event_loop_thread.start()
-                self._event_loop_thread.post(lambda: self._spawn_keeper(message))
+                self._loop.start()
+                self._loop.post(lambda: self._spawn(message))
                 self.report_ready()
             case StopActor():
-                self._event_loop_thread.stop()
+                self._loop.stop()
                 self.finish()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
@@ -53,10 +46,10 @@ class KeeperActor(ProcessActor):
     def _send_to_parent(self, message: EtcdUnavailabilityReported | RestartEtcd) -> None:
         self.send(self.parent, message)
 
-    def _spawn_keeper(self, message: StartKeeper) -> None:
-        self._event_loop_thread.spawn(self._run_keeper(message))
+    def _spawn(self, message: StartKeeper) -> None:
+        self._loop.spawn(self._run(message))
 
-    async def _run_keeper(self, message: StartKeeper) -> None:
+    async def _run(self, message: StartKeeper) -> None:
         # Imported only in this process, because they take 4 MB.
         from quaestor_actors.adapters.etcd.members import EtcdAdminClient  # noqa: PLC0415
         from quaestor_actors.adapters.keeper.cluster_etcd import parse_local_etcd, parse_upkeep_rules  # noqa: PLC0415
@@ -66,35 +59,30 @@ class KeeperActor(ProcessActor):
 
         flags, spec = read_etcd_flags(message.agent), message.store
         directory = Path(message.agent.working_directory or ".")
-        kept, rules = (
-            parse_local_etcd(flags, directory=directory, owner=await _wait_for_etcd_account(message)),
-            parse_upkeep_rules(flags),
-        )
+        etcd = parse_local_etcd(flags, directory=directory, owner=await _wait_for_account(message))
+        rules = parse_upkeep_rules(flags)
         own = replace(spec, endpoints=spec.endpoints[:1])
         store = EtcdAdminClient(own, environ=os.environ, log=self.log.getChild("etcd"))
         others = ClusterEtcdHostsClient(
-            kept, spec, rules, environ=os.environ, has_cookie=uses_cookie_certificates(flags)
+            etcd, spec, rules, environ=os.environ, has_cookie=uses_cookie_certificates(flags)
         )
-        care = EtcdMaintainer(store, rules)
-        care.membership_maintainer = MembershipMaintainer(
-            kept,
+        maintainer = EtcdMaintainer(store, rules)
+        maintainer.membership_maintainer = MembershipMaintainer(
+            etcd,
             store,
             others,
             restart=lambda reason: self._mailbox.post(RestartEtcd(reason=reason)),
             report=lambda reason: self._mailbox.post(EtcdUnavailabilityReported(reason=reason)),
         )
         try:
-            await care.run()
+            await maintainer.run()
         finally:
             await others.close()
             await store.close()
 
 
-async def _wait_for_etcd_account(message: StartKeeper) -> tuple[int, int] | None:
-    """Wait until etcd's Unix user and group exist, and return their ids.
-
-    Return None if they are this process's own.
-    """
+async def _wait_for_account(message: StartKeeper) -> tuple[int, int] | None:
+    """Wait until etcd's user and group exist, and return their ids, or None if they are this process's own."""
     while True:
         try:
             account = look_up_account(build_launch_spec(message.agent, 1))

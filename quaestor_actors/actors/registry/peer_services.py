@@ -1,4 +1,4 @@
-"""Supplies the registry with the services that peer group members on this machine have registered.
+"""Supplies the registry with the services that have joined a group on this machine.
 
 The peers daemon has the list of these services, but it starts only when the first process joins a group. Until then,
 this module waits for the daemon's socket, and does not import the code that talks to it.
@@ -21,129 +21,107 @@ if TYPE_CHECKING:
     from quaestor_actors.adapters.peers.joined_services import GroupService, GroupServiceSubscription
 
 POLL_INTERVAL_S = 1.0
-"""The seconds between two checks for the peers daemon's socket, while the kernel does not watch its path."""
-
+"""For the daemon's socket, while the kernel does not watch its path."""
 SERVICE_RETENTION_S = 10.0
-"""The seconds for which services stay registered after the peers daemon has ended, so it can restart.
-
-Its members then join again.
-"""
+"""How long services stay registered after the daemon has ended. It restarts, and its members join again."""
 
 
-class PeerGroupServiceWatcher:
-    """The registry's subscription to the services that peer group members on this machine have registered."""
+class PeerServices:
+    """Begin with `poll_daemon`. `tls` says how clients connect, by service name."""
 
-    def __init__(self, owner: TreeActor, *, tls: Mapping[str, ClientTls], on_change: Callable[[], None]) -> None:
-        """Create the subscription without connecting to the peers daemon.
-
-        `poll_daemon` starts polling for it.
-
-        Args:
-            owner: the registry.
-            tls: how clients connect to services by TLS, by service name.
-            on_change: called after each change of `services_by_location`.
-        """
-        self._registry_actor = owner
-        self._tls = tls
-        self._on_change = on_change
-        self._peers_daemon_directory = find_peers_directory(os.environ)
-        self._socket_watch: PathWatch | None = None
-        """The watch of the socket's path, while there is no connection."""
+    def __init__(self, actor: TreeActor, *, tls: Mapping[str, ClientTls], on_change: Callable[[], None]) -> None:
+        self._actor, self._tls, self._on_change = actor, tls, on_change
+        self._directory = find_peers_directory(os.environ)
+        self._watch: PathWatch | None = None
+        """Of the socket's path, while there is no connection."""
         self._connection: GroupServiceSubscription | None = None
-        self._current_services: Mapping[Location, GroupService] = {}
-        self._previous_services: Mapping[Location, GroupService] = {}
-        """The services from a peers daemon that has ended, by location, which are kept while it restarts."""
-        self._last_error = ""
+        self._current: Mapping[Location, GroupService] = {}
+        self._retained: Mapping[Location, GroupService] = {}
+        self._last_warning = ""
 
     @property
-    def services_by_location(self) -> Mapping[Location, GroupService]:
-        """The services that peer group members currently have registered, by location."""
-        return {**self._previous_services, **self._current_services}
+    def services(self) -> Mapping[Location, GroupService]:
+        return {**self._retained, **self._current}
 
     @property
     def is_connected(self) -> bool:
-        """Whether the registry is connected to a peers daemon, which then soon sends its list of services."""
+        """If so, the daemon soon sends its list."""
         return self._connection is not None
 
     def poll_daemon(self) -> None:
-        """Connect to the peers daemon if it is running, or else wait for its socket."""
-        actor = self._registry_actor
-        watch = self._socket_watch = self._socket_watch or actor.env.create_adapter(PathWatch)
-        is_watched = watch.renew(escape_paths([Path(self._peers_daemon_directory, CONTROL_SOCKET_NAME)]))
-        if has_socket := has_control_socket(self._peers_daemon_directory):
+        """Connect to the daemon if it is running, or else wait for its socket."""
+        watch = self._watch = self._watch or self._actor.env.create_adapter(PathWatch)
+        is_watched = watch.renew(escape_paths([Path(self._directory, CONTROL_SOCKET_NAME)]))
+        if has_socket := has_control_socket(self._directory):
             self._connect()
         if self._connection is not None:
-            self._close_socket_watch()
+            self._close_watch()
         elif is_watched and not has_socket:
-            actor.watch(watch.fd, partial(self._resume_polling, watch))
+            self._actor.watch(watch.fd, partial(self._resume_polling, watch))
         else:
-            actor.call_in(self.poll_daemon, POLL_INTERVAL_S)
+            self._actor.call_in(self.poll_daemon, POLL_INTERVAL_S)
 
     def close(self) -> None:
-        """Close the connection to the daemon, if there is one, and stop waiting for it."""
-        self._close_socket_watch()
+        self._close_watch()
         if self._connection is not None:
-            self._registry_actor.unwatch(self._connection.fd)
+            self._actor.unwatch(self._connection.fd)
             self._connection.close()
             self._connection = None
 
     def _resume_polling(self, watch: PathWatch) -> None:
-        self._registry_actor.unwatch(watch.fd)
-        self._registry_actor.call_in(self.poll_daemon, FIRST_POLL_DELAY_S)
+        self._actor.unwatch(watch.fd)
+        self._actor.call_in(self.poll_daemon, FIRST_POLL_DELAY_S)
 
-    def _close_socket_watch(self) -> None:
-        if self._socket_watch is not None:
-            self._registry_actor.unwatch(self._socket_watch.fd)
-            self._socket_watch.close()
-            self._socket_watch = None
+    def _close_watch(self) -> None:
+        if self._watch is not None:
+            self._actor.unwatch(self._watch.fd)
+            self._watch.close()
+            self._watch = None
 
     def _connect(self) -> None:
         # Imported only where a service has joined a group.
         from quaestor_actors.adapters.peers.joined_services import GroupServiceSubscription  # noqa: PLC0415
 
         try:
-            self._connection = self._registry_actor.env.create_adapter(
-                GroupServiceSubscription, self._peers_daemon_directory, self._tls
-            )
+            self._connection = self._actor.env.create_adapter(GroupServiceSubscription, self._directory, self._tls)
         except (FileNotFoundError, ConnectionRefusedError):
             # The daemon has just ended.
             return
         except OSError as error:
             self._warn_once(f"cannot connect to the peers daemon: {error}")
             return
-        self._registry_actor.watch(self._connection.fd, self._read_services)
+        self._actor.watch(self._connection.fd, self._read)
 
-    def _read_services(self) -> None:
+    def _read(self) -> None:
         if self._connection is None:
             raise RuntimeError("only a connection is watched")
         try:
-            found = self._connection.read()
+            services = self._connection.read()
         except ConnectionError:
             self._disconnect()
         except ValueError as error:
             self._warn_once(f"cannot use the services of groups: {error}")
             self._disconnect()
         else:
-            self._last_error = ""
-            if found is not None:
-                self._current_services = {each.registration.location: each for each in found}
+            self._last_warning = ""
+            if services is not None:
+                self._current = {each.registration.location: each for each in services}
                 self._on_change()
 
     def _disconnect(self) -> None:
         self.close()
-        if self._current_services:
-            self._previous_services, self._current_services = self.services_by_location, {}
-            self._registry_actor.call_in(self._forget_previous_services, SERVICE_RETENTION_S)
+        if self._current:
+            self._retained, self._current = self.services, {}
+            self._actor.call_in(self._forget_retained, SERVICE_RETENTION_S)
         # A new registry may still await the daemon's first list.
         self._on_change()
-        self._registry_actor.call_in(self.poll_daemon, POLL_INTERVAL_S)
+        self._actor.call_in(self.poll_daemon, POLL_INTERVAL_S)
 
-    def _forget_previous_services(self) -> None:
-        self._previous_services = {}
+    def _forget_retained(self) -> None:
+        self._retained = {}
         self._on_change()
 
-    def _warn_once(self, problem: str) -> None:
-        """Log a warning, unless it equals the previous one."""
-        if problem != self._last_error:
-            self._registry_actor.log.warning("%s", problem)
-            self._last_error = problem
+    def _warn_once(self, warning: str) -> None:
+        if warning != self._last_warning:
+            self._actor.log.warning("%s", warning)
+            self._last_warning = warning

@@ -1,6 +1,6 @@
 """The balancer's gRPC server: discovery, health and reflection.
 
-It answers from memory without any further call, on the thread on which gRPC receives the requests (`methods`).
+It answers from memory without any further call, on the thread on which gRPC receives the requests (`methods.py`).
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2
 from quaestor_actors.adapters.balancing.methods import (
     NOT_KNOWN_DETAILS,
     UNDECODABLE_REQUEST_DETAILS,
-    RpcHandlerFunction,
-    RunOnGrpcThreadExecutor,
+    Handler,
+    InlineExecutor,
     ThreadPerCallExecutor,
     add_rpc_handlers,
     make_safe_decoder,
-    refuse_undecodable_request,
+    refuse_undecodable,
 )
 from quaestor_actors.adapters.connections.listening import listen
 from quaestor_actors.adapters.connections.tls import load_server_certificate
@@ -43,299 +43,148 @@ from quaestor_actors.core.metrics.counter_files import (
 )
 from quaestor_actors.core.spec import BALANCER_SERVICE, BalancerSpec, XdsSpec
 from quaestor_actors.core.xds.names import build_resource_name
-from quaestor_actors.rpc import service_discovery_pb2
+from quaestor_actors.rpc import service_discovery_pb2 as messages
 
 MAX_SERVICE_NAME_LENGTH = 1024
-"""The longest scope or service name in a request, in characters."""
-
+"""In characters. It also limits scopes and the names of clients."""
 MAX_REQUEST_BYTES = 65_536
-"""The maximum size of a request to the balancer, in bytes.
-
-The largest request is a client's report, which clients keep below this size.
-"""
-
+"""The largest request is a client's report, which clients keep below this size."""
 MAX_REFLECTION_STREAMS = 100
-"""The number of clients that may use reflection at the same time. Each takes a thread until it has finished."""
-
+"""Each takes a thread until its client ends it."""
 INITIAL_CHECKS_TIMEOUT_S = 1.0
-"""The maximum seconds that a request waits for a new balancer to finish checking all locations."""
+"""How long a request waits for a new balancer to check all locations. It then gets those that are checked."""
 
 _MAX_CACHED_REQUEST_BYTES = 256
-
-_FULL_SERVICE_NAME = service_discovery_pb2.DESCRIPTOR.services_by_name["ServiceDiscoveryGrpc"].full_name
-
-_HEALTH_SERVICE_NAME = health_pb2.DESCRIPTOR.services_by_name["Health"].full_name
+_DISCOVERY_SERVICE = messages.DESCRIPTOR.services_by_name["ServiceDiscoveryGrpc"].full_name
+_HEALTH_SERVICE = health_pb2.DESCRIPTOR.services_by_name["Health"].full_name
 
 
-class FrontendLifecycleState(StrEnum):
-    """The lifecycle state of the balancer's gRPC server.
-
-    Health checks report SERVING in the state of that name, else NOT_SERVING.
-    """
-
+class FrontendState(StrEnum):
     WAITING = "waiting"
-    """The frontend listens, but the balancer has not yet checked all locations."""
+    """It listens, but the balancer has not yet checked all locations."""
     SERVING = "serving"
+    """Only now do health checks report SERVING."""
     DRAINING = "draining"
-    """The frontend finishes running requests and refuses new ones."""
+    """It finishes running requests and refuses new ones."""
 
 
-class LocationFinder(Protocol):
-    """The interface through which the frontend finds the locations of a service for a request.
-
-    The frontend calls it on gRPC's thread or on the loop, so it must not block.
-    """
+class Discovery(Protocol):
+    """Answers the requests, on gRPC's thread or on the loop, so it must not block. A `max_count` of 0 means all."""
 
     @property
-    def view(self) -> LiveView:
-        """All registered locations."""
-        ...
+    def view(self) -> LiveView: ...
 
     def discover(self, *, scope: str, service_name: str, max_count: int) -> Sequence[Location]:
-        """Return up to `max_count` usable locations in random order, or all of them if it is 0."""
-        ...
+        """Return usable locations in random order."""
 
     def discover_top(self, *, scope: str, service_name: str, max_count: int) -> Sequence[Location]:
-        """Return up to `max_count` usable locations with the best first, or all of them if it is 0."""
-        ...
+        """Return usable locations, the best first."""
 
-    def handle_long_poll(
-        self, request: service_discovery_pb2.PollServiceRequest, reply: Callable[[bytes | None], None]
-    ) -> None:
-        """Handle a `PollService` request on the event loop, and reply within a few seconds, or with None."""
-        ...
+    def poll_service(self, request: messages.PollServiceRequest, reply: Callable[[bytes | None], None]) -> None:
+        """Reply within a few seconds. This runs on the loop."""
 
     def take_slots(
-        self, requests: Iterator[service_discovery_pb2.SlotRequest], context: grpc.ServicerContext
-    ) -> Iterator[service_discovery_pb2.SlotResponse]:
-        """Serve a `TakeSlots` stream. It has a thread of its own."""
-        ...
+        self, requests: Iterator[messages.SlotRequest], context: grpc.ServicerContext
+    ) -> Iterator[messages.SlotResponse]:
+        """Serve a stream, which has a thread of its own."""
 
 
 class Frontend:
-    """The balancer's gRPC server, which serves discovery, health checks and reflection.
+    """Call the methods on the loop. Any thread may read the properties."""
 
-    Call all methods on the loop.
-    """
-
-    def __init__(
-        self, *, spec: BalancerSpec, discovery: LocationFinder, counter: MetricCounterFile | None = None
-    ) -> None:
-        """Store the settings, without listening until `start` is called.
-
-        `counter` counts the requests.
-        """
+    def __init__(self, *, spec: BalancerSpec, discovery: Discovery, counter: MetricCounterFile | None = None) -> None:
         self._spec = spec
-        self._discovery_service = _DiscoveryService(discovery, counter or MetricCounterFile(None), xds=spec.xds)
+        self._discovery_service = _DiscoveryService(discovery, counter or MetricCounterFile(None), spec.xds)
         self._health_service = _HealthService()
         self._server: grpc.Server | None = None
 
     @property
-    def state(self) -> FrontendLifecycleState:
-        """The frontend's lifecycle state, which health checks report.
-
-        This is thread-safe.
-        """
+    def state(self) -> FrontendState:
         return self._health_service.state
 
     @property
     def requests_answered(self) -> int:
-        """The number of discovery requests answered so far. Thread-safe."""
         return self._discovery_service.requests_answered
 
     async def start(self) -> int:
-        """Listen on exactly the spec's host and port, and return the port.
-
-        Raises:
-            ConflictError: The port is taken.
-            ConfigError: The certificate is unusable.
-            OperationError: The host name or the port cannot be used.
-        """
-        certificate = load_server_certificate(self._spec, ca_certificate_file=self._spec.ca_certificate_file)
-        is_shared = self._spec.frontends > 1
+        """Listen on exactly the spec's host and port, and return the port. `BalancerServer.start` has the errors."""
+        spec, is_shared = self._spec, self._spec.frontends > 1
+        certificate = load_server_certificate(spec, ca_certificate_file=spec.ca_certificate_file)
         # If two servers shared a port by accident, each would get half of the clients.
         options = (("grpc.so_reuseport", int(is_shared)), ("grpc.max_receive_message_length", MAX_REQUEST_BYTES))
         server = grpc.server(ThreadPerCallExecutor(), options=options)
-        self._discovery_service.add_to_server(server, asyncio.get_running_loop())
-        self._health_service.add_to_server(server)
-        _ReflectionService().add_to_server(server)
-        port = listen(
-            server, host_name=self._spec.host_name, port=self._spec.port, certificate=certificate, is_shared=is_shared
-        )
+        self._discovery_service.add_to(server)
+        self._health_service.add_to(server)
+        _add_reflection(server)
+        port = listen(server, host_name=spec.host_name, port=spec.port, certificate=certificate, is_shared=is_shared)
         server.start()
         self._server = server
         return port
 
     def set_serving(self) -> None:
-        """Report SERVING in health checks from now on, unless the frontend is draining."""
-        if self.state is FrontendLifecycleState.WAITING:
-            self._health_service.set_state(FrontendLifecycleState.SERVING)
-            self._discovery_service.start_serving()
+        if self.state is FrontendState.WAITING:
+            self._health_service.set_state(FrontendState.SERVING)
+            self._discovery_service.set_serving()
 
     async def drain(self, grace_s: float) -> None:
-        """Report NOT_SERVING, refuse new requests, and return when the running ones are answered.
-
-        Args:
-            grace_s: After this time, calls that are still open are cancelled.
-        """
-        self._health_service.set_state(FrontendLifecycleState.DRAINING)
+        """Return when the running requests are answered. After `grace_s`, they are cancelled."""
+        self._health_service.set_state(FrontendState.DRAINING)
         if self._server is not None:
             server, self._server = self._server, None
             await asyncio.to_thread(server.stop(grace_s).wait)
 
 
-_DiscoveryQuery = tuple[str, str, int]
-"""The scope, the service name and the `max_count` of a request for locations."""
-
-_DiscoveryRequest = tuple[_DiscoveryQuery | str, float]
-"""A parsed request for locations, or what is wrong with it, and the time at which it arrived."""
+_Query = tuple[str, str, int]
+"""The scope, the service name and the `max_count`."""
+_Request = tuple[_Query | str, float]
+"""A query, or what is wrong with it, and when it has arrived."""
 
 
 @dataclass(slots=True)
-class _PendingPoll:
-    """A `PollService` request that waits for its response."""
-
-    request: service_discovery_pb2.PollServiceRequest
+class _Poll:
+    request: messages.PollServiceRequest
     response: Future[bytes | None] | None = None
-    """A future for the serialized response, or None until the request has been passed to the event loop.
-
-    The future's result is None if the balancer does not know the service's locations yet.
-    """
+    """None until the loop has got the request. The result is None if the service's locations are not known yet."""
 
 
 class _DiscoveryService:
-    """Translates between gRPC messages and `LocationFinder`."""
+    _loop: asyncio.AbstractEventLoop
 
-    def __init__(self, discovery: LocationFinder, counter: MetricCounterFile, *, xds: XdsSpec | None) -> None:
-        self._discovery = discovery
-        self._request_counter_file = counter
-        self._xds_settings = xds
-        self._lock = threading.Lock()
-        """The lock that protects the request counters.
-
-        Requests that waited for the initial checks of all locations are answered on the loop, not on gRPC's thread.
-        """
-        self._is_serving = False
-        self._discovery_threads = RunOnGrpcThreadExecutor()
-        self._requests_awaiting_initial_checks: dict[Callable[[], None], asyncio.TimerHandle] = {}
-        """The answers that wait until all locations have been checked once, each with its timeout timer."""
+    def __init__(self, discovery: Discovery, counter: MetricCounterFile, xds: XdsSpec | None) -> None:
+        self._discovery, self._counter, self._xds = discovery, counter, xds
         self.requests_answered = 0
+        self._lock = threading.Lock()
+        """For the counters. Requests that were held are answered on the loop, not on gRPC's thread."""
+        self._is_serving = False
+        self._executor = InlineExecutor()
+        self._held: dict[Callable[[], None], asyncio.TimerHandle] = {}
+        """The answers that wait until all locations are checked."""
 
-    def add_to_server(self, server: grpc.Server, loop: asyncio.AbstractEventLoop) -> None:
-        """Register the discovery RPC handlers with a gRPC server.
-
-        `loop` is the event loop on which `start_serving` is called.
-        """
-        threads = self._discovery_threads = RunOnGrpcThreadExecutor(partial(self._answer_when_serving, loop))
+    def add_to(self, server: grpc.Server) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._executor.gate = self._gate_request
         methods = {"DiscoverServices": self._discovery.discover, "DiscoverTopServices": self._discovery.discover_top}
-        handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {
-            name: grpc.unary_unary_rpc_method_handler(
-                RpcHandlerFunction(
-                    partial(self._answer_discovery, discover, COUNTERS_PER_RPC_METHOD * number), threads
-                ),
-                request_deserializer=_parse_discovery_request,
-            )
-            for number, (name, discover) in enumerate(methods.items())
-        }
+        handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
+        for number, (name, discover) in enumerate(methods.items()):
+            handler = Handler(partial(self._answer, discover, COUNTERS_PER_RPC_METHOD * number), self._executor)
+            handlers[name] = grpc.unary_unary_rpc_method_handler(handler, request_deserializer=_parse_request)
         handlers["FindXds"] = grpc.unary_unary_rpc_method_handler(
-            RpcHandlerFunction(self._answer_find_xds_request, RunOnGrpcThreadExecutor()),
-            request_deserializer=make_safe_decoder(service_discovery_pb2.FindXdsRequest.FromString),
-            response_serializer=service_discovery_pb2.FindXdsResponse.SerializeToString,
+            Handler(self._find_xds, InlineExecutor()),
+            request_deserializer=make_safe_decoder(messages.FindXdsRequest.FromString),
+            response_serializer=messages.FindXdsResponse.SerializeToString,
         )
         handlers["PollService"] = grpc.unary_unary_rpc_method_handler(
-            RpcHandlerFunction(
-                partial(self._answer_poll, loop), RunOnGrpcThreadExecutor(partial(self._answer_poll_when_ready, loop))
-            ),
-            request_deserializer=_parse_poll_request,
+            Handler(self._answer_poll, InlineExecutor(self._gate_poll)), request_deserializer=_parse_poll
         )
         handlers["TakeSlots"] = grpc.stream_stream_rpc_method_handler(
             self._discovery.take_slots,
-            request_deserializer=make_safe_decoder(service_discovery_pb2.SlotRequest.FromString),
-            response_serializer=service_discovery_pb2.SlotResponse.SerializeToString,
+            request_deserializer=make_safe_decoder(messages.SlotRequest.FromString),
+            response_serializer=messages.SlotResponse.SerializeToString,
         )
-        add_rpc_handlers(server, _FULL_SERVICE_NAME, handlers)
+        add_rpc_handlers(server, _DISCOVERY_SERVICE, handlers)
 
-    def start_serving(self) -> None:
-        """Answer the requests that have been waiting, and answer new requests at once from now on."""
-        self._is_serving = True
-        self._discovery_threads.remove_gate()
-        for answer in list(self._requests_awaiting_initial_checks):
-            self._answer_delayed_request(answer)
-
-    def _answer_when_serving(
-        self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], _request: object, _peer: str
-    ) -> None:
-        """Delay an answer until all locations have been checked once, or until a timeout passes.
-
-        After the timeout, the answer has the locations that are checked by then.
-        """
-        loop.call_soon_threadsafe(self._wait_for_initial_checks, answer)
-
-    def _wait_for_initial_checks(self, answer: Callable[[], None]) -> None:
-        if self._is_serving:
-            answer()
-        else:
-            self._requests_awaiting_initial_checks[answer] = asyncio.get_running_loop().call_later(
-                INITIAL_CHECKS_TIMEOUT_S, self._answer_delayed_request, answer
-            )
-
-    def _answer_delayed_request(self, answer: Callable[[], None]) -> None:
-        self._requests_awaiting_initial_checks.pop(answer).cancel()
-        answer()
-
-    def _answer_poll_when_ready(
-        self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], poll: object, peer: str
-    ) -> None:
-        """Delay the answer to a long poll until the event loop has the response, so that no thread waits."""
-        if isinstance(poll, _PendingPoll):
-            self._forward_poll_to_loop(loop, poll, peer).add_done_callback(lambda _: answer())
-        else:
-            answer()
-
-    def _forward_poll_to_loop(
-        self, loop: asyncio.AbstractEventLoop, poll: _PendingPoll, peer: str
-    ) -> Future[bytes | None]:
-        if poll.request.client_id:
-            poll.request.client_id = name_client(peer, poll.request.client_id)
-        response = poll.response = Future()
-
-        def forward() -> None:
-            if self._is_serving:
-                self._discovery.handle_long_poll(poll.request, response.set_result)
-            else:
-                # The client would drop the locations that are not checked yet.
-                response.set_result(None)
-
-        loop.call_soon_threadsafe(self._wait_for_initial_checks, forward)
-        return response
-
-    def _answer_poll(
-        self, loop: asyncio.AbstractEventLoop, poll: _PendingPoll | str, context: grpc.ServicerContext
-    ) -> bytes:
-        if isinstance(poll, str):
-            context.abort(grpc.StatusCode.INVALID_ARGUMENT, poll)
-        if poll.response is None:
-            # No gate has seen the request. This runs on one of a few threads, so it must not wait for a change.
-            poll.request.ClearField("version")
-        if (response := (poll.response or self._forward_poll_to_loop(loop, poll, context.peer())).result()) is None:
-            context.abort(grpc.StatusCode.UNAVAILABLE, NOT_KNOWN_DETAILS)
-        return response
-
-    def _answer_find_xds_request(
-        self, request: Any, context: grpc.ServicerContext
-    ) -> service_discovery_pb2.FindXdsResponse:
-        refuse_undecodable_request(request, context)
-        if self._xds_settings is None:
-            return service_discovery_pb2.FindXdsResponse()
-        name = build_resource_name(request.scope, request.service_name)
-        return service_discovery_pb2.FindXdsResponse(port=self._xds_settings.port, name=name)
-
-    def _answer_discovery(
-        self,
-        discover: Callable[..., Sequence[Location]],
-        base: int,
-        request: _DiscoveryRequest,
-        context: grpc.ServicerContext,
+    def _answer(
+        self, discover: Callable[..., Sequence[Location]], base: int, request: _Request, context: grpc.ServicerContext
     ) -> bytes:
         query, arrived_at = request
         if isinstance(query, str):
@@ -346,51 +195,110 @@ class _DiscoveryService:
         # The loop may have replaced the view meanwhile.
         if not locations and not all(is_service_known(each, query[:2]) for each in (before, self._discovery.view)):
             context.abort(grpc.StatusCode.UNAVAILABLE, NOT_KNOWN_DETAILS)
-        response = _encode_location(locations[0]) if len(locations) == 1 else b"".join(map(_encode_location, locations))
+        response = _encode(locations[0]) if len(locations) == 1 else b"".join(map(_encode, locations))
         with self._lock:
             self.requests_answered += 1
             if not locations:
-                self._request_counter_file.add(base + NO_LOCATION_ANSWER_COUNTER_INDEX)
-            self._request_counter_file.record_duration_in_histogram(
-                DISCOVER_LATENCY_BUCKETS, time.monotonic() - arrived_at, base=base
-            )
+                self._counter.add(base + NO_LOCATION_ANSWER_COUNTER_INDEX)
+            duration_s = time.monotonic() - arrived_at
+            self._counter.record_duration_in_histogram(DISCOVER_LATENCY_BUCKETS, duration_s, base=base)
+        return response
+
+    def _find_xds(self, request: Any, context: grpc.ServicerContext) -> messages.FindXdsResponse:
+        refuse_undecodable(request, context)
+        if self._xds is None:
+            return messages.FindXdsResponse()
+        name = build_resource_name(request.scope, request.service_name)
+        return messages.FindXdsResponse(port=self._xds.port, name=name)
+
+    # Requests that come before all locations are checked
+
+    def set_serving(self) -> None:
+        self._is_serving = True
+        self._executor.gate = None
+        for answer in list(self._held):
+            self._release(answer)
+
+    def _gate_request(self, answer: Callable[[], None], _request: object, _peer: str) -> None:
+        self._loop.call_soon_threadsafe(self._hold_until_serving, answer)
+
+    def _hold_until_serving(self, answer: Callable[[], None]) -> None:
+        if self._is_serving:
+            answer()
+        else:
+            self._held[answer] = self._loop.call_later(INITIAL_CHECKS_TIMEOUT_S, self._release, answer)
+
+    def _release(self, answer: Callable[[], None]) -> None:
+        self._held.pop(answer).cancel()
+        answer()
+
+    # Long polls
+
+    def _gate_poll(self, answer: Callable[[], None], poll: object, peer: str) -> None:
+        """Answer only when the loop has the response, so that no thread waits."""
+        if isinstance(poll, _Poll):
+            self._post_poll(poll, peer).add_done_callback(lambda _: answer())
+        else:
+            answer()
+
+    def _post_poll(self, poll: _Poll, peer: str) -> Future[bytes | None]:
+        if poll.request.client_id:
+            poll.request.client_id = name_client(peer, poll.request.client_id)
+        response = poll.response = Future()
+
+        def forward() -> None:
+            if self._is_serving:
+                self._discovery.poll_service(poll.request, response.set_result)
+            else:
+                # The client would drop the locations that are not checked yet.
+                response.set_result(None)
+
+        self._loop.call_soon_threadsafe(self._hold_until_serving, forward)
+        return response
+
+    def _answer_poll(self, poll: _Poll | str, context: grpc.ServicerContext) -> bytes:
+        if isinstance(poll, str):
+            context.abort(grpc.StatusCode.INVALID_ARGUMENT, poll)
+        if poll.response is None:
+            # No gate has seen the request. This runs on one of a few threads, so it must not wait for a change.
+            poll.request.ClearField("version")
+        if (response := (poll.response or self._post_poll(poll, context.peer())).result()) is None:
+            context.abort(grpc.StatusCode.UNAVAILABLE, NOT_KNOWN_DETAILS)
         return response
 
 
-def _parse_discovery_request(raw: bytes) -> _DiscoveryRequest:
-    """Parse the bytes of a discovery request. Clients repeat the same few requests, so short ones are cached."""
+def _parse_request(raw: bytes) -> _Request:
+    """Clients repeat the same few requests, so short ones are cached."""
     arrived_at = time.monotonic()
     return (_parse_cached_query if len(raw) <= _MAX_CACHED_REQUEST_BYTES else _parse_query)(raw), arrived_at
 
 
-def _parse_query(raw: bytes) -> _DiscoveryQuery | str:
+def _parse_query(raw: bytes) -> _Query | str:
     try:
-        request = service_discovery_pb2.DiscoverServicesRequest.FromString(raw)
+        request = messages.DiscoverServicesRequest.FromString(raw)
     except DecodeError:
         return UNDECODABLE_REQUEST_DETAILS
     scope, service_name, max_count = request.scope, request.service_name, request.max_count
     if max_count < 0:
         return f"max_count must be 0 (all) or more, got {max_count}"
     if len(scope) > MAX_SERVICE_NAME_LENGTH or len(service_name) > MAX_SERVICE_NAME_LENGTH:
-        return _check_name_lengths(scope=scope, service_name=service_name)
+        return _explain_long_name(scope=scope, service_name=service_name)
     return scope, service_name, max_count
 
 
 _parse_cached_query = lru_cache(maxsize=256)(_parse_query)
 
 
-def _parse_poll_request(raw: bytes) -> _PendingPoll | str:
-    """Parse the bytes of a `PollService` request, and return the request or an error message."""
+def _parse_poll(raw: bytes) -> _Poll | str:
     try:
-        request = service_discovery_pb2.PollServiceRequest.FromString(raw)
+        request = messages.PollServiceRequest.FromString(raw)
     except DecodeError:
         return UNDECODABLE_REQUEST_DETAILS
-    error = _check_name_lengths(scope=request.scope, service_name=request.service_name, client_id=request.client_id)
-    return error or _PendingPoll(request)
+    error = _explain_long_name(scope=request.scope, service_name=request.service_name, client_id=request.client_id)
+    return error or _Poll(request)
 
 
-def _check_name_lengths(**names: str) -> str:
-    """Return an error message if one of the given request fields is too long, else an empty text."""
+def _explain_long_name(**names: str) -> str:
     for field, name in names.items():
         if len(name) > MAX_SERVICE_NAME_LENGTH:
             return f"{field} must be at most {MAX_SERVICE_NAME_LENGTH} characters, got {len(name)}"
@@ -398,135 +306,105 @@ def _check_name_lengths(**names: str) -> str:
 
 
 @lru_cache(maxsize=4096)
-def _encode_location(location: Location) -> bytes:
-    """Return the serialized discovery response for a single location.
-
-    The response for several locations is the concatenation of these bytes.
-    """
-    message = service_discovery_pb2.ServiceLocationMsg(
+def _encode(location: Location) -> bytes:
+    """Return the response with one location. That with several is the concatenation of theirs."""
+    message = messages.ServiceLocationMsg(
         scope=location.scope, service_name=location.service_name, host_name=location.host_name, port=location.port
     )
-    return service_discovery_pb2.DiscoverServicesResponse(service_locations=[message]).SerializeToString()
+    return messages.DiscoverServicesResponse(service_locations=[message]).SerializeToString()
 
 
 class _HealthService:
-    """The frontend's implementation of the gRPC health service, `grpc.health.v1.Health`.
+    """The frontend's own `grpc.health.v1.Health`.
 
     The servicer of grpc_health does not fit. A client that leaves while the status changes can lock it up, unless each
     watcher takes a thread. And its streams never end by themselves, so a drain would take the whole grace period.
     """
 
     def __init__(self) -> None:
-        self.state = FrontendLifecycleState.WAITING
-        self._watchers: set[_HealthStream] = set()
+        self.state = FrontendState.WAITING
+        self._watchers: set[_Watcher] = set()
         self._threads = ThreadPerCallExecutor()
 
-    def add_to_server(self, server: grpc.Server) -> None:
-        """Register the health-check RPC handlers with a gRPC server."""
-        threads = RunOnGrpcThreadExecutor()
+    def add_to(self, server: grpc.Server) -> None:
+        executor = InlineExecutor()
         codecs: Any = {
             "request_deserializer": make_safe_decoder(health_pb2.HealthCheckRequest.FromString),
             "response_serializer": health_pb2.HealthCheckResponse.SerializeToString,
         }
-        handlers = {
-            "Check": grpc.unary_unary_rpc_method_handler(RpcHandlerFunction(self._check, threads), **codecs),
-            "Watch": grpc.unary_stream_rpc_method_handler(
-                RpcHandlerFunction(self._watch, threads, pushes=True), **codecs
-            ),
-        }
-        add_rpc_handlers(server, _HEALTH_SERVICE_NAME, handlers)
+        check = grpc.unary_unary_rpc_method_handler(Handler(self._check, executor), **codecs)
+        watch = grpc.unary_stream_rpc_method_handler(Handler(self._watch, executor, pushes=True), **codecs)
+        add_rpc_handlers(server, _HEALTH_SERVICE, {"Check": check, "Watch": watch})
 
-    def set_state(self, state: FrontendLifecycleState) -> None:
-        """Change the state and notify all streams."""
+    def set_state(self, state: FrontendState) -> None:
         self.state = state
         for watcher in list(self._watchers):
-            self._threads.submit(watcher.send_current_status)
+            self._threads.submit(watcher.update)
+
+    def get_status(self, service: str) -> int:
+        statuses = health_pb2.HealthCheckResponse
+        if service not in {"", BALANCER_SERVICE, _DISCOVERY_SERVICE}:
+            return int(statuses.SERVICE_UNKNOWN)
+        return int(statuses.SERVING if self.state is FrontendState.SERVING else statuses.NOT_SERVING)
 
     def _check(self, request: Any, context: grpc.ServicerContext) -> Any:
-        refuse_undecodable_request(request, context)
-        status = self.get_status(request.service)
-        if status == health_pb2.HealthCheckResponse.SERVICE_UNKNOWN:
+        refuse_undecodable(request, context)
+        if (status := self.get_status(request.service)) == health_pb2.HealthCheckResponse.SERVICE_UNKNOWN:
             context.abort(grpc.StatusCode.NOT_FOUND, "the service is unknown")
         return health_pb2.HealthCheckResponse(status=status)
 
     def _watch(self, request: Any, context: grpc.ServicerContext, send: Callable[[Any], None]) -> None:
-        refuse_undecodable_request(request, context)
-        watcher = _HealthStream(self, request.service, send)
+        refuse_undecodable(request, context)
+        watcher = _Watcher(self, request.service, send)
         self._watchers.add(watcher)
         if context.add_callback(partial(self._watchers.discard, watcher)):
-            self._threads.submit(watcher.send_current_status)
+            self._threads.submit(watcher.update)
         else:
             self._watchers.discard(watcher)
 
-    def get_status(self, service: str) -> int:
-        """Return a service's current health as a `ServingStatus` number of the gRPC health protocol."""
-        if service not in {"", BALANCER_SERVICE, _FULL_SERVICE_NAME}:
-            name = "SERVICE_UNKNOWN"
-        elif self.state is FrontendLifecycleState.SERVING:
-            name = "SERVING"
-        else:
-            name = "NOT_SERVING"
-        return int(health_pb2.HealthCheckResponse.ServingStatus.Value(name))
 
-
-class _HealthStream:
-    """One client's `Watch` stream of the gRPC health service."""
-
+class _Watcher:
     def __init__(self, health: _HealthService, service: str, send: Callable[[Any], None]) -> None:
-        self._health_service = health
-        self._service = service
-        self._send_response = send
-        self._last_sent_status: int | None = None
+        self._health, self._service, self._send = health, service, send
+        self._status: int | None = None
         self._has_ended = False
         self._lock = threading.Lock()
 
-    def send_current_status(self) -> None:
-        """Send the health status if it has changed, and end the stream if the frontend is draining.
-
-        This waits until the client takes the status, so it needs a thread of its own.
-        """
+    def update(self) -> None:
+        """Send a changed status, and end the stream at a drain. It waits for the client, so it needs its own thread."""
         with self._lock:
             if self._has_ended:
                 return
-            self._has_ended = self._health_service.state is FrontendLifecycleState.DRAINING
-            status = self._health_service.get_status(self._service)
-            if status != self._last_sent_status:
-                self._last_sent_status = status
-                self._send_response(health_pb2.HealthCheckResponse(status=status))
+            self._has_ended = self._health.state is FrontendState.DRAINING
+            if (status := self._health.get_status(self._service)) != self._status:
+                self._status = status
+                self._send(health_pb2.HealthCheckResponse(status=status))
             if self._has_ended:
-                self._send_response(None)
+                self._send(None)
 
 
-class _ReflectionService:
-    """The gRPC reflection service, which describes the balancer's services to tools like grpcurl.
+def _add_reflection(server: grpc.Server) -> None:
+    """Describe the services to tools like grpcurl."""
+    servicer = reflection.ReflectionServicer((_DISCOVERY_SERVICE, _HEALTH_SERVICE, reflection.SERVICE_NAME))
+    streams = threading.BoundedSemaphore(MAX_REFLECTION_STREAMS)
 
-    Each stream takes a thread until the client ends it.
-    """
-
-    def __init__(self) -> None:
-        names = (_FULL_SERVICE_NAME, _HEALTH_SERVICE_NAME, reflection.SERVICE_NAME)
-        self._servicer = reflection.ReflectionServicer(names)
-        self._stream_slots = threading.BoundedSemaphore(MAX_REFLECTION_STREAMS)
-
-    def add_to_server(self, server: grpc.Server) -> None:
-        """Register the reflection RPC handler with a gRPC server."""
-        handler = grpc.stream_stream_rpc_method_handler(
-            self._serve_reflection_stream,
-            request_deserializer=make_safe_decoder(reflection_pb2.ServerReflectionRequest.FromString),
-            response_serializer=reflection_pb2.ServerReflectionResponse.SerializeToString,
-        )
-        add_rpc_handlers(server, reflection.SERVICE_NAME, {"ServerReflectionInfo": handler})
-
-    def _serve_reflection_stream(self, requests: Iterator[Any], context: grpc.ServicerContext) -> Iterator[Any]:
-        if not self._stream_slots.acquire(blocking=False):
+    def serve(requests: Iterator[Any], context: grpc.ServicerContext) -> Iterator[Any]:
+        if not streams.acquire(blocking=False):
             context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "too many clients use reflection at the same time")
         try:
-            yield from self._servicer.ServerReflectionInfo(_iter_decodable_requests(requests, context), context)
+            yield from servicer.ServerReflectionInfo(_iter_decodable(requests, context), context)
         finally:
-            self._stream_slots.release()
+            streams.release()
+
+    handler = grpc.stream_stream_rpc_method_handler(
+        serve,
+        request_deserializer=make_safe_decoder(reflection_pb2.ServerReflectionRequest.FromString),
+        response_serializer=reflection_pb2.ServerReflectionResponse.SerializeToString,
+    )
+    add_rpc_handlers(server, reflection.SERVICE_NAME, {"ServerReflectionInfo": handler})
 
 
-def _iter_decodable_requests(requests: Iterator[Any], context: grpc.ServicerContext) -> Iterator[Any]:
+def _iter_decodable(requests: Iterator[Any], context: grpc.ServicerContext) -> Iterator[Any]:
     for request in requests:
-        refuse_undecodable_request(request, context)
+        refuse_undecodable(request, context)
         yield request

@@ -18,36 +18,32 @@ import grpc
 from google.protobuf.message import DecodeError
 
 UNDECODABLE_REQUEST_DETAILS: Final = "the request is not a message of this method"
-"""The details of the status INVALID_ARGUMENT for a request that cannot be decoded."""
-
 NOT_KNOWN_DETAILS: Final = "the balancer does not know the locations of this service yet"
 
-_UNDECODABLE_REQUEST_SENTINEL: Final = object()
-"""The placeholder for a request that cannot be decoded, until its method refuses it."""
+_UNDECODABLE: Final = object()
+"""Stands for a request that cannot be decoded, until its method refuses it."""
 
 log = logging.getLogger(__name__)
 
-RequestDelayCallback = Callable[[Callable[[], None], Any, str], None]
-"""A callback that decides when a gRPC request is answered.
+Gate = Callable[[Callable[[], None], Any, str], None]
+"""Decides when a request is answered.
 
 It gets the function that answers, and the request and its peer if they are known by then. It runs that function at
 once, or later on any thread, and must not block.
 """
 
-_ALREADY_COMPLETED_FUTURE: Final = Future[None]()
-_ALREADY_COMPLETED_FUTURE.set_result(None)
+_DONE: Final = Future[None]()
+_DONE.set_result(None)
 
 
-class _GrpcPrivateServerApi(NamedTuple):
-    """The private parts of gRPC's own code that `RunOnGrpcThreadExecutor` needs."""
-
+class _GrpcInternals(NamedTuple):
     receive_message: Callable[..., Callable[[Any], Any]]
     is_rpc_active: Callable[[Any], bool]
     token: str
     receive_message_operation: Callable[[int], Any]
 
 
-def _load_grpc_internals() -> _GrpcPrivateServerApi | None:
+def _load_grpc_internals() -> _GrpcInternals | None:
     """Return the needed private parts of gRPC, or None if this version of gRPC has different ones."""
     runs = ("rpc_event", "state", "behavior", "argument_thunk", "request_deserializer", "response_serializer")
     expected = {
@@ -63,83 +59,73 @@ def _load_grpc_internals() -> _GrpcPrivateServerApi | None:
         token, operation = server.__dict__["_RECEIVE_MESSAGE_TOKEN"], server.cygrpc.ReceiveMessageOperation
     except (ImportError, AttributeError, KeyError):
         return None
-    return _GrpcPrivateServerApi(receive_message, is_active, token, operation) if found == expected else None
+    return _GrpcInternals(receive_message, is_active, token, operation) if found == expected else None
 
 
 _GRPC_INTERNALS = _load_grpc_internals()
 
-_EXPECTED_SUBMIT_ARGUMENT_COUNT = 7
-"""The number of arguments after `fn` with which known gRPC versions call a thread pool's `submit`.
-
-They are gRPC's private function that runs a handler, and that function's six arguments.
-"""
+_SUBMIT_ARGUMENTS = 7
+"""What known versions of gRPC pass after `fn`: their function that runs a handler, and its six arguments."""
 
 
-class RunOnGrpcThreadExecutor(ThreadPoolExecutor):
-    """A thread pool for gRPC's server that runs unary RPC handlers directly on gRPC's own thread.
-
-    This saves the switch between threads. The handlers must not block, because gRPC receives nothing else meanwhile.
+class InlineExecutor(ThreadPoolExecutor):
+    """Runs handlers on gRPC's own thread. They must not block, because gRPC receives nothing else meanwhile.
 
     The class depends on the private arguments that gRPC passes to a pool. If a version of gRPC passes other ones, the
     handlers run on the pool's threads as usual: everything works, but each answer takes longer.
     """
 
-    def __init__(self, gate: RequestDelayCallback | None = None) -> None:
-        """Create the executor without starting a thread.
-
-        `gate` decides when the method of each request runs.
-        """
+    def __init__(self, gate: Gate | None = None) -> None:
         super().__init__(thread_name_prefix="answer")
-        self._request_gate = gate
-
-    def remove_gate(self) -> None:
-        """Run the methods of all further requests at once."""
-        self._request_gate = None
+        self.gate = gate
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         """Start receiving a call's request, and run its handler on gRPC's thread when the request arrives.
 
         gRPC calls this for each RPC. `fn` is its wrapper that calls `args[0]` in the context of that RPC.
         """
-        if (grpc_own := _GRPC_INTERNALS) is None or len(args) != _EXPECTED_SUBMIT_ARGUMENT_COUNT:
-            self._run_through_gate(lambda: super(RunOnGrpcThreadExecutor, self).submit(fn, *args, **kwargs), None)
-            return _ALREADY_COMPLETED_FUTURE
+        if (internals := _GRPC_INTERNALS) is None or len(args) != _SUBMIT_ARGUMENTS:
+            self._submit_to_pool(fn, *args, **kwargs)
+            return _DONE
         run, rpc_event, state, behaviour, _, decode, encode = args
-        receive = grpc_own.receive_message(state, rpc_event.call, decode)
+        receive = internals.receive_message(state, rpc_event.call, decode)
         message: Any = None
 
         def answer() -> None:
             # The client may have given up at the gate.
-            if grpc_own.is_rpc_active(state):
+            if internals.is_rpc_active(state):
                 fn(run, rpc_event, state, behaviour, lambda: message, decode, encode)
 
         def on_received(event: Any) -> Any:
             nonlocal message
             ended = receive(event)
             message, state.request = state.request, None
-            if message is not None:
-                self._run_through_gate(answer, message, rpc_event.call)
-            elif grpc_own.is_rpc_active(state):
+            if message is None:
                 # The client ended the call without a message. gRPC knows how to refuse that.
-                super(RunOnGrpcThreadExecutor, self).submit(fn, *args)
+                if internals.is_rpc_active(state):
+                    ThreadPoolExecutor.submit(self, fn, *args)
+            elif (gate := self.gate) is None:
+                answer()
+            else:
+                gate(answer, message, rpc_event.call.peer().decode())
             return ended
 
-        state.due.add(grpc_own.token)
-        rpc_event.call.start_server_batch((grpc_own.receive_message_operation(0),), on_received)
-        return _ALREADY_COMPLETED_FUTURE
+        state.due.add(internals.token)
+        rpc_event.call.start_server_batch((internals.receive_message_operation(0),), on_received)
+        return _DONE
 
-    def _run_through_gate(self, function: Callable[[], Any], request: Any, call: Any = None) -> None:
-        if (gate := self._request_gate) is None:
-            function()
+    def _submit_to_pool(self, *args: Any, **kwargs: Any) -> None:
+        def answer() -> None:
+            ThreadPoolExecutor.submit(self, *args, **kwargs)
+
+        if (gate := self.gate) is None:
+            answer()
         else:
-            gate(function, request, "" if call is None else call.peer().decode())
+            gate(answer, None, "")
 
 
 class ThreadPerCallExecutor(ThreadPoolExecutor):
-    """Runs each function on a new thread, which does not keep the process from ending.
-
-    It is a pool only because gRPC asks for one.
-    """
+    """Runs each function on a new daemon thread. It is a pool only because gRPC asks for one."""
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         """Start a thread for a function that handles its own errors."""
@@ -148,51 +134,40 @@ class ThreadPerCallExecutor(ThreadPoolExecutor):
         except RuntimeError as error:
             # An exception here would end the server.
             log.warning("a client gets no answer: %s", error)
-        return _ALREADY_COMPLETED_FUTURE
+        return _DONE
 
 
-class RpcHandlerFunction:
-    """Wraps an RPC handler with the attributes that tell gRPC on which threads to run it.
-
-    A bound method cannot have such attributes.
-    """
+class Handler:
+    """A function with the attributes that tell gRPC where to run it. A bound method cannot have them."""
 
     def __init__(self, function: Callable[..., Any], threads: ThreadPoolExecutor, *, pushes: bool = False) -> None:
-        """Wrap an RPC handler that is to run on the given thread pool.
-
-        With `pushes`, the handler gets a third argument, which sends a response.
-        """
+        """With `pushes`, the function gets a third argument, which sends a response."""
         self._function = function
         self.experimental_thread_pool = threads
         self.experimental_non_blocking = pushes
 
     def __call__(self, *arguments: Any) -> Any:
-        """Call the wrapped RPC handler."""
         return self._function(*arguments)
 
 
 def add_rpc_handlers(server: grpc.Server, service: str, handlers: dict[str, grpc.RpcMethodHandler[Any, Any]]) -> None:
-    """Register a service's RPC handlers with a gRPC server, as generated code does."""
+    """Register them in both ways, as generated code does."""
     server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, handlers),))
     server.add_registered_method_handlers(service, handlers)
 
 
 def make_safe_decoder(decode: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
-    """Wrap a request decoder so that it returns a placeholder instead of raising an error.
-
-    Otherwise gRPC would answer INTERNAL, and log a traceback for each such request.
-    """
+    """Keep a decoder from raising. gRPC would answer INTERNAL, and log a traceback for each such request."""
 
     def decode_or_flag(raw: bytes) -> Any:
         try:
             return decode(raw)
         except DecodeError:
-            return _UNDECODABLE_REQUEST_SENTINEL
+            return _UNDECODABLE
 
     return decode_or_flag
 
 
-def refuse_undecodable_request(request: Any, context: grpc.ServicerContext) -> None:
-    """End the call if its request could not be decoded."""
-    if request is _UNDECODABLE_REQUEST_SENTINEL:
+def refuse_undecodable(request: Any, context: grpc.ServicerContext) -> None:
+    if request is _UNDECODABLE:
         context.abort(grpc.StatusCode.INVALID_ARGUMENT, UNDECODABLE_REQUEST_DETAILS)

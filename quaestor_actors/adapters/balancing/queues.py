@@ -20,34 +20,35 @@ import grpc
 from quaestor_actors.adapters.balancing.methods import (
     NOT_KNOWN_DETAILS,
     UNDECODABLE_REQUEST_DETAILS,
-    refuse_undecodable_request,
+    refuse_undecodable,
 )
-from quaestor_actors.core.balancing.live_view import LiveView, get_service_key, is_service_known, list_usable_entries
+from quaestor_actors.core.balancing.live_view import (
+    LiveView,
+    ServiceKey,
+    get_service_key,
+    is_service_known,
+    list_usable,
+)
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.queue import MAX_WAITING_CALLS, Call, CallQueue, Outcome
-from quaestor_actors.core.balancing.traffic import ServiceKey, TrafficTracker
+from quaestor_actors.core.balancing.traffic import TrafficTracker
 from quaestor_actors.core.location import Location, QueueLength
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest, SlotResponse
 
 MAX_STREAMS = 2_000
-
 MAX_CALLS_PER_STREAM = 100_000
-"""The most calls of a stream, and the most responses that it may leave unread."""
-
+"""Also the most responses that it may leave unread."""
 CLIENT_SILENCE_S = 3.0
-"""The seconds without a message after which a client that has calls counts as hung, and loses them."""
-
+"""After so long without a message, a client that has calls counts as hung, and loses them."""
 IDLE_SILENCE_S = 60.0
 """The same for a client without calls, whose host may be gone."""
-
 GATHERING_S = 0.3
-"""The seconds for which a queue gives no slot after its clients have begun to come from another balancer.
+"""How long a queue gives no slot after its clients have begun to come from another balancer.
 
 Otherwise the first of them would get the slots that the others hold.
 """
-
 TICK_S = 0.1
 
 _OUTCOMES = {
@@ -79,7 +80,7 @@ class ServiceQueues:
         traffic: TrafficTracker,
         on_client: Callable[[], None],
     ) -> None:
-        """Create the empty queues. `on_client` is called on the thread of each new stream."""
+        """`on_client` is called on the thread of each new stream."""
         self._view = view
         self._traffic = traffic
         self._on_client = on_client
@@ -101,7 +102,7 @@ class ServiceQueues:
     def _serve(self, requests: Iterator[SlotRequest], context: grpc.ServicerContext) -> Iterator[SlotResponse]:
         if (first := next(requests, None)) is None:
             return
-        refuse_undecodable_request(first, context)
+        refuse_undecodable(first, context)
         stream = _Stream((first.scope, first.service_name))
         if (refusal := self._admit(stream, is_resumed=first.is_resumed)) is not None:
             context.abort(*refusal)
@@ -117,15 +118,11 @@ class ServiceQueues:
         context.set_details(message[1])
 
     def update_members(self, services: Iterable[ServiceKey]) -> None:
-        """Give the queues of these services their current members."""
         for service in services:
             if (queue := self._queues.get(build_resource_name(*service))) is not None:
-                entries = list_usable_entries(self._view(), scope=service[0], service_name=service[1])
-                locations, shares = [each.registration.location for each in entries], self._traffic.find_shares(service)
-                capacities = (self._traffic.estimate_load(each).request_capacity for each in locations)
-                members = {
-                    at.address: (most, shares.get(at, 1.0)) for at, most in zip(locations, capacities, strict=True)
-                }
+                locations = [each.registration.location for each in list_usable(self._view(), service)]
+                shares, estimate = self._traffic.find_shares(service), self._traffic.estimate_load
+                members = {each.address: (estimate(each).request_capacity, shares.get(each, 1.0)) for each in locations}
                 with self._lock:
                     added = queue.set_members(members)
                     for location in locations:
@@ -134,7 +131,6 @@ class ServiceQueues:
                     self._grant(service)
 
     def record_load(self, location: Location, report: LoadReport) -> None:
-        """Apply a member's own load report."""
         service = get_service_key(location)
         if (queue := self._queues.get(build_resource_name(*service))) is not None:
             with self._lock:
@@ -166,7 +162,6 @@ class ServiceQueues:
                 self._end(stream, (grpc.StatusCode.UNAVAILABLE, "the balancer is ending"))
 
     def measure(self) -> tuple[QueueLength, ...]:
-        """Return the length of each queue."""
         with self._lock:
             return tuple(
                 (name, len(queue.waiting), time.monotonic() - queue.waiting[0].began_at if queue.waiting else 0.0)
@@ -178,7 +173,7 @@ class ServiceQueues:
         if build_resource_name(scope, name) not in self._queues:
             reason = f"the service {name[:100]!r} has no queue; set `queue: true` in loadBalancerConfig.services"
             return grpc.StatusCode.FAILED_PRECONDITION, reason
-        if not is_service_known(view, stream.service) and not list_usable_entries(view, scope=scope, service_name=name):
+        if not is_service_known(view, stream.service) and not list_usable(view, stream.service):
             return grpc.StatusCode.UNAVAILABLE, NOT_KNOWN_DETAILS
         with self._lock:
             if is_resumed and all(each.service != stream.service for each in self._streams):
@@ -219,11 +214,8 @@ class ServiceQueues:
     def _enter(self, stream: _Stream, request: SlotRequest) -> None:
         queue, now = self._get_queue(stream.service), time.monotonic()
         began_at = now - request.waited_ms / 1000
-        call = Call(
-            began_at=began_at,
-            deadline=began_at + (request.timeout_ms / 1000 or math.inf),
-            avoided=frozenset(request.avoid),
-        )
+        deadline = began_at + (request.timeout_ms / 1000 or math.inf)
+        call = Call(began_at=began_at, deadline=deadline, avoided=frozenset(request.avoid))
         if request.runs_at:
             queue.hold(call, request.runs_at, now=now)
         elif not queue.enter(call, now=now):
@@ -245,7 +237,7 @@ class ServiceQueues:
             self._grant(stream.service)
 
     def _grant(self, service: ServiceKey) -> None:
-        _, drawn = self._traffic.pick_member_by_share_not_load(service, random.random)
+        _, drawn = self._traffic.draw_member(service, random.random)
         for call in self._get_queue(service).grant(now=time.monotonic(), drawn=drawn.address if drawn else None):
             stream, number = self._owners[call]
             stream.outbox.put(SlotResponse(call=number, address=call.address or ""))

@@ -1,7 +1,4 @@
-"""Answers the long-polling `PollService` RPC, whose clients choose among the locations themselves.
-
-A request is held until its service changes.
-"""
+"""Answers `PollService`, the long poll of the clients that choose among the locations themselves."""
 
 from __future__ import annotations
 
@@ -11,39 +8,34 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 from quaestor_actors.core.balancing.ejection import CallCounts
-from quaestor_actors.core.balancing.live_view import LiveView, is_service_known, list_usable_entries
-from quaestor_actors.core.balancing.traffic import ClientReport, ServiceKey, TrafficTracker
+from quaestor_actors.core.balancing.live_view import LiveView, ServiceKey, is_service_known, list_usable
+from quaestor_actors.core.balancing.traffic import ClientReport, TrafficTracker
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, PollServiceResponse
 
-LONG_POLL_TIMEOUT_S = 1.0
-QUIET_SERVICE_LONG_POLL_TIMEOUT_S = 3.0
-"""The maximum seconds that a long poll is held for a service whose clients need no current load figures.
+TIMEOUT_S = 1.0
+QUIET_TIMEOUT_S = 3.0
+"""For a service whose clients need no current loads.
 
-For other services the maximum is the shorter `LONG_POLL_TIMEOUT_S`. A longer wait saves requests, each of which costs
-a Python client as much as several calls. But it also delays the client's next report, which comes with its next poll.
+A longer wait saves requests, each of which costs a Python client as much as several calls. But it also delays the
+client's next report, which comes with its next poll.
 """
-
 RESPONSE_CACHE_S = 0.05
-"""The seconds for which a `PollService` response is cached and reused for other clients."""
 
-PollReplyCallback = Callable[[bytes | None], None]
-"""A function that takes the serialized response, or None if the service's locations are not known yet."""
+Reply = Callable[[bytes | None], None]
+"""Takes the encoded response, or None if the service's locations are not known yet."""
 
 
-class _CachedPollResponse(NamedTuple):
+class _Response(NamedTuple):
     version: str
-    encoded_message: bytes | None
-    long_poll_timeout_s: float
+    encoded: bytes | None
+    timeout_s: float
 
 
-class ServiceLongPollHandler:
-    """Holds `PollService` requests until their service changes or they time out.
-
-    Call all methods on the loop.
-    """
+class ServicePolls:
+    """Holds requests until their service changes or they time out. Call all methods on the loop."""
 
     def __init__(
         self,
@@ -55,113 +47,94 @@ class ServiceLongPollHandler:
         has_own_ranking: bool,
         queue_balancers: Sequence[str],
     ) -> None:
-        """Start without waiting requests.
-
-        `on_report` gets the report of calls that each request carries.
-        """
-        self._balancer_spec = spec
-        self._get_live_view = view
-        self._traffic_tracker = traffic
-        self._on_client_call_report = on_report
-        self._has_custom_ranking = has_own_ranking
+        self._spec, self._view, self._traffic, self._on_report = spec, view, traffic, on_report
+        self._has_own_ranking = has_own_ranking
         self._queue_balancers = queue_balancers
-        self._waiting_replies: dict[ServiceKey, dict[PollReplyCallback, tuple[str, asyncio.TimerHandle]]] = {}
-        """The reply callbacks of the waiting long polls, by service.
+        self._waiting: dict[ServiceKey, dict[Reply, tuple[str, asyncio.TimerHandle]]] = {}
+        """Each with the version that its client has."""
+        self._responses: dict[ServiceKey, _Response] = {}
+        self._changed: set[ServiceKey] = set()
 
-        Each has the version that its client has, and its timer.
-        """
-        self._cached_responses_by_service: dict[ServiceKey, _CachedPollResponse] = {}
-        self._services_to_recheck: set[ServiceKey] = set()
-
-    def handle_poll(self, request: PollServiceRequest, reply: PollReplyCallback) -> None:
-        """Pass on the call counts in a long poll, and reply when the service has changed or the poll times out."""
+    def poll(self, request: PollServiceRequest, reply: Reply) -> None:
         service = request.scope, request.service_name
         if request.client_id:
-            self._on_client_call_report(self._parse_client_report(request))
-        if (response := self._get_cached_response(service)).version != request.version:
-            reply(response.encoded_message)
+            self._on_report(self._parse_report(service, request))
+        if (response := self._get_response(service)).version != request.version:
+            reply(response.encoded)
             return
-        timer = asyncio.get_running_loop().call_later(response.long_poll_timeout_s, self._answer_poll, service, reply)
-        self._waiting_replies.setdefault(service, {})[reply] = request.version, timer
+        timer = asyncio.get_running_loop().call_later(response.timeout_s, self._answer, service, reply)
+        self._waiting.setdefault(service, {})[reply] = request.version, timer
 
-    def schedule_replies_for_changes(self, services: Iterable[ServiceKey]) -> None:
-        """Schedule replies to the long polls for services that may have changed.
-
-        The services are checked when the current event has been handled.
-        """
+    def refresh(self, services: Iterable[ServiceKey]) -> None:
+        """Check these services for changes, when the current event has been handled."""
         for service in services:
-            self._cached_responses_by_service.pop(service, None)
-            if service in self._waiting_replies:
-                if not self._services_to_recheck:
-                    asyncio.get_running_loop().call_soon(self._answer_changed_polls)
-                self._services_to_recheck.add(service)
+            self._responses.pop(service, None)
+            if service in self._waiting:
+                if not self._changed:
+                    asyncio.get_running_loop().call_soon(self._answer_changed)
+                self._changed.add(service)
 
     def release_all(self) -> None:
-        """Reply to all waiting long polls, so that none of them delays a stop."""
-        for service, replies in list(self._waiting_replies.items()):
+        """Answer all polls, so that none delays a stop."""
+        for service, replies in list(self._waiting.items()):
             for reply in list(replies):
-                self._answer_poll(service, reply)
+                self._answer(service, reply)
 
-    def _answer_changed_polls(self) -> None:
-        changed, self._services_to_recheck = self._services_to_recheck, set()
+    def _answer_changed(self) -> None:
+        changed, self._changed = self._changed, set()
         for service in changed:
-            for reply, (version, _) in list(self._waiting_replies.get(service, {}).items()):
-                if version != self._get_cached_response(service).version:
-                    self._answer_poll(service, reply)
+            for reply, (version, _) in list(self._waiting.get(service, {}).items()):
+                if version != self._get_response(service).version:
+                    self._answer(service, reply)
 
-    def _answer_poll(self, service: ServiceKey, reply: PollReplyCallback) -> None:
-        replies = self._waiting_replies[service]
+    def _answer(self, service: ServiceKey, reply: Reply) -> None:
+        replies = self._waiting[service]
         replies.pop(reply)[1].cancel()
         if not replies:
-            del self._waiting_replies[service]
-        reply(self._get_cached_response(service).encoded_message)
+            del self._waiting[service]
+        reply(self._get_response(service).encoded)
 
-    def _parse_client_report(self, request: PollServiceRequest) -> ClientReport:
-        service = request.scope, request.service_name
-        known = self._get_live_view().services.get(service, ()) if request.calls else ()
+    def _parse_report(self, service: ServiceKey, request: PollServiceRequest) -> ClientReport:
+        known = self._view().services.get(service, ()) if request.calls else ()
         locations = {(each.host_name, each.port): each for each in known}
-        calls: dict[Location, CallCounts] = {}
+        ended: dict[Location, CallCounts] = {}
         running: dict[Location, int] = {}
         for counts in request.calls:
             if (location := locations.get((counts.host_name, counts.port))) is not None:
-                calls[location], running[location] = CallCounts(counts.ended, counts.failed), counts.running
-        return ClientReport(request.client_id, service, calls, running)
+                ended[location], running[location] = CallCounts(counts.ended, counts.failed), counts.running
+        return ClientReport(request.client_id, service, ended, running)
 
-    def _get_cached_response(self, service: ServiceKey) -> _CachedPollResponse:
-        if (response := self._cached_responses_by_service.get(service)) is None:
-            response = self._cached_responses_by_service[service] = self._make_response(service)
-            asyncio.get_running_loop().call_later(
-                RESPONSE_CACHE_S, self._cached_responses_by_service.pop, service, None
-            )
+    def _get_response(self, service: ServiceKey) -> _Response:
+        if (response := self._responses.get(service)) is None:
+            response = self._responses[service] = self._build_response(service)
+            asyncio.get_running_loop().call_later(RESPONSE_CACHE_S, self._responses.pop, service, None)
         return response
 
-    def _make_response(self, service: ServiceKey) -> _CachedPollResponse:
-        spec, shares = (
-            self._balancer_spec.find_service(build_resource_name(*service)),
-            self._traffic_tracker.find_shares(service),
-        )
+    def _build_response(self, service: ServiceKey) -> _Response:
+        entries = list_usable(self._view(), service)
+        if not entries and not is_service_known(self._view(), service):
+            return _Response("unknown", None, TIMEOUT_S)
+        spec, shares = self._spec.find_service(build_resource_name(*service)), self._traffic.find_shares(service)
         message = PollServiceResponse(
             affinity_key=spec.affinity_key or "",
             same_host_first=spec.same_host_first,
-            has_own_ranking=self._has_custom_ranking,
+            has_own_ranking=self._has_own_ranking,
             has_queue=spec.has_queue,
         )
-        entries = list_usable_entries(self._get_live_view(), scope=service[0], service_name=service[1])
-        if not entries and not is_service_known(self._get_live_view(), service):
-            return _CachedPollResponse("unknown", None, LONG_POLL_TIMEOUT_S)
         # The balancers of other hosts do not know a member that only this host can reach.
         if spec.has_queue and not any(each.registration.is_local for each in entries):
             message.queue_balancers.extend(self._queue_balancers)
         locations = sorted((each.registration.location for each in entries), key=lambda at: (at.host_name, at.port))
-        loads = [self._traffic_tracker.estimate_load(location) for location in locations]
+        loads = [self._traffic.estimate_load(location) for location in locations]
         for location, load in zip(locations, loads, strict=True):
             message.members.add(
                 host_name=location.host_name,
                 port=location.port,
                 share=shares.get(location),
                 capacity=load.request_capacity,
-                reports_load=self._traffic_tracker.find_load_report(location) is not None,
+                reports_load=self._traffic.find_load_report(location) is not None,
             )
+        # The loads come afterwards, so their changes end no poll.
         message.version = blake2b(message.SerializeToString(deterministic=True), digest_size=8).hexdigest()
         for member, load in zip(message.members, loads, strict=True):
             if load.known_load_rate is not None:
@@ -172,8 +145,4 @@ class ServiceLongPollHandler:
                 member.started = load.started_requests
         has_loads = any(each.reports_load or each.HasField("load_rate") for each in message.members)
         is_quiet = not (has_loads or shares or spec.same_host_first or spec.request_capacity)
-        return _CachedPollResponse(
-            message.version,
-            message.SerializeToString(),
-            QUIET_SERVICE_LONG_POLL_TIMEOUT_S if is_quiet else LONG_POLL_TIMEOUT_S,
-        )
+        return _Response(message.version, message.SerializeToString(), QUIET_TIMEOUT_S if is_quiet else TIMEOUT_S)

@@ -13,8 +13,7 @@ from typing import Any, Protocol, assert_never
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.core import follower
-from quaestor_actors.core.registry import owner_record
-from quaestor_actors.core.registry.owner_record import LeaseOwner
+from quaestor_actors.core.registry.location_key import LeaseOwner, build_owner_key
 from quaestor_actors.core.store import (
     CompactedError,
     Delete,
@@ -181,7 +180,7 @@ class StoreRequestExecutor:
 
     async def _write_owner_record(self, store: Store, lease: int, owner: str) -> None:
         try:
-            await store.put(owner_record.build_owner_key(lease), owner, lease=lease)
+            await store.put(build_owner_key(lease), owner, lease=lease)
         except StoreDeniedError as error:
             # A user who may write only locations can still register them.
             self._log.warning("others cannot see which cluster registers the services of this host: %s", error)

@@ -29,7 +29,7 @@ class SavedLease:
     kept_incarnations: Annotated[Mapping[str, tuple[int, int]], Key("carried")] = field(default_factory=dict)
     """The incarnation numbers that this registry has given out for locations registered by other clusters.
 
-    They are saved so that a restart does not change them; see `core.registry.registrar_state.RegistrarState`.
+    They are saved so that a restart does not change them; see `core.registry.registrar.RegistrarState`.
     """
 
 

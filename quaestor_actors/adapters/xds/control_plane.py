@@ -26,12 +26,11 @@ from quaestor_actors.core.balancing.live_view import (
     LiveLocation,
     LiveView,
     is_service_known,
-    list_usable_entries,
-    select_locations_in_majority_tls_mode,
+    list_usable,
+    select_tls_majority,
 )
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.traffic import TrafficTracker
-from quaestor_actors.core.balancing.weights import MemberWeights
 from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, Location, Registration
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
 from quaestor_actors.core.xds.clients import XdsClient, XdsRejected
@@ -45,6 +44,7 @@ from quaestor_actors.core.xds.same_host import (
     update_cross_host_spillover_periods,
 )
 from quaestor_actors.core.xds.user_agents import detect_dialect
+from quaestor_actors.core.xds.weights import MemberWeights
 
 WEIGHT_UPDATE_INTERVAL_S = 2.0
 """The seconds between two updates of the members' weights while there are xDS clients.
@@ -242,7 +242,7 @@ class XdsControlPlane:
         changed = [
             (scope, name)
             for scope, name in self._changed_services
-            if is_service_known(view, (scope, name)) or list_usable_entries(view, scope=scope, service_name=name)
+            if is_service_known(view, (scope, name)) or list_usable(view, (scope, name))
         ]
         self._changed_services.clear()
         self._push_services_that_differ([self._build_service(*key) for key in changed])
@@ -286,9 +286,7 @@ class XdsControlPlane:
         before = self._services.services_by_name.get(name) or XdsService(
             spec=self._balancer_spec.find_service(name), is_awaiting_addresses=True
         )
-        entries = select_locations_in_majority_tls_mode(
-            list_usable_entries(self._get_balancer_view(), scope=scope, service_name=service_name)
-        )
+        entries = select_tls_majority(list_usable(self._get_balancer_view(), (scope, service_name)))
         if not entries:
             # The rest stays, because Envoy would rebuild its cluster.
             return replace(
@@ -402,7 +400,7 @@ class XdsControlPlane:
         self._request_fresh_loads()
         now = self._loop.time()
         for locations in self._get_balancer_view().services.values():
-            self._member_weights.adjust_weights_to_speeds(locations, now=now)
+            self._member_weights.adjust(locations, now=now)
         self.refresh_services(
             {
                 (location.scope, location.service_name)
@@ -415,7 +413,7 @@ class XdsControlPlane:
 
 
 def _sends_orca_load_reports(entry: LiveLocation) -> bool:
-    candidate = entry.ranking_candidate or entry.fallback_candidate_while_busy
+    candidate = entry.candidate or entry.busy_candidate
     return candidate is not None and candidate.report.reports_orca
 
 

@@ -1,10 +1,19 @@
-"""Defines and parses `LoadReport`, a server's answer to the `ReportLoad` call of `LoadReporting`."""
+"""The load that a server reports: its requests, its capacity, and the CPU and memory usage of its machine.
+
+A `LoadReport` comes by `ReportLoad` or `WatchLoad`. A server without these may send an `OrcaLoad`, in gRPC's format.
+"""
 
 from __future__ import annotations
 
 import math
+from typing import NamedTuple
 
 from quaestor_actors.util.data_classes import dataclass
+
+ORCA_SMOOTHING = 0.3
+"""The newest report's part in the moving averages. Weights that followed each report would swing."""
+MAX_ORCA_VALUE = 1e9
+"""Caps the numbers of a report, so that no sum overflows."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -16,35 +25,28 @@ class LoadReport:
     """
 
     timestamp_ticks: int = 0
-    """The time at which the report's content last changed, in .NET ticks, or 0 for never.
-
-    A tick is 100 ns, counted from 0001-01-01.
-    """
+    """When the content last changed, in .NET ticks (100 ns, counted from 0001-01-01), or 0 for never."""
     known_load_rate: float | None = None
-    """The load that the worker has computed itself, or None if the balancer must compute it.
-
-    If given, it is used instead of the other statistics.
-    """
+    """The load as the server has computed it, which then counts instead of its requests. 0 is idle, 1 is full."""
     request_capacity: int
-    """The number of requests that the worker can serve at the same time, or 0 if it accepts none."""
+    """How many requests the server can serve at once, or 0 if it accepts none."""
     current_requests: int
     server_utilization: float = 0.0
-    """The CPU utilisation of the worker's machine, 0..1."""
+    """The CPU usage of the server's machine, as a fraction from 0 to 1: 0.9 means 90 % CPU."""
     server_memory_usage_percent: float | None = None
-    """The memory usage of the worker's machine in per cent, or None if it is unknown."""
+    """The memory usage of the server's machine, from 0 to 100, or None if it is unknown."""
     started_requests: int | None = None
-    """The number of requests that the worker has begun since its start, or None if it does not count."""
+    """The requests that the server has begun since its start, or None if it does not count."""
     reports_orca: bool = False
-    """Whether the worker sends its load to gRPC's own clients with each response (ORCA)."""
+    """Whether the server sends its load to gRPC's own clients with each response (ORCA)."""
     failed_requests: int | None = None
-    """The number of requests that have failed since the worker's start, or None if it does not count."""
+    """The requests that have failed since the server's start, or None if it does not count."""
     answered_requests: int = 0
-    """The number of requests that the server has completed successfully."""
+    """The requests that the server has completed successfully."""
     busy_s: float | None = None
     """The seconds that the server has worked on all requests since its start, or None if it does not measure them."""
 
     def __post_init__(self) -> None:
-        """Check the numbers."""
         if self.request_capacity < 0:
             raise ValueError(f"request_capacity must not be negative, got {self.request_capacity}")
         if self.current_requests < 0:
@@ -72,11 +74,9 @@ def parse_load_report(  # noqa: PLR0913 - the fields of the message
     answered_requests: int = 0,
     busy_s: float | None = None,
 ) -> LoadReport:
-    """Build a load report from a worker's `ReportLoad` answer, correcting numbers that are out of range.
+    """Build a report from a server's answer, and clamp each number to its range.
 
-    On the wire, a negative or non-finite rate means "compute it", and a negative or non-finite memory usage "unknown".
-    Negative counts become 0, so a worker with a negative capacity takes no requests. The utilisation is clamped to its
-    range.
+    On the wire, a negative or non-finite rate means "compute it", and such a memory usage "unknown".
     """
     rate_is_known = math.isfinite(known_load_rate) and known_load_rate >= 0.0
     memory_is_known = math.isfinite(server_memory_usage_percent) and server_memory_usage_percent >= 0.0
@@ -93,3 +93,33 @@ def parse_load_report(  # noqa: PLR0913 - the fields of the message
         answered_requests=max(answered_requests, 0),
         busy_s=busy_s if busy_s is not None and 0.0 <= busy_s < math.inf else None,
     )
+
+
+class OrcaLoad(NamedTuple):
+    utilization: float
+    """In the last report: 0 is idle, 1 is full."""
+    mean_utilization: float
+    mean_calls_per_s: float
+
+    def merge(self, newest: OrcaLoad) -> OrcaLoad:
+        return OrcaLoad(
+            newest.utilization,
+            self.mean_utilization + ORCA_SMOOTHING * (newest.mean_utilization - self.mean_utilization),
+            self.mean_calls_per_s + ORCA_SMOOTHING * (newest.mean_calls_per_s - self.mean_calls_per_s),
+        )
+
+
+def parse_orca_load(
+    *, application_utilization: float, cpu_utilization: float, calls_per_s: float, errors_per_s: float = 0.0
+) -> OrcaLoad:
+    """Build a load from the numbers of an ORCA report, replacing invalid numbers with 0.
+
+    As in gRPC, the application's own utilisation takes precedence over that of the CPU, and the error rate is added to
+    it (gRFC A58). A server that fails at once would otherwise look fast and idle.
+    """
+    application, cpu, calls, errors = (
+        min(number, MAX_ORCA_VALUE) if number > 0 else 0.0
+        for number in (application_utilization, cpu_utilization, calls_per_s, errors_per_s)
+    )
+    utilization = (application or cpu) + (min(errors / calls, 1.0) if calls else 0.0)
+    return OrcaLoad(utilization, utilization, calls)

@@ -1,9 +1,9 @@
-"""Schedules the calls with which the balancer watches or polls the load of each serving location.
+"""Decides when and how often the balancer learns the load of each serving location.
 
-The balancer first tries to watch each location (`WatchLoad`). A watched location reports its load by itself. The
-balancer asks it (`ReportLoad`) only after a long silence, or when it does not report a client that was sent to it. It
-polls a location that cannot be watched: often while clients ask for the best locations, rarely at other times. The
-number of calls per second is limited, however many locations there are.
+The balancer first tries to watch a location (`WatchLoad`), which then reports its load by itself. It is polled
+(`ReportLoad`) only after a long silence, or when it does not report a client that was sent to it. A location that
+cannot be watched is polled often while the balancer is *busy*, that is, while clients ask for the best locations, and
+rarely while it is *idle*. The calls per second are limited, however many locations there are.
 
 Locations wait in queues. All locations of a queue wait equally long, so its first one is always due first, and every
 event costs the same with four locations as with a thousand. Queues with a due location take turns.
@@ -22,142 +22,90 @@ from typing import Generic, TypeVar
 from quaestor_actors.util.data_classes import dataclass
 
 CLIENT_DEMAND_WINDOW_S = 3.0
-"""The seconds after a client's last request during which loads are kept fresh."""
-
+"""How long the balancer is busy after a client's request."""
 MAX_BUSY_POLLS_PER_S = 500
+"""For all locations together. It also applies while a first watch or an immediate poll waits."""
 MAX_IDLE_POLLS_PER_S = 200
-"""The maximum load calls per second to all locations together, while no client asks for locations.
-
-If there are too many locations for this rate, each is polled less often. While a first watch or an immediate poll is
-waiting, `MAX_BUSY_POLLS_PER_S` applies instead.
-"""
-
-MAX_COMPENSATED_TIMER_DELAY_S = 0.02
-"""The maximum lateness of a timer, in seconds, that is compensated by making extra load calls.
-
-Timers fire late by a millisecond or more, which would otherwise lower the rate of calls.
-"""
-
+MAX_CATCH_UP_S = 0.02
+"""Timers fire late by a millisecond or more, which would lower the rate. Extra calls make up for at most this."""
 BUSY_POLL_INTERVAL_S = 0.1
 IDLE_POLL_INTERVAL_S = 2.0
-"""The seconds between two load polls of an unwatchable location, while no client asks for locations."""
 
 BUSY_SILENCE_TIMEOUT_S = 1.0
-"""The seconds without a load report after which a watched location is polled, while clients ask.
-
-Such a location may hang.
-"""
-
+"""A watched location that is silent for so long is polled, because it may hang."""
 IDLE_SILENCE_TIMEOUT_S = 2.0
-"""The seconds without a load report after which a watched location is polled, while no client asks."""
+BUSY_SILENCE_POLLS_PER_S = 10
+IDLE_SILENCE_POLLS_PER_S = 5
+"""Idle locations are silent, and polling a thousand of them every second would take a whole CPU.
 
-MAX_SILENT_LOCATION_POLLS_BUSY_PER_S = 10
-MAX_SILENT_LOCATION_POLLS_IDLE_PER_S = 5
-"""The maximum polls per second of watched locations that send no reports, while no client asks.
-
-Idle locations are silent, and polling a thousand of them every second would take a whole CPU. Their repeated reports
-(every 30 s, see `load_reporting.proto`) show that they are alive, too.
+Their repeated reports (every 30 s, see `load_reporting.proto`) show that they are alive, too.
 """
-
 MAX_POLLS_PER_BATCH = 10
-"""The maximum number of silent locations that are polled at the same moment, while no client asks.
-
-After any call, gRPC's idle threads wake about 40 times in the next seconds. Calls at the same moment share that cost.
-"""
+"""After any call, gRPC's idle threads wake about 40 times. An idle balancer's polls after silence share that cost."""
 
 FIRST_REPORT_TIMEOUT_S = 1.0
-"""The seconds after which a location is polled if it neither refuses the watch nor sends a report."""
-
+"""Then a location is polled if it has neither refused the watch nor sent a report."""
 CLIENT_ARRIVAL_S = 0.1
-"""The seconds within which a client usually reaches the location that it was sent to."""
-
-SUSPECTED_HANG_POLLS_PER_S = 10
-"""The maximum polls per second of watched locations that send no report after a hand-out.
-
-There are few such locations: those that hang, and those whose client never came.
-"""
-
-HUNG_LOCATION_POLL_DELAY_S = 0.02
-"""The seconds before a hung location is polled again.
-
-The delay is short, so that a location that recovers is offered again at once.
-"""
-
+"""Within this time, a client usually reaches the location that it was sent to."""
+HAND_OUT_POLLS_PER_S = 10
+"""Few watched locations are silent after a hand-out: those that hang, and those whose client never came."""
+HUNG_POLL_DELAY_S = 0.02
+"""Short, so that a location that recovers is offered again at once."""
 WATCH_RETRY_DELAYS_S = (0.1, 1.0, 5.0)
-"""The delays before the first, the second and every further new attempt to watch a location."""
+"""Before the first, the second and every further new attempt."""
+CROWDED_RETRY_DELAY_S = 60.0
 
-WATCHER_LIMIT_RETRY_DELAY_S = 60.0
-"""The delay before another attempt to watch a location that has too many watchers."""
+DEFAULT_REPORT_INTERVAL_MS = 200
+"""Between a watched location's reports, while none of its service is handed out. It delays an ejection by as much."""
+CLIENT_PRESENCE_S = 2.0
+"""How long more hand-outs are expected after one. Each change of the interval takes a new `WatchLoad` call."""
 
 Key = TypeVar("Key", bound=Hashable)
 
 
 class WatchEndReason(StrEnum):
-    """The reason why a `WatchLoad` stream has ended."""
-
     UNKNOWN = "unknown"
-    """The server does not implement `WatchLoad`.
-
-    An example is a worker of quaestor-mini-cluster, the C# program that this project derives from.
-    """
+    """The server does not implement `WatchLoad`, like those of the C# original."""
     CROWDED = "crowded"
     """The server has too many watchers."""
     UNMONITORED = "unmonitored"
     """The server does not report the load of this service."""
     BROKEN = "broken"
-    """The watch ended for a reason that none of the other values covers."""
 
 
 class LoadPollResult(StrEnum):
-    """The result of a `ReportLoad` call."""
-
     REPORT = "report"
     REFUSAL = "refusal"
-    """The server does not report its load."""
     TIMEOUT = "timeout"
-    """The location did not answer in time."""
     UNREACHABLE = "unreachable"
-    """There is no connection, or no server at its other end."""
 
 
-_POLL_RESULTS_WITHOUT_LOAD_REPORT = frozenset({LoadPollResult.REFUSAL, LoadPollResult.UNREACHABLE})
-
-
-# Effects
+_FAILED_RESULTS = frozenset({LoadPollResult.REFUSAL, LoadPollResult.UNREACHABLE})
 
 
 @dataclass(frozen=True, slots=True)
 class WatchLoad(Generic[Key]):
-    """The effect that starts a `WatchLoad` stream to a location."""
-
     key: Key
 
 
 @dataclass(frozen=True, slots=True)
 class PollLoad(Generic[Key]):
-    """The effect that polls a location's load with `ReportLoad`."""
-
     key: Key
 
 
 @dataclass(frozen=True, slots=True)
 class MarkLoadUnknown(Generic[Key]):
-    """Report that the load of the location is unknown, and why."""
+    """With either flag, the location is known to be alive."""
 
     key: Key
     reason: str
     is_busy: bool = False
-    """Whether the location is alive, but too busy to report its load."""
     reports_no_load: bool = False
-    """Whether the location is alive, but does not report its load."""
 
 
 @dataclass(frozen=True, slots=True)
 class SetWakeUpTimer:
-    """The effect that sets the timer at which the owner calls `LoadSchedule.on_wake_up`.
-
-    It replaces any earlier `SetWakeUpTimer`.
-    """
+    """Call `on_wake_up` then, instead of at any time that was set before."""
 
     fires_at: float
 
@@ -165,325 +113,244 @@ class SetWakeUpTimer:
 Effect = WatchLoad[Key] | PollLoad[Key] | MarkLoadUnknown[Key] | SetWakeUpTimer
 
 
-@dataclass(slots=True, eq=False)
-class _LoadCallQueue(Generic[Key]):
-    """A rate-limited FIFO queue of locations that wait for a `WatchLoad` or `ReportLoad` call."""
-
-    wait_with_clients_s: float
-    wait_without_clients_s: float
-    """How long a location waits while no client asks."""
-    call_interval_with_clients_s: float = 0.0
-    call_interval_without_clients_s: float = 0.0
-    """The queue's own limit while no client asks."""
-    is_for_watching: bool = False
-    """Whether the locations wait for `WatchLoad`, not for `ReportLoad`."""
-    enqueued_at: OrderedDict[Key, float] = field(default_factory=OrderedDict)
-    last_call_at: float = -math.inf
-    next_call_without_clients_at: float = -math.inf
-
-
-class _LoadWatchState(StrEnum):
-    """Whether a location is watched."""
-
-    UNWATCHED = "unwatched"
-    OPENING = "opening"
-    """`WatchLoad` was called, and the location has not answered yet."""
-    WATCHED = "watched"
-    UNMONITORED = "unmonitored"
-    """The location is neither watched nor polled, because its server does not report its load."""
-
-
-@dataclass(slots=True)
-class _ScheduledLocation(Generic[Key]):
-    """The state of watching and polling one location's load.
-
-    The location waits in at most one queue for `ReportLoad` and in one for `WatchLoad`.
-    """
-
-    state: _LoadWatchState = _LoadWatchState.UNWATCHED
-    queue_for_next_poll: _LoadCallQueue[Key] | None = None
-    queue_for_next_watch: _LoadCallQueue[Key] | None = None
-    poll_started_at: float | None = None
-    """The time at which the pending `ReportLoad` call began, or None if there is none."""
-    last_report_at: float = 0.0
-    """When the watch last delivered a report."""
-    watch_started_at: float = 0.0
-    """When `WatchLoad` was last called."""
-    watch_retry_count: int = 0
-
-
 class LoadSchedule(Generic[Key]):
-    """The scheduler of the `WatchLoad` and `ReportLoad` calls to all serving locations.
+    """The owner performs the effects in their order, and reports the results. Those of unknown locations are ignored.
 
-    The owner performs the effects in their order and reports the results.
-
-    Times are seconds of the caller's monotonic clock. Results for a location that was not started, or was stopped, have
-    no effect. The state changes in place, because copying a thousand locations at each event would cost too much.
+    Times are monotonic seconds. The state changes in place: copying a thousand locations at each event costs too much.
     """
 
     def __init__(self) -> None:
-        """Create an empty schedule, with no locations and no recent client requests."""
-        self._locations: dict[Key, _ScheduledLocation[Key]] = {}
-        self._first_watch_attempt_queue = _LoadCallQueue[Key](0.0, 0.0, is_for_watching=True)
-        self._first_report_queue = _LoadCallQueue[Key](FIRST_REPORT_TIMEOUT_S, FIRST_REPORT_TIMEOUT_S)
-        self._immediate_poll_queue = _LoadCallQueue[Key](0.0, 0.0)
-        self._periodic_poll_queue = _LoadCallQueue[Key](BUSY_POLL_INTERVAL_S, IDLE_POLL_INTERVAL_S)
-        self._poll_after_silence_queue = _LoadCallQueue[Key](
-            BUSY_SILENCE_TIMEOUT_S,
-            IDLE_SILENCE_TIMEOUT_S,
-            call_interval_with_clients_s=1 / MAX_SILENT_LOCATION_POLLS_BUSY_PER_S,
-            call_interval_without_clients_s=1 / MAX_SILENT_LOCATION_POLLS_IDLE_PER_S,
+        self._locations: dict[Key, _Location[Key]] = {}
+        self._new = _Queue[Key](0.0, 0.0, is_for_watch=True)
+        self._urgent = _Queue[Key](0.0, 0.0)
+        self._opening = _Queue[Key](FIRST_REPORT_TIMEOUT_S, FIRST_REPORT_TIMEOUT_S)
+        self._polled = _Queue[Key](BUSY_POLL_INTERVAL_S, IDLE_POLL_INTERVAL_S)
+        self._hung = _Queue[Key](HUNG_POLL_DELAY_S, HUNG_POLL_DELAY_S)
+        self._crowded = _Queue[Key](CROWDED_RETRY_DELAY_S, CROWDED_RETRY_DELAY_S, is_for_watch=True)
+        self._handed_out = _Queue[Key](
+            CLIENT_ARRIVAL_S, CLIENT_ARRIVAL_S, 1 / HAND_OUT_POLLS_PER_S, 1 / HAND_OUT_POLLS_PER_S
         )
-        self._poll_after_hand_out_queue = _LoadCallQueue[Key](
-            CLIENT_ARRIVAL_S,
-            CLIENT_ARRIVAL_S,
-            call_interval_with_clients_s=1 / SUSPECTED_HANG_POLLS_PER_S,
-            call_interval_without_clients_s=1 / SUSPECTED_HANG_POLLS_PER_S,
+        self._silent = _Queue[Key](
+            BUSY_SILENCE_TIMEOUT_S, IDLE_SILENCE_TIMEOUT_S, 1 / BUSY_SILENCE_POLLS_PER_S, 1 / IDLE_SILENCE_POLLS_PER_S
         )
-        self._hung_location_poll_queue = _LoadCallQueue[Key](HUNG_LOCATION_POLL_DELAY_S, HUNG_LOCATION_POLL_DELAY_S)
-        self._watch_retry_queues = tuple(
-            _LoadCallQueue[Key](delay_s, delay_s, is_for_watching=True) for delay_s in WATCH_RETRY_DELAYS_S
-        )
-        self._too_many_watchers_retry_queue = _LoadCallQueue[Key](
-            WATCHER_LIMIT_RETRY_DELAY_S, WATCHER_LIMIT_RETRY_DELAY_S, is_for_watching=True
-        )
-        watched = (self._poll_after_hand_out_queue, self._poll_after_silence_queue)
-        unwatched = (
-            self._first_watch_attempt_queue,
-            self._immediate_poll_queue,
-            self._first_report_queue,
-            self._periodic_poll_queue,
-            self._hung_location_poll_queue,
-            self._too_many_watchers_retry_queue,
-        )
-        # The queue that was served longest ago comes first.
-        self._queues = [*unwatched, *watched, *self._watch_retry_queues]
-        self._client_demand_ends_at = -math.inf
-        self._last_call_at = -math.inf
+        self._retries = [_Queue[Key](delay_s, delay_s, is_for_watch=True) for delay_s in WATCH_RETRY_DELAYS_S]
+        unwatched = self._new, self._urgent, self._opening, self._polled, self._hung, self._crowded
+        self._queues = [*unwatched, self._handed_out, self._silent, *self._retries]
+        """The one that was served longest ago comes first."""
+        self._busy_until = -math.inf
+        self._called_at = -math.inf
         self._wake_at: float | None = None
 
     def start(self, key: Key, *, is_watchable: bool = True, now: float) -> list[Effect[Key]]:
-        """Start monitoring a location that has begun to serve; its earlier state is dropped."""
-        self.stop_monitoring(key)
-        location = self._locations[key] = _ScheduledLocation[Key]()
+        self.stop(key)
+        location = self._locations[key] = _Location(key)
         if is_watchable:
-            self._enqueue_watch(key, location, self._first_watch_attempt_queue, now=now)
+            location.await_watch(self._new, now)
         else:
-            self._enqueue_poll(key, location, self._immediate_poll_queue, now=now)
-        return self._build_effects_for_due_load_calls(now)
+            location.await_poll(self._urgent, now)
+        return self._make_due_calls(now)
 
-    def stop_monitoring(self, key: Key) -> None:
-        """Stop monitoring a location. The caller cancels its open calls."""
-        location = self._locations.pop(key, None)
-        if location is not None:
-            _remove_from_queue(key, location.queue_for_next_poll)
-            _remove_from_queue(key, location.queue_for_next_watch)
+    def stop(self, key: Key) -> None:
+        """Forget a location. The owner cancels its open calls."""
+        if (location := self._locations.pop(key, None)) is not None:
+            location.leave(location.poll_queue)
+            location.leave(location.watch_queue)
 
     def record_demand(self, *, now: float) -> list[Effect[Key]]:
-        """Record that a client has asked for the best locations, so their loads must be fresh from now on."""
-        was_busy = now < self._client_demand_ends_at
-        self._client_demand_ends_at = now + CLIENT_DEMAND_WINDOW_S
-        return [] if was_busy else self._build_effects_for_due_load_calls(now)
+        was_busy = now < self._busy_until
+        self._busy_until = now + CLIENT_DEMAND_WINDOW_S
+        return [] if was_busy else self._make_due_calls(now)
 
     def on_wake_up(self, *, now: float) -> list[Effect[Key]]:
-        """Handle the timer of the last `SetWakeUpTimer`, and return the load calls that are due."""
         planned, self._wake_at = self._wake_at, None
-        return self._build_effects_for_due_load_calls(
-            now, late_s=0.0 if planned is None else min(now - planned, MAX_COMPENSATED_TIMER_DELAY_S)
-        )
+        return self._make_due_calls(now, late_s=0.0 if planned is None else min(now - planned, MAX_CATCH_UP_S))
 
     def on_load_reported(self, key: Key, *, now: float) -> None:
-        """Record that a watched location has sent a load report.
-
-        No call becomes due earlier, so there are no effects.
-        """
-        location = self._locations.get(key)
-        if location is None:
+        """Record the report of a watch. No call becomes due earlier, so there are no effects."""
+        if (location := self._locations.get(key)) is None:
             return
-        location.state = _LoadWatchState.WATCHED
-        location.last_report_at = now
-        if location.poll_started_at is None:
-            self._enqueue_poll(key, location, self._poll_after_silence_queue, now=now)
+        location.state = _State.WATCHED
+        location.reported_at = now
+        if location.polling_since is None:
+            location.await_poll(self._silent, now)
 
     def expect_report(self, key: Key, *, now: float) -> list[Effect[Key]]:
         """Poll a watched location unless it reports soon, because it has not reported a client that was sent to it."""
         location = self._locations.get(key)
-        if location is None or location.queue_for_next_poll is not self._poll_after_silence_queue:
+        if location is None or location.poll_queue is not self._silent:
             return []
-        self._enqueue_poll(key, location, self._poll_after_hand_out_queue, now=now)
-        return self._build_effects_for_due_load_calls(now)
+        location.await_poll(self._handed_out, now)
+        return self._make_due_calls(now)
 
     def on_watch_ended(self, key: Key, end: WatchEndReason, *, reason: str, now: float) -> list[Effect[Key]]:
-        """Handle a watch that has ended or could not begin; `reason` is for users."""
-        location = self._locations.get(key)
-        if location is None:
+        """Handle a watch that has ended or could not begin."""
+        if (location := self._locations.get(key)) is None:
             return []
-        location.state = _LoadWatchState.UNWATCHED
-        effects = list[Effect[Key]]()
-        match end:
-            case WatchEndReason.UNKNOWN:
-                self._poll_soon(key, location, now=now)
-            case WatchEndReason.CROWDED:
-                self._enqueue_watch(key, location, self._too_many_watchers_retry_queue, now=now)
-                self._poll_soon(key, location, now=now)
-            case WatchEndReason.BROKEN:
-                self._schedule_watch_retry(key, location, now=now)
-                self._poll_soon(key, location, now=now)
-            case WatchEndReason.UNMONITORED:
-                location.state = _LoadWatchState.UNMONITORED
-                self._schedule_watch_retry(key, location, now=now)
-                self._enqueue_poll(key, location, None, now=now)
-                effects.append(MarkLoadUnknown(key, reason, reports_no_load=True))
-        return effects + self._build_effects_for_due_load_calls(now)
+        if end is WatchEndReason.CROWDED:
+            location.await_watch(self._crowded, now)
+        elif end is not WatchEndReason.UNKNOWN:
+            self._retry_watch(location, now)
+        if end is WatchEndReason.UNMONITORED:
+            location.state = _State.UNMONITORED
+            location.await_poll(None, now)
+            return [MarkLoadUnknown(key, reason, reports_no_load=True), *self._make_due_calls(now)]
+        location.state = _State.UNWATCHED
+        if location.polling_since is None:
+            location.await_poll(self._urgent, now)
+        return self._make_due_calls(now)
 
     def on_poll_ended(
-        self, key: Key, answer: LoadPollResult, *, reason: str = "", is_busy: bool = False, now: float
+        self, key: Key, result: LoadPollResult, *, reason: str = "", is_busy: bool = False, now: float
     ) -> list[Effect[Key]]:
-        """Handle the result of a `ReportLoad` call.
-
-        Args:
-            key: The location.
-            answer: The result.
-            reason: Why it failed, for users.
-            is_busy: It failed only because the location is too busy.
-            now: The time.
-        """
+        """`is_busy` means that the poll has failed only because the location is too busy."""
         location = self._locations.get(key)
-        if location is None or location.poll_started_at is None:
+        if location is None or location.polling_since is None:
             return []
         effects = list[Effect[Key]]()
-        is_silent = answer is LoadPollResult.TIMEOUT and not self._has_watch_reported_since_poll(
-            location, location.poll_started_at
-        )
-        if is_silent or (answer in _POLL_RESULTS_WITHOUT_LOAD_REPORT and location.state is not _LoadWatchState.WATCHED):
-            is_refusal = answer is LoadPollResult.REFUSAL and not is_busy
-            effects.append(MarkLoadUnknown(key, reason, is_busy=is_busy, reports_no_load=is_refusal))
-        location.poll_started_at = None
-        self._enqueue_poll(key, location, self._choose_next_queue(location, is_silent=is_silent), now=now)
-        return effects + self._build_effects_for_due_load_calls(now)
+        is_watched = location.state is _State.WATCHED
+        # A location that has reported meanwhile is alive. Its other requests may only have delayed the answer.
+        has_reported = is_watched and location.reported_at >= location.polling_since
+        is_hung = result is LoadPollResult.TIMEOUT and not has_reported
+        if is_hung or (result in _FAILED_RESULTS and not is_watched):
+            reports_no_load = result is LoadPollResult.REFUSAL and not is_busy
+            effects.append(MarkLoadUnknown(key, reason, is_busy=is_busy, reports_no_load=reports_no_load))
+        location.polling_since = None
+        if location.state is _State.UNMONITORED:
+            location.await_poll(None, now)
+        elif is_hung:
+            location.await_poll(self._hung, now)
+        else:
+            location.await_poll(self._silent if is_watched else self._polled, now)
+        return effects + self._make_due_calls(now)
 
-    @staticmethod
-    def _has_watch_reported_since_poll(location: _ScheduledLocation[Key], poll_started_at: float) -> bool:
-        """Return whether a location's `WatchLoad` stream has delivered a report since a poll began.
+    def _retry_watch(self, location: _Location[Key], now: float) -> None:
+        if now - location.watched_at > WATCH_RETRY_DELAYS_S[-1]:
+            location.retries = 0
+        location.await_watch(self._retries[min(location.retries, len(self._retries) - 1)], now)
+        location.retries += 1
 
-        If so, the location is alive even if the poll times out: its other requests may only have delayed the answer.
-        """
-        return location.state is _LoadWatchState.WATCHED and location.last_report_at >= poll_started_at
-
-    def _choose_next_queue(self, location: _ScheduledLocation[Key], *, is_silent: bool) -> _LoadCallQueue[Key] | None:
-        if location.state is _LoadWatchState.UNMONITORED:
-            return None
-        if is_silent:
-            return self._hung_location_poll_queue
-        return (
-            self._poll_after_silence_queue if location.state is _LoadWatchState.WATCHED else self._periodic_poll_queue
-        )
-
-    def _poll_soon(self, key: Key, location: _ScheduledLocation[Key], *, now: float) -> None:
-        if location.poll_started_at is None:
-            self._enqueue_poll(key, location, self._immediate_poll_queue, now=now)
-
-    def _schedule_watch_retry(self, key: Key, location: _ScheduledLocation[Key], *, now: float) -> None:
-        """Schedule another attempt to watch the location. The delay grows with each failure in short succession."""
-        if now - location.watch_started_at > WATCH_RETRY_DELAYS_S[-1]:
-            location.watch_retry_count = 0
-        delay_index = min(location.watch_retry_count, len(self._watch_retry_queues) - 1)
-        location.watch_retry_count += 1
-        self._enqueue_watch(key, location, self._watch_retry_queues[delay_index], now=now)
-
-    def _enqueue_poll(
-        self, key: Key, location: _ScheduledLocation[Key], queue: _LoadCallQueue[Key] | None, *, now: float
-    ) -> None:
-        if queue is location.queue_for_next_poll and queue is not None:
-            queue.enqueued_at[key] = now
-            queue.enqueued_at.move_to_end(key)
-            return
-        _remove_from_queue(key, location.queue_for_next_poll)
-        location.queue_for_next_poll = queue
-        if queue is not None:
-            queue.enqueued_at[key] = now
-
-    def _enqueue_watch(
-        self, key: Key, location: _ScheduledLocation[Key], queue: _LoadCallQueue[Key], *, now: float
-    ) -> None:
-        _remove_from_queue(key, location.queue_for_next_watch)
-        location.queue_for_next_watch = queue
-        queue.enqueued_at[key] = now
-
-    def _build_effects_for_due_load_calls(self, now: float, *, late_s: float = 0.0) -> list[Effect[Key]]:
-        """Return the load calls that are due and within the rate limits, and a wake-up for the next one.
-
-        Args:
-            now: The time.
-            late_s: The seconds by which the timer has fired late. Calls that were possible within that time are made as
-                well.
-        """
+    def _make_due_calls(self, now: float, *, late_s: float = 0.0) -> list[Effect[Key]]:
+        """Return the calls that the limits allow, also for the last `late_s`, and a wake-up for the next one."""
         effects = list[Effect[Key]]()
-        is_busy = now < self._client_demand_ends_at
-        is_urgent = (
-            is_busy or bool(self._first_watch_attempt_queue.enqueued_at) or bool(self._immediate_poll_queue.enqueued_at)
-        )
+        is_busy = now < self._busy_until
+        is_urgent = is_busy or self._new.waiting or self._urgent.waiting
         gap_s = 1 / (MAX_BUSY_POLLS_PER_S if is_urgent else MAX_IDLE_POLLS_PER_S)
         at = now - late_s
-        while (at := max(at, self._last_call_at + gap_s)) <= now:
-            queue = next(
-                (each for each in self._queues if (due := _compute_due_time(each, is_busy)) is not None and due <= now),
-                None,
-            )
-            if queue is None:
+        while (at := max(at, self._called_at + gap_s)) <= now:
+            if (queue := next((each for each in self._queues if each.due_at(is_busy) <= now), None)) is None:
                 break
-            self._last_call_at = at
-            if queue is self._poll_after_silence_queue and not is_busy:
-                effects += self._dequeue_batch_of_polls(queue, now=now)
+            self._called_at = at
+            if queue is self._silent and not is_busy:
+                effects += self._call_batch(queue, now)
             else:
-                effects.append(self._dequeue_call(queue, now=now))
-        dues = [due for due in (_compute_due_time(each, is_busy) for each in self._queues) if due is not None]
-        if dues:
-            wake_at = max(min(dues), self._last_call_at + gap_s)
+                effects.append(self._call_first(queue, now))
+        if dues := [each.due_at(is_busy) for each in self._queues if each.waiting]:
+            wake_at = max(min(dues), self._called_at + gap_s)
             if self._wake_at is None or wake_at < self._wake_at:
                 self._wake_at = wake_at
                 effects.append(SetWakeUpTimer(wake_at))
         return effects
 
-    def _dequeue_batch_of_polls(self, queue: _LoadCallQueue[Key], *, now: float) -> list[Effect[Key]]:
-        """Return the polls of a queue's first location, and of the next ones that have waited half of their time.
+    def _call_batch(self, queue: _Queue[Key], now: float) -> list[Effect[Key]]:
+        """Poll a queue's first location, and the next ones that have waited half of their time.
 
         The batches are of equal size, so that no location waits longer than it would with evenly spaced polls.
         """
-        size = len(queue.enqueued_at) / math.ceil(len(queue.enqueued_at) / MAX_POLLS_PER_BATCH)
-        first = islice(queue.enqueued_at.values(), math.ceil(size))
-        count = sum(now >= since + queue.wait_without_clients_s / 2 for since in first)
-        polls = [self._dequeue_call(queue, now=now) for _ in range(count)]
-        queue.next_call_without_clients_at = now + min(count, size) * queue.call_interval_without_clients_s
+        size = len(queue.waiting) / math.ceil(len(queue.waiting) / MAX_POLLS_PER_BATCH)
+        count = sum(now >= since + queue.idle_wait_s / 2 for since in islice(queue.waiting.values(), math.ceil(size)))
+        polls = [self._call_first(queue, now) for _ in range(count)]
+        queue.next_idle_call_at = now + min(count, size) * queue.idle_gap_s
         return polls
 
-    def _dequeue_call(self, queue: _LoadCallQueue[Key], *, now: float) -> Effect[Key]:
+    def _call_first(self, queue: _Queue[Key], now: float) -> Effect[Key]:
         self._queues.remove(queue)
         self._queues.append(queue)
-        queue.last_call_at = now
-        queue.next_call_without_clients_at = now + queue.call_interval_without_clients_s
-        key, _ = queue.enqueued_at.popitem(last=False)
+        queue.called_at = now
+        queue.next_idle_call_at = now + queue.idle_gap_s
+        key, _ = queue.waiting.popitem(last=False)
         location = self._locations[key]
-        if not queue.is_for_watching:
-            location.queue_for_next_poll = None
-            location.poll_started_at = now
+        if not queue.is_for_watch:
+            location.poll_queue = None
+            location.polling_since = now
             return PollLoad(key)
-        location.queue_for_next_watch = None
-        location.watch_started_at = now
-        location.state = _LoadWatchState.OPENING
-        if location.queue_for_next_poll is None and location.poll_started_at is None:
-            self._enqueue_poll(key, location, self._first_report_queue, now=now)
+        location.watch_queue = None
+        location.watched_at = now
+        location.state = _State.OPENING
+        if location.poll_queue is None and location.polling_since is None:
+            location.await_poll(self._opening, now)
         return WatchLoad(key)
 
 
-def _compute_due_time(queue: _LoadCallQueue[Key], is_busy: bool) -> float | None:  # noqa: FBT001 - called for each queue at each event
-    for since in queue.enqueued_at.values():
-        if is_busy:
-            return max(since + queue.wait_with_clients_s, queue.last_call_at + queue.call_interval_with_clients_s)
-        return max(since + queue.wait_without_clients_s, queue.next_call_without_clients_at)
-    return None
+@dataclass(slots=True, eq=False)
+class _Queue(Generic[Key]):
+    busy_wait_s: float
+    idle_wait_s: float
+    busy_gap_s: float = 0.0
+    """The least time between two calls of this queue."""
+    idle_gap_s: float = 0.0
+    is_for_watch: bool = False
+    waiting: OrderedDict[Key, float] = field(default_factory=OrderedDict)
+    """Since when each location waits."""
+    called_at: float = -math.inf
+    next_idle_call_at: float = -math.inf
+
+    def due_at(self, is_busy: bool) -> float:  # noqa: FBT001 - called for each queue at each event
+        for since in self.waiting.values():
+            if is_busy:
+                return max(since + self.busy_wait_s, self.called_at + self.busy_gap_s)
+            return max(since + self.idle_wait_s, self.next_idle_call_at)
+        return math.inf
 
 
-def _remove_from_queue(key: Key, queue: _LoadCallQueue[Key] | None) -> None:
-    if queue is not None:
-        del queue.enqueued_at[key]
+class _State(StrEnum):
+    UNWATCHED = "unwatched"
+    OPENING = "opening"
+    """`WatchLoad` was called, and the location has not answered yet."""
+    WATCHED = "watched"
+    UNMONITORED = "unmonitored"
+    """Neither watched nor polled, because the server does not report this load."""
+
+
+@dataclass(slots=True)
+class _Location(Generic[Key]):
+    key: Key
+    state: _State = _State.UNWATCHED
+    poll_queue: _Queue[Key] | None = None
+    watch_queue: _Queue[Key] | None = None
+    polling_since: float | None = None
+    reported_at: float = 0.0
+    """When the watch last delivered a report."""
+    watched_at: float = 0.0
+    """When `WatchLoad` was last called."""
+    retries: int = 0
+
+    def await_poll(self, queue: _Queue[Key] | None, now: float) -> None:
+        if queue is self.poll_queue and queue is not None:
+            queue.waiting.move_to_end(self.key)
+        else:
+            self.leave(self.poll_queue)
+            self.poll_queue = queue
+        if queue is not None:
+            queue.waiting[self.key] = now
+
+    def await_watch(self, queue: _Queue[Key], now: float) -> None:
+        self.leave(self.watch_queue)
+        self.watch_queue = queue
+        queue.waiting[self.key] = now
+
+    def leave(self, queue: _Queue[Key] | None) -> None:
+        if queue is not None:
+            del queue.waiting[self.key]
+
+
+class ServiceDemand:
+    """Decides how often the watched locations of one service report.
+
+    A report costs about as much as a call, and only the choice of the best location needs every change at once. Weights
+    and ejections come from totals. Servers with the SDK of 0.2.0 or earlier ignore the interval, and report after 5 ms.
+    """
+
+    handed_out_at = -math.inf
+
+    def choose_interval_ms(self, now: float) -> int:
+        return 0 if now < self.handed_out_at + CLIENT_PRESENCE_S else DEFAULT_REPORT_INTERVAL_MS

@@ -21,35 +21,26 @@ from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.util.recent_durations import DurationsByTimeout, RecentDurations
 
 MAX_WAITING_CALLS = 1_000
-
 AVOID_S = 1.0
-"""The seconds for which a call stays away from the members at which it has failed. They may be back by then."""
-
+"""How long a call stays away from the members at which it has failed. They may be back by then."""
 REPORT_DELAY_S = 0.05
-"""The seconds after the end of a call in which a load report that still shows it may arrive."""
-
+"""So long after the end of a call, a load report that still shows it may arrive."""
 UNUSED_SLOT_S = 2.0
-"""The seconds after which a slot returns if its member counts its calls, and does not report this one.
+"""Then a slot returns if its member counts its calls, and does not report this one.
 
 Its client may never call, or may leave a stream unread.
 """
-
 LONG_BACKLOG = 0.25
 """The share of a call's timeout that the backlog must take, and have taken, before the call can lose its turn."""
-
 FRESH_SHARE = 0.9
-"""A call that has this share of its timeout left keeps its turn, however long its like take."""
-
+"""A call that has this share of its timeout left keeps its turn, however long similar calls take."""
 OUTLIER = 5
 """A call counts as at most so many usual ones in the estimate of the backlog. A pause must not look like overload."""
-
 CLEARLY_SLOWER = 4
 """A free member gets no call while another free one is so many times faster."""
 
 
 class Outcome(Enum):
-    """How a call has ended."""
-
     ANSWERED = auto()
     FAILED = auto()
     """The member has answered with an error of its own."""
@@ -90,7 +81,6 @@ class CallQueue:
     """The waiting calls of one service, and the slots of its members. Call `grant` after each change."""
 
     def __init__(self) -> None:
-        """Start without members or calls."""
         self.waiting: list[Call] = []
         """The oldest first."""
         self.paused_until = -math.inf
@@ -209,9 +199,8 @@ class CallQueue:
             if self._list_usable(call, free, now):
                 timeout_s, newest = call.deadline - call.began_at, call
                 ample_s = self._durations_by_timeout[timeout_s].ample_s
-                if backlog_s <= LONG_BACKLOG * timeout_s or call.deadline - now >= min(
-                    ample_s, FRESH_SHARE * timeout_s
-                ):
+                is_backlog_short = backlog_s <= LONG_BACKLOG * timeout_s
+                if is_backlog_short or call.deadline - now >= min(ample_s, FRESH_SHARE * timeout_s):
                     break
         return newest
 

@@ -3,7 +3,7 @@
 A server that counts its own calls reports the counts with its load. Clients report their calls too, through the SDK's
 channels or the load reports of xDS. Their counts are the only ones for servers that do not count. They also include
 failures that the server's methods never see, such as a response that gRPC cannot encode. From the counts,
-`core.balancing.ejection` decides which members to eject. A new member's share may grow in steps (slow start).
+`ejection.py` decides which members to eject. A new member's share may grow in steps (slow start).
 
 The state changes in place, because each load report changes the counts.
 """
@@ -25,69 +25,53 @@ from quaestor_actors.core.balancing.ejection import (
     MemberErrorStats,
     pick_member_by_share,
 )
-from quaestor_actors.core.balancing.live_view import get_service_key
-from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.orca import OrcaLoad, compute_weights
+from quaestor_actors.core.balancing.live_view import ServiceKey, get_service_key
+from quaestor_actors.core.balancing.load import MAX_ORCA_VALUE, LoadReport, OrcaLoad
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.util.data_classes import dataclass
 
-DEFAULT_REQUEST_CAPACITY = 4
-"""The default number of concurrent calls at which a member is full.
-
-It applies if neither the member nor its service names a capacity.
-"""
-
+DEFAULT_CAPACITY = 4
+"""If neither the member nor its service names one."""
 SLOW_START_STEPS = 10
-"""The number of steps in which a new member's share grows.
-
-Each step causes an update for all clients.
-"""
-
+"""Each step causes an update for all clients."""
 CLIENT_REPORT_TTL_S = 3.0
-"""The seconds after a client's last report during which its running calls still count."""
-
-DUPLICATE_FAILURE_REPORT_WINDOW_S = 5.0
-"""The seconds within which a server's and a client's failure report count as the same failure."""
-
+"""How long the running calls of a client's last report count."""
+DUPLICATE_WINDOW_S = 5.0
+"""Within this time, a server's and a client's report of a failure mean the same one."""
 WITNESS_S = 5.0
-"""The seconds for which one network's success at a member outweighs the failures that only another network reports."""
-
+"""How long one network's success at a member outweighs the failures that only another network reports."""
 FAILURE_MEMORY_S = 60.0
-"""The seconds for which a failure from one network confirms those that another reports."""
+"""How long a failure from one network confirms those that another reports."""
+DEPARTED_MEMORY_S = 600.0
+ORCA_WEIGHT_BASE = 1.5
+"""Weights are rounded to its powers, so that similar servers get equal ones."""
+FULL_ORCA_WEIGHT = 0.1
+"""That of a full server, compared with an idle one."""
 
-REMOVED_MEMBER_RETENTION_S = 600.0
-"""The seconds for which the call counts of removed members are kept."""
-
-ServiceKey = tuple[str, str]
-"""A scope and a service name."""
-
-_NO_SHARES: Mapping[Location, float] = MappingProxyType({})
+Shares = Mapping[Location, float]
+_NO_SHARES: Shares = MappingProxyType({})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocationEjected:
-    """The location fails clearly more calls than its siblings, and gets hardly any from now on."""
-
     registration: Registration
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocationRestored:
-    """The event that a previously ejected location has its full share of the calls again."""
+    """An ejected location has its full share again."""
 
     registration: Registration
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SharesChanged:
-    """The shares of a service's members have changed, so its clients need an update."""
-
     service: ServiceKey
 
 
-Effect = LocationEjected | LocationRestored | SharesChanged
+TrafficEffect = LocationEjected | LocationRestored | SharesChanged
 
 
 def name_client(peer: str, own_name: str) -> str:
@@ -96,406 +80,336 @@ def name_client(peer: str, own_name: str) -> str:
 
 
 class ClientReport(NamedTuple):
-    """One client's report about its calls to a service."""
-
     client: str
     """The result of `name_client`."""
     service: ServiceKey
     ended_calls: Mapping[Location, CallCounts]
-    """The calls that have ended since the client's previous report, by location."""
+    """Since the client's previous report."""
     running_calls: Mapping[Location, int]
-    counts_caller_errors_as_failures: bool = False
-    """Whether the client counts every status but OK as a failure, even those that the caller caused."""
-
-
-@dataclass(slots=True, kw_only=True)
-class _MemberTraffic:
-    registration: Registration
-    is_usable: bool
-    slow_start_at: float | None
-    """The time at which the member's slow start began, or None if it is not in a slow start."""
-    report: LoadReport | None = None
-    self_reported_calls: CallCounts | None = None
-    """The call counts that the member has reported itself, or None if it has reported none."""
-    orca_load: OrcaLoad | None = None
-    own_minus_client_reported_failures: int = 0
-    """The number of failures that the member has reported, minus the number that its clients have."""
-    last_one_sided_failure_report_at: float = -math.inf
-    succeeded_at: dict[str, float] = field(default_factory=dict)
-    failed_at: dict[str, float] = field(default_factory=dict)
-    """When the last two networks reported a failed call here. `succeeded_at` has the same for successes."""
-
-    def is_failure_local(self, network: str, calls: CallCounts, *, now: float) -> bool:
-        """Record a client's calls, and return whether they fail only from its network."""
-        for times, count in (
-            (self.failed_at, calls.failed_calls),
-            (self.succeeded_at, calls.ended - calls.failed_calls),
-        ):
-            if count > 0:
-                times.pop(network, None)
-                times[network] = now
-                if len(times) > 2:  # noqa: PLR2004 - enough to know the latest of another network
-                    del times[next(iter(times))]
-        succeeded_at, failed_at = (
-            max((at for other, at in times.items() if other != network), default=-math.inf)
-            for times in (self.succeeded_at, self.failed_at)
-        )
-        return calls.failed_calls > 0 and now < succeeded_at + WITNESS_S and now >= failed_at + FAILURE_MEMORY_S
-
-    def count_newly_reported_failures(self, failed: int, *, is_own: bool, now: float) -> int:
-        """Record failures reported by the member or by a client, and return how many of them are new.
-
-        A failure is not new if the other of the two has already reported it.
-        """
-        if not failed:
-            return 0
-        sign = 1 if is_own else -1
-        before = (
-            sign * self.own_minus_client_reported_failures
-            if now < self.last_one_sided_failure_report_at + DUPLICATE_FAILURE_REPORT_WINDOW_S
-            else 0
-        )
-        self.own_minus_client_reported_failures = sign * (before + failed)
-        if before + failed > 0:
-            self.last_one_sided_failure_report_at = now
-        return max(0, failed + min(before, 0))
-
-
-@dataclass(slots=True, kw_only=True)
-class _ServiceTraffic:
-    spec: ServiceSpec
-    members: dict[Location, _MemberTraffic] = field(default_factory=dict)
-    ejection_tracker: EjectionTracker[Location] = field(default_factory=EjectionTracker)
-    shares: Mapping[Location, float] = field(default_factory=dict)
-    shares_overriding_load_ranking: Mapping[Location, float] = field(default_factory=dict)
-    """The shares of the members that get calls at random by their share, and not by their load.
-
-    These are the members in `shares`, plus each member whose last calls have failed, with the normal share of 1.
-    """
-    is_failing: bool = False
-    slow_start_locations: set[Location] = field(default_factory=set)
-    ejected_locations: set[Location] = field(default_factory=set)
-    """The ejected locations for which `LocationEjected` was already emitted."""
-    client_reports: dict[str, tuple[float, Mapping[Location, int]]] = field(default_factory=dict)
-    """The time and the running calls of each client's last report, the oldest first."""
-    running_calls: Counter[Location] = field(default_factory=Counter)
-    """The running calls of all clients together, by location."""
-    orca_weights: Mapping[Location, float] | None = None
-    """The cached weight of each member by its ORCA reports, or None if they must be computed again."""
+    has_caller_errors: bool = False
+    """The client counts every status but OK as a failure, even those that the caller has caused."""
 
 
 class TrafficTracker:
-    """Tracks the calls to the members of all services, and computes each member's share of the calls.
-
-    Times are seconds of a monotonic clock. Another thread may call the read-only methods, except `find_orca_weight`.
-    """
+    """Times are monotonic seconds. Another thread may ask the questions, except `find_orca_weight`."""
 
     def __init__(self, find_spec: Callable[[ServiceKey], ServiceSpec]) -> None:
-        """Start without members."""
-        self._find_service_spec = find_spec
-        self._services: dict[ServiceKey, _ServiceTraffic] = {}
-        self._services_needing_periodic_updates: set[ServiceKey] = set()
-        """The services whose state changes with time, and so must be updated periodically."""
-        self._removed_member_calls: dict[ServiceKey, tuple[float, CallCounts]] = {}
+        self._find_spec = find_spec
+        self._services: dict[ServiceKey, _Service] = {}
+        self._ticking: set[ServiceKey] = set()
+        """The services whose state changes with time."""
+        self._departed: dict[ServiceKey, tuple[float, CallCounts]] = {}
 
-    @property
-    def needs_ticks(self) -> bool:
-        """Whether any service's state changes with time, so that `advance` must be called periodically."""
-        return bool(self._services_needing_periodic_updates)
+    def track_member(
+        self, registration: Registration, *, is_usable: bool, is_new: bool, now: float
+    ) -> list[TrafficEffect]:
+        """Add a member that serves, or update whether it is usable.
 
-    def track_member(self, registration: Registration, *, is_usable: bool, is_new: bool, now: float) -> list[Effect]:
-        """Start tracking a member that serves, or update whether it is usable.
-
-        Args:
-            registration: The member; it may be known already.
-            is_usable: Whether clients may be sent to it.
-            is_new: Whether it has just started. A balancer that starts does not know the age of the members.
-            now: The time.
+        `is_new` means that it has just started. A balancer that starts does not know the age of the members.
         """
         location = registration.location
         key = get_service_key(location)
         if (service := self._services.get(key)) is None:
-            service = self._services[key] = _ServiceTraffic(spec=self._find_service_spec(key))
+            service = self._services[key] = _Service(key, self._find_spec(key))
             if service.spec.affinity_key is not None:
-                service.ejection_tracker.error_rate_margin = SESSION_AFFINITY_EJECTION_MARGIN
+                service.ejections.margin = SESSION_AFFINITY_EJECTION_MARGIN
         if (member := service.members.get(location)) is None:
-            slow_start_at = now if is_new and service.spec.slow_start_s else None
-            service.members[location] = _MemberTraffic(
-                registration=registration, is_usable=is_usable, slow_start_at=slow_start_at
-            )
-            if slow_start_at is not None:
-                service.slow_start_locations.add(location)
+            service.members[location] = _Member(registration, is_usable, since=now)
+            if is_new and service.spec.slow_start_s:
+                service.in_slow_start.add(location)
         elif member.is_usable != is_usable:
             member.is_usable = is_usable
         else:
             return []
-        return self._update_shares(key, service, now)
+        return self._update_shares(service, now)
 
-    def forget_member(self, registration: Registration, *, now: float) -> list[Effect]:
-        """Stop tracking a member that no longer serves.
-
-        The next process at its address starts without a history.
-        """
+    def forget_member(self, registration: Registration, *, now: float) -> list[TrafficEffect]:
+        """Let the next process at this location start without a history."""
         location = registration.location
         key = get_service_key(location)
         service = self._services.get(key)
         if service is None or service.members.pop(location, None) is None:
             return []
-        self._record_removed_member(key, service.ejection_tracker.describe_member(location), now)
-        service.ejection_tracker.forget_member(location)
-        service.slow_start_locations.discard(location)
-        service.ejected_locations.discard(location)
+        self._record_departure(key, service.ejections.describe_member(location), now)
+        service.ejections.forget_member(location)
+        service.in_slow_start.discard(location)
+        service.ejected.discard(location)
         service.orca_weights = None
         if service.members:
-            return self._update_shares(key, service, now)
+            return self._update_shares(service, now)
         del self._services[key]
-        self._services_needing_periodic_updates.discard(key)
+        self._ticking.discard(key)
         return []
 
-    def record_load_report(self, location: Location, report: LoadReport, *, now: float) -> list[Effect]:
-        """Record a member's load report, and count the calls that have ended since its previous report."""
-        key = get_service_key(location)
-        service, member = self._find_member(location)
+    def record_load_report(self, location: Location, report: LoadReport, *, now: float) -> list[TrafficEffect]:
+        service, member = self._find(location)
         if service is None or member is None:
             return []
         member.report = report
-        before, failed = member.self_reported_calls, report.failed_requests
-        member.self_reported_calls = None if failed is None else CallCounts(report.answered_requests + failed, failed)
-        if before is None or member.self_reported_calls is None:
+        before, failed = member.own_counts, report.failed_requests
+        member.own_counts = None if failed is None else CallCounts(report.answered_requests + failed, failed)
+        if before is None or member.own_counts is None:
             return []
-        calls = member.self_reported_calls.subtract(before)
+        calls = member.own_counts.subtract(before)
         # Lower counts are those of a successor on the same port.
         if not calls.ended or not 0 <= calls.failed_calls <= calls.ended:
             return []
-        known = calls.failed_calls - member.count_newly_reported_failures(calls.failed_calls, is_own=True, now=now)
-        return self._record_calls(key, service, [(location, calls.subtract(CallCounts(known, known)))], now)
+        known = calls.failed_calls - member.count_new_failures(calls.failed_calls, is_own=True, now=now)
+        return self._record_calls(service, [(location, calls.subtract(CallCounts(known, known)))], now)
 
     def clear_load_report(self, location: Location) -> None:
-        """Clear the stored load report of a member that refuses to report its load.
-
-        An earlier process on its port may have sent the report.
-        """
-        _, member = self._find_member(location)
+        """Drop the report of a member that refuses to send one. It may be that of an earlier process on its port."""
+        _, member = self._find(location)
         if member is not None:
-            member.report = member.self_reported_calls = None
+            member.report = member.own_counts = None
 
-    def record_client_report(self, report: ClientReport, *, now: float) -> list[Effect]:
-        """Record a client's calls. For a member that counts its own calls, only additional failures count."""
+    def record_client_report(self, report: ClientReport, *, now: float) -> list[TrafficEffect]:
+        """Record a client's calls. For a member that counts its own, only additional failures count."""
         if (service := self._services.get(report.service)) is None:
             return []
-        _forget_running_calls_of_client(service, report.client)
-        if running := {
-            each: count for each, count in report.running_calls.items() if count and each in service.members
-        }:
-            service.client_reports[report.client] = now, running
+        service.forget_client(report.client)
+        running = {each: count for each, count in report.running_calls.items() if count and each in service.members}
+        if running:
+            service.clients[report.client] = now, running
             service.running_calls.update(running)
-            self._services_needing_periodic_updates.add(report.service)
+            self._ticking.add(report.service)
         results, network = [], report.client.partition("/")[0]
         for location, (ended, failed) in report.ended_calls.items():
             member = service.members.get(location)
-            if member is None or member.is_failure_local(network, CallCounts(ended, failed), now=now):
+            if member is None or member.is_failure_local(network, ended, failed, now):
                 continue
-            if member.self_reported_calls is None:
+            if member.own_counts is None:
                 results.append((location, CallCounts(ended, min(failed, ended))))
-            elif not report.counts_caller_errors_as_failures:
-                unseen = member.count_newly_reported_failures(min(failed, ended), is_own=False, now=now)
+            elif not report.has_caller_errors:
+                unseen = member.count_new_failures(min(failed, ended), is_own=False, now=now)
                 results.append((location, CallCounts(unseen, unseen)))
-        return self._record_calls(report.service, service, results, now)
+        return self._record_calls(service, results, now)
 
     def record_orca_load(self, location: Location, load: OrcaLoad | None) -> None:
-        """Record a member's ORCA load report, or clear it if `load` is None.
-
-        This is for members that send no load reports of their own.
-        """
-        service, member = self._find_member(location)
+        service, member = self._find(location)
         if service is not None and member is not None:
-            member.orca_load = (
-                load if load is None or member.orca_load is None else member.orca_load.with_newer_report(load)
-            )
+            member.orca_load = load if load is None or member.orca_load is None else member.orca_load.merge(load)
             service.orca_weights = None
 
-    def advance(self, now: float) -> list[Effect]:
-        """Begin the due probations and slow start steps, and drop the expired reports of clients."""
-        effects: list[Effect] = []
-        for key in list(self._services_needing_periodic_updates):
+    @property
+    def needs_ticks(self) -> bool:
+        """Whether `advance` must be called periodically."""
+        return bool(self._ticking)
+
+    def advance(self, now: float) -> list[TrafficEffect]:
+        """Begin the due probations and steps of slow start, and drop the expired reports of clients."""
+        effects: list[TrafficEffect] = []
+        for key in list(self._ticking):
             service = self._services[key]
-            for client in [
-                client for client, (at, _) in service.client_reports.items() if now >= at + CLIENT_REPORT_TTL_S
-            ]:
-                _forget_running_calls_of_client(service, client)
-            service.ejection_tracker.advance(now)
-            effects += self._update_shares(key, service, now)
+            for client in [client for client, (at, _) in service.clients.items() if now >= at + CLIENT_REPORT_TTL_S]:
+                service.forget_client(client)
+            service.ejections.advance(now)
+            effects += self._update_shares(service, now)
         return effects
 
-    def find_shares(self, service: ServiceKey) -> Mapping[Location, float]:
-        """Return the share of each member of a service that gets fewer calls than its siblings.
+    def _record_calls(
+        self, service: _Service, results: list[tuple[Location, CallCounts]], now: float
+    ) -> list[TrafficEffect]:
+        ejections = service.ejections
+        shares, failing = ejections.reduced_shares, ejections.failing
+        ejections.record_calls(results, now=now)
+        if ejections.reduced_shares is shares and ejections.failing is failing:
+            return []
+        return self._update_shares(service, now)
 
-        A share of 0 means no calls. At least one usable member has the full share of 1.
-        """
-        found = self._services.get(service)
-        return _NO_SHARES if found is None else found.shares
+    def _update_shares(self, service: _Service, now: float) -> list[TrafficEffect]:
+        ejections, effects = service.ejections, list[TrafficEffect]()
+        for location in service.ejected - ejections.reduced_shares.keys():
+            service.ejected.remove(location)
+            effects.append(LocationRestored(registration=service.members[location].registration))
+        for location in ejections.reduced_shares.keys() - service.ejected:
+            if (ejection := ejections.describe_member(location).ejection) is not None:
+                service.ejected.add(location)
+                registration = service.members[location].registration
+                effects.append(LocationEjected(registration=registration, reason=ejection.reason))
+        shares = service.compute_shares(now)
+        service.fixed_shares = {**dict.fromkeys(ejections.failing, 1.0), **shares}
+        is_failing = len(ejections.failing) == len(service.members)
+        if (shares, is_failing) != (service.shares, service.is_failing):
+            service.shares, service.is_failing = shares, is_failing
+            effects.append(SharesChanged(service=service.key))
+        if service.in_slow_start or service.clients or ejections.reduced_shares:
+            self._ticking.add(service.key)
+        else:
+            self._ticking.discard(service.key)
+        return effects
 
-    def is_failing(self, service: ServiceKey) -> bool:
-        """Return whether the last calls have failed at every member of a service."""
-        return (found := self._services.get(service)) is not None and found.is_failing
+    def _record_departure(self, key: ServiceKey, errors: MemberErrorStats, now: float) -> None:
+        while self._departed and now >= next(iter(self._departed.values()))[0] + DEPARTED_MEMORY_S:
+            del self._departed[next(iter(self._departed))]
+        if errors.total_calls.ended:
+            at, before = self._departed.pop(key, (now, CallCounts()))
+            # Earlier departures fade like earlier calls, so that the sum describes the last version.
+            factor = 0.5 ** ((now - at) / ERROR_RATE_HALF_LIFE_S)
+            faded = CallCounts(round(before.ended * factor), round(before.failed_calls * factor))
+            self._departed[key] = now, errors.recent_calls.add(faded)
 
-    def pick_member_by_share_not_load(
-        self, service: ServiceKey, chance: Callable[[], float]
-    ) -> tuple[Mapping[Location, float], Location | None]:
-        """Draw by lot whether the next call goes to a member that is chosen by its share instead of its load.
+    # Questions
 
-        Return the shares of all such members, and the drawn member. That is None if the call goes to one of the other
-        members.
-        """
-        found = self._services.get(service)
-        if found is None or not (shares := found.shares_overriding_load_ranking):
+    def find_shares(self, key: ServiceKey) -> Shares:
+        """Return the shares below 1, where 0 means no calls. At least one usable member has the full share."""
+        service = self._services.get(key)
+        return _NO_SHARES if service is None else service.shares
+
+    def draw_member(self, key: ServiceKey, chance: Callable[[], float]) -> tuple[Shares, Location | None]:
+        """Return the members that get calls by lot instead of by load, and the one that gets the next call, if any."""
+        service = self._services.get(key)
+        if service is None or not (shares := service.fixed_shares):
             return _NO_SHARES, None
-        return shares, pick_member_by_share(shares, others=max(0, len(found.members) - len(shares)), chance=chance())
+        return shares, pick_member_by_share(shares, others=max(0, len(service.members) - len(shares)), chance=chance())
+
+    def is_failing(self, key: ServiceKey) -> bool:
+        """Return whether the last calls have failed at every member of a service."""
+        return (service := self._services.get(key)) is not None and service.is_failing
 
     def get_error_stats(self, location: Location, *, now: float | None = None) -> MemberErrorStats:
-        """Return the call counts, error rate and ejection of a member.
+        """With `now`, a member whose last calls were long ago has no error rate."""
+        service, _ = self._find(location)
+        return MemberErrorStats() if service is None else service.ejections.describe_member(location, now=now)
 
-        If `now` is given and the member's last calls were long ago, the error rate is None.
-        """
-        service, _ = self._find_member(location)
-        return MemberErrorStats() if service is None else service.ejection_tracker.describe_member(location, now=now)
+    def list_ejected(self) -> list[Location]:
+        trackers = [service.ejections for service in tuple(self._services.values())]
+        return [each for one in trackers for each in one.reduced_shares if one.describe_member(each).ejection]
 
-    def list_ejected_members(self) -> list[Location]:
-        """Return the ejected members of all services."""
-        trackers = [service.ejection_tracker for service in tuple(self._services.values())]
-        return [
-            each for one in trackers for each in one.reduced_shares if one.describe_member(each).ejection is not None
-        ]
+    def describe_departed(self, key: ServiceKey) -> CallCounts:
+        """Return the recent calls of all members that have lately left a service."""
+        return self._departed.get(key, (0.0, CallCounts()))[1]
 
-    def describe_departed(self, service: ServiceKey) -> CallCounts:
-        """Return the summed recent call counts of the members that were lately removed from a service."""
-        return self._removed_member_calls.get(service, (0.0, CallCounts()))[1]
-
-    def has_session_affinity(self, service: ServiceKey) -> bool:
-        """Return whether a service has an affinity key, so that its members get different kinds of calls."""
-        return self._find_service_spec(service).affinity_key is not None
+    def has_affinity(self, key: ServiceKey) -> bool:
+        """Return whether sessions stick to members, which then get different kinds of calls."""
+        return self._find_spec(key).affinity_key is not None
 
     def counts_failures(self, location: Location) -> bool:
-        """Return whether a member reports its own counts of answered and failed calls.
-
-        If so, all balancers have the same counts for it, except for further failures that their own clients report.
-        """
-        _, member = self._find_member(location)
-        return member is not None and member.self_reported_calls is not None
+        """If a member does, all balancers have the same counts, but for further failures that their clients report."""
+        _, member = self._find(location)
+        return member is not None and member.own_counts is not None
 
     def find_load_report(self, location: Location) -> LoadReport | None:
-        """Return a member's own last load report."""
-        _, member = self._find_member(location)
+        _, member = self._find(location)
         return None if member is None else member.report
 
     def estimate_load(self, location: Location) -> LoadReport:
         """Return a member's own load report, or else one from its ORCA reports and from its clients."""
-        service, member = self._find_member(location)
+        service, member = self._find(location)
         if service is None or member is None:
-            return LoadReport(request_capacity=DEFAULT_REQUEST_CAPACITY, current_requests=0)
+            return LoadReport(request_capacity=DEFAULT_CAPACITY, current_requests=0)
         return member.report or LoadReport(
             known_load_rate=None if member.orca_load is None else member.orca_load.utilization,
-            request_capacity=service.spec.request_capacity or DEFAULT_REQUEST_CAPACITY,
+            request_capacity=service.spec.request_capacity or DEFAULT_CAPACITY,
             current_requests=service.running_calls[location],
         )
 
     def is_full(self, location: Location) -> bool:
-        """Return whether a member is at its request capacity, so that further calls would have to wait."""
         load = self.estimate_load(location)
         if load.known_load_rate is not None:
             return load.known_load_rate >= 1
         return load.current_requests >= load.request_capacity
 
     def find_orca_weight(self, location: Location) -> float | None:
-        """Return a member's weight by its ORCA reports, or None if it sends none.
-
-        An average member has a weight of about 1.
-        """
-        service, _ = self._find_member(location)
+        """Return about 1 for an average member, and None for one that sends no ORCA reports."""
+        service, _ = self._find(location)
         if service is None:
             return None
         if service.orca_weights is None:
-            loads = {each: member.orca_load for each, member in service.members.items() if member.orca_load is not None}
-            service.orca_weights = compute_weights(loads)
+            service.orca_weights = service.compute_orca_weights()
         return service.orca_weights.get(location)
 
-    def _find_member(self, location: Location) -> tuple[_ServiceTraffic | None, _MemberTraffic | None]:
+    def _find(self, location: Location) -> tuple[_Service | None, _Member | None]:
         service = self._services.get(get_service_key(location))
         return service, None if service is None else service.members.get(location)
 
-    def _record_calls(
-        self, key: ServiceKey, service: _ServiceTraffic, results: list[tuple[Location, CallCounts]], now: float
-    ) -> list[Effect]:
-        ejections = service.ejection_tracker
-        shares, suspects = ejections.reduced_shares, ejections.failing_members
-        ejections.record_calls(results, now=now)
-        return (
-            []
-            if ejections.reduced_shares is shares and ejections.failing_members is suspects
-            else self._update_shares(key, service, now)
-        )
 
-    def _update_shares(self, key: ServiceKey, service: _ServiceTraffic, now: float) -> list[Effect]:
-        ejections, effects = service.ejection_tracker, list[Effect]()
-        for location in service.ejected_locations - ejections.reduced_shares.keys():
-            service.ejected_locations.remove(location)
-            effects.append(LocationRestored(registration=service.members[location].registration))
-        for location in ejections.reduced_shares.keys() - service.ejected_locations:
-            if (ejection := ejections.describe_member(location).ejection) is not None:
-                service.ejected_locations.add(location)
-                registration = service.members[location].registration
-                effects.append(LocationEjected(registration=registration, reason=ejection.reason))
-        shares = _compute_shares(service, now)
-        service.shares_overriding_load_ranking = {**dict.fromkeys(ejections.failing_members, 1.0), **shares}
-        is_failing = len(ejections.failing_members) == len(service.members)
-        if (shares, is_failing) != (service.shares, service.is_failing):
-            service.shares, service.is_failing = shares, is_failing
-            effects.append(SharesChanged(service=key))
-        if service.slow_start_locations or service.client_reports or ejections.reduced_shares:
-            self._services_needing_periodic_updates.add(key)
+@dataclass(slots=True)
+class _Service:
+    key: ServiceKey
+    spec: ServiceSpec
+    members: dict[Location, _Member] = field(default_factory=dict)
+    ejections: EjectionTracker[Location] = field(default_factory=EjectionTracker)
+    shares: Shares = field(default_factory=dict)
+    fixed_shares: Shares = field(default_factory=dict)
+    """Of the members whose load does not count: `shares`, and 1 for each other member whose last calls have failed."""
+    is_failing: bool = False
+    in_slow_start: set[Location] = field(default_factory=set)
+    ejected: set[Location] = field(default_factory=set)
+    """Those for which `LocationEjected` was emitted."""
+    clients: dict[str, tuple[float, Mapping[Location, int]]] = field(default_factory=dict)
+    """The time and the running calls of each client's last report, the oldest first."""
+    running_calls: Counter[Location] = field(default_factory=Counter)
+    """Of all clients together."""
+    orca_weights: Mapping[Location, float] | None = None
+    """None if they must be computed again."""
+
+    def forget_client(self, client: str) -> None:
+        if (known := self.clients.pop(client, None)) is not None:
+            self.running_calls -= Counter(known[1])
+
+    def compute_shares(self, now: float) -> Shares:
+        """Return the shares that ejection or slow start reduce, relative to the largest one of a usable member."""
+        shares = dict(self.ejections.reduced_shares)
+        step_s = self.spec.slow_start_s / SLOW_START_STEPS
+        for location in list(self.in_slow_start):
+            # All members take their steps at the same times.
+            steps = 1 + int(now // step_s - self.members[location].since // step_s)
+            if steps >= SLOW_START_STEPS:
+                self.in_slow_start.remove(location)
+            else:
+                shares[location] = min(shares.get(location, 1.0), steps / SLOW_START_STEPS)
+        usable = (location for location, member in self.members.items() if member.is_usable)
+        if not shares or any(location not in shares for location in usable):
+            return shares
+        largest = max((share for location, share in shares.items() if self.members[location].is_usable), default=0.0)
+        return {location: share / largest for location, share in shares.items() if share < largest}
+
+    def compute_orca_weights(self) -> dict[Location, float]:
+        """Weigh each member by its possible calls per second if all report their rates, else by its headroom."""
+        loads = {each: member.orca_load for each, member in self.members.items() if member.orca_load is not None}
+        if all(load.mean_calls_per_s >= 1 and load.mean_utilization >= 1 / MAX_ORCA_VALUE for load in loads.values()):
+            weights = {each: load.mean_calls_per_s / load.mean_utilization for each, load in loads.items()}
         else:
-            self._services_needing_periodic_updates.discard(key)
-        return effects
-
-    def _record_removed_member(self, key: ServiceKey, errors: MemberErrorStats, now: float) -> None:
-        while (
-            self._removed_member_calls
-            and now >= next(iter(self._removed_member_calls.values()))[0] + REMOVED_MEMBER_RETENTION_S
-        ):
-            del self._removed_member_calls[next(iter(self._removed_member_calls))]
-        if errors.total_calls.ended:
-            at, before = self._removed_member_calls.pop(key, (now, CallCounts()))
-            # Earlier departures fade like earlier calls, so that the sum describes the last version.
-            factor = 0.5 ** ((now - at) / ERROR_RATE_HALF_LIFE_S)
-            self._removed_member_calls[key] = (
-                now,
-                errors.recent_calls.add(CallCounts(round(before.ended * factor), round(before.failed_calls * factor))),
-            )
+            weights = {each: max(1 - load.mean_utilization, FULL_ORCA_WEIGHT) for each, load in loads.items()}
+        mean, base = sum(weights.values()) / max(1, len(weights)), ORCA_WEIGHT_BASE
+        return {each: base ** round(math.log(weight / mean, base)) for each, weight in weights.items()}
 
 
-def _compute_shares(service: _ServiceTraffic, now: float) -> dict[Location, float]:
-    """Return the share of each member that gets fewer calls because of ejection or slow start.
+@dataclass(slots=True)
+class _Member:
+    registration: Registration
+    is_usable: bool
+    since: float
+    report: LoadReport | None = None
+    own_counts: CallCounts | None = None
+    orca_load: OrcaLoad | None = None
+    unmatched_failures: int = 0
+    """Those that the member has reported, minus those that its clients have."""
+    unmatched_at: float = -math.inf
+    succeeded_at: dict[str, float] = field(default_factory=dict)
+    failed_at: dict[str, float] = field(default_factory=dict)
+    """When the last two networks reported a failed call here. `succeeded_at` has the same for successes."""
 
-    The shares are relative to the largest share of a usable member.
-    """
-    shares = dict(service.ejection_tracker.reduced_shares)
-    step_s = service.spec.slow_start_s / SLOW_START_STEPS
-    for location in list(service.slow_start_locations):
-        member = service.members[location]
-        # All members take their steps at the same times.
-        steps = 1 + int(now // step_s - (member.slow_start_at or 0.0) // step_s)
-        if steps >= SLOW_START_STEPS:
-            service.slow_start_locations.remove(location)
-            member.slow_start_at = None
-        else:
-            shares[location] = min(shares.get(location, 1.0), steps / SLOW_START_STEPS)
-    usable = (location for location, member in service.members.items() if member.is_usable)
-    if not shares or any(location not in shares for location in usable):
-        return shares
-    largest = max((share for each, share in shares.items() if service.members[each].is_usable), default=0.0)
-    return {location: share / largest for location, share in shares.items() if share < largest}
+    def is_failure_local(self, network: str, ended: int, failed: int, now: float) -> bool:
+        """Record a client's calls, and return whether they fail only from its network."""
+        for times, count in ((self.failed_at, failed), (self.succeeded_at, ended - failed)):
+            if count > 0:
+                times.pop(network, None)
+                times[network] = now
+                if len(times) > 2:  # noqa: PLR2004 - enough to know the latest of another network
+                    del times[next(iter(times))]
+        succeeded_at = max((at for other, at in self.succeeded_at.items() if other != network), default=-math.inf)
+        failed_at = max((at for other, at in self.failed_at.items() if other != network), default=-math.inf)
+        return failed > 0 and now < succeeded_at + WITNESS_S and now >= failed_at + FAILURE_MEMORY_S
 
-
-def _forget_running_calls_of_client(service: _ServiceTraffic, client: str) -> None:
-    if (known := service.client_reports.pop(client, None)) is not None:
-        service.running_calls -= Counter(known[1])
+    def count_new_failures(self, failed: int, *, is_own: bool, now: float) -> int:
+        """Record failures that the member or a client reports, and return how many the other side has not reported."""
+        if not failed:
+            return 0
+        sign = 1 if is_own else -1
+        before = sign * self.unmatched_failures if now < self.unmatched_at + DUPLICATE_WINDOW_S else 0
+        self.unmatched_failures = sign * (before + failed)
+        if before + failed > 0:
+            self.unmatched_at = now
+        return max(0, failed + min(before, 0))

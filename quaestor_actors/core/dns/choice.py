@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container
 
-from quaestor_actors.core.balancing.live_view import LiveLocation, LiveView, list_usable_entries
+from quaestor_actors.core.balancing.live_view import LiveLocation, LiveView, list_usable
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.util.data_classes import dataclass
 
@@ -42,7 +42,7 @@ def choose_locations(
         shuffle: Shuffles a list in place, so that equal locations take turns.
     """
     scope, service_name = service
-    usable = list_usable_entries(view, scope=scope, service_name=service_name)
+    usable = list_usable(view, (scope, service_name))
     usable += [each for each in view.services[service].values() if each.registration in non_grpc_servers]
     shuffle(usable)
     usable.sort(key=_compute_free_capacity, reverse=True)
@@ -59,9 +59,9 @@ def choose_locations(
 
 def _compute_free_capacity(entry: LiveLocation) -> float:
     """Return how many more requests a location can take at the same time; 1 if that is unknown."""
-    if entry.fallback_candidate_while_busy is not None:
+    if entry.busy_candidate is not None:
         return 0.0
-    if entry.ranking_candidate is None:
+    if entry.candidate is None:
         return 1.0
-    load = entry.ranking_candidate.load
-    return max(entry.ranking_candidate.report.request_capacity * (1 - load), 0.0)
+    load = entry.candidate.load
+    return max(entry.candidate.report.request_capacity * (1 - load), 0.0)

@@ -1,11 +1,10 @@
-"""Builds and parses the etcd keys of service locations.
+"""The registry's keys in the store: one for each location, and one that names the owner of their lease.
 
-The format is `services/{scope}/{service}/{host}/{port}/{http|https}`. It is compatible with
+A location is at `services/{scope}/{service}/{host}/{port}/{http|https}`, as in the C# original. `/` and `%` within a
+part are written as `%2F` and `%25`. Each location has exactly one key; no other spelling of it is parsed.
 
-quaestor-mini-cluster, the C# program whose protocol this project keeps.
-
-`/` and `%` within a part are written as `%2F` and `%25`. Each location has exactly one key; any other spelling of
-that key is not parsed as a location.
+The original needs the service's name as the value. So the owner is at `quaestor/owners/{lease}`, under that lease. If
+etcd's user may only use `services/`, a cluster of one host still works, but `registry list` shows no owners.
 """
 
 from __future__ import annotations
@@ -13,9 +12,11 @@ from __future__ import annotations
 import re
 
 from quaestor_actors.core.location import Location
+from quaestor_actors.util import records
+from quaestor_actors.util.data_classes import dataclass
 
 LOCATION_KEY_PREFIX = "services/"
-"""The prefix of all keys of locations."""
+OWNER_KEY_PREFIX = "quaestor/owners/"
 
 _HIGHEST_PORT = 65535
 _KEY_PART_COUNT = 5
@@ -24,13 +25,11 @@ _PORT_PATTERN = re.compile("[1-9][0-9]{0,4}")
 
 
 def build_location_key(location: Location) -> str:
-    """Return the key of a location."""
     scope, service, host = map(escape_key_part, (location.scope, location.service_name, location.host_name))
     return f"{LOCATION_KEY_PREFIX}{scope}/{service}/{host}/{location.port}/{'https' if location.use_tls else 'http'}"
 
 
 def parse_location_key(key: str) -> Location | None:
-    """Parse an etcd key into a service location, or return None if it is not a location's key."""
     parts = key.removeprefix(LOCATION_KEY_PREFIX).split("/")
     if not key.startswith(LOCATION_KEY_PREFIX) or len(parts) != _KEY_PART_COUNT:
         return None
@@ -51,10 +50,35 @@ def parse_location_key(key: str) -> Location | None:
 
 
 def escape_key_part(part: str) -> str:
-    """Escape `/` and `%` in a text, so that it can be one part of a key."""
     return part.replace("%", "%25").replace("/", "%2F")
 
 
 def unescape_key_part(part: str) -> str:
-    """Return one part of an etcd key with the escaping of `/` and `%` undone."""
     return _ESCAPE_SEQUENCE.sub(lambda found: "/" if found[0] == "%2F" else "%", part)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LeaseOwner:
+    cluster: str
+    host: str
+    pid: int
+    """Of the process that keeps the lease alive."""
+
+
+def build_owner_key(lease: int) -> str:
+    return f"{OWNER_KEY_PREFIX}{lease:x}"
+
+
+def parse_owner_key(key: str) -> int | None:
+    """Return the lease, or None for another kind of key."""
+    digits = key.removeprefix(OWNER_KEY_PREFIX)
+    if not key.startswith(OWNER_KEY_PREFIX) or not digits or set(digits) - set("0123456789abcdef"):
+        return None
+    return int(digits, 16)
+
+
+def decode_owner(text: str) -> LeaseOwner | None:
+    try:
+        return records.loads(LeaseOwner, text)
+    except records.DAMAGED:
+        return None

@@ -1,4 +1,4 @@
-"""Writes this machine's service registrations to etcd, and tells subscribers what etcd holds.
+"""Writes this machine's registrations to the store, and tells subscribers what the store holds.
 
 `core.follower` holds the lease and follows the store. Keys that differ from this machine's registrations are written or
 deleted, one request at a time. Every decision compares the current state with the wanted one, and never relies on
@@ -7,48 +7,161 @@ earlier requests. So the registrar recovers whatever the store loses: the lease,
 A new registrar lacks the locations of agents that are late, and of other machines until the store answers. So it
 removes only what an agent deregisters, until it knows all locations. Then subscribers get a snapshot.
 
-`decide` takes in one event. The caller performs the effects, and sends ClockAdvanced at `compute_next_deadline`.
+The caller performs the effects of `decide`, and sends `ClockAdvanced` at `compute_next_deadline`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import replace
+from dataclasses import field, replace
+from types import MappingProxyType
 
 from quaestor_actors.core import follower
-from quaestor_actors.core.follower import GrantedLease, KeyWatcherState, KeyWatcherUpdate, LeaseLoss
-from quaestor_actors.core.location import ClientTls, Location, Registration
+from quaestor_actors.core.follower import GrantedLease, KeyWatcherState, KeyWatcherUpdate, LeaseLoss, StoreOutage
+from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, ClientTls, Location, Registration, split_address
+from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery
+from quaestor_actors.core.registry.local_registry import FIRST_SNAPSHOT_TIMEOUT_S
 from quaestor_actors.core.registry.location_key import build_location_key, parse_location_key
-from quaestor_actors.core.registry.registrar_state import (
-    AllLocalRegistrationsReceived,
-    Effect,
-    Event,
-    LocationKeptAfterOutage,
-    LogWarning,
-    NotifySubscribers,
-    OwnRegistrationsChanged,
-    RegistrarSettings,
-    RegistrarState,
-    StoredLocation,
-)
 from quaestor_actors.core.sharded_map import copy_with
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, KeyValue, Listing, WatchBatch
 from quaestor_actors.core.store_requests import KeyWriteFailed, KeyWriteSucceeded, RevokeLease, WriteKeys
+from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.drafts import draft, draftable, freeze
 
-ETCD_OUTAGE_THRESHOLD_S = 1.0
-"""The seconds after which a store error counts as an outage.
-
-Before that, no lease has ended, and the error is not reported.
-"""
-
-MIN_KEY_REWRITE_INTERVAL_S = 1.0
-"""The minimum seconds between two writes of a key that another client keeps deleting."""
-
-ChangedLocationsOrAll = set[Location] | None
-"""The locations whose registration may have changed, or None for all locations."""
+OUTAGE_AFTER_S = 1.0
+"""Before an error of the store is so old, no lease has ended, and it is not reported."""
+REWRITE_INTERVAL_S = 1.0
+"""The least time between two writes of a key that another client keeps deleting."""
+PROPAGATION_S = 0.5
+"""What a balancer needs to read a new location and check it. Writes must be remembered at least so long."""
 
 _NO_TLS = ClientTls()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RegistrarSettings:
+    ttl_s: float = 10.0
+    """The store drops this machine's locations so long after its registrar is lost."""
+    refresh_interval_s: float = 1.0
+    """Between two renewals of the lease, which also show whether the store answers."""
+    first_listing_timeout_s: float = FIRST_SNAPSHOT_TIMEOUT_S
+    grace_s: float = 3.0
+    """How long the locations of others are held if they vanish just after an outage. Their owners had it, too."""
+    tls: Mapping[str, ClientTls] = field(default_factory=lambda: MappingProxyType({}))
+    """For the locations of others, by service name."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StoredLocation:
+    location: Location
+    incarnation: int
+    """It changes when the key is deleted and created again, perhaps for another process."""
+    create_revision: int
+    mod_revision: int
+    lease: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HeldLocation:
+    registration: Registration
+    expires_at: float
+
+
+@draftable
+class RegistrarState:
+    """Times are monotonic seconds. Each `str` is a key of the store."""
+
+    follower: KeyWatcherState = field(default_factory=KeyWatcherState)
+    leases: frozenset[int] = frozenset()
+    """All that this registrar, and its predecessor here, have had."""
+    previous_lease: int = NO_LEASE
+    """The predecessor's, which is revoked when no key is left under it."""
+
+    own: Mapping[str, Registration] = field(default_factory=dict)
+    has_all_own: bool = False
+    """All agents have announced their registrations. Until then, only `deregistered` keys are deleted."""
+    deregistered: frozenset[str] = frozenset()
+    fallback: tuple[Registration, ...] = ()
+    """What subscribers get until the store answers for the first time."""
+
+    stored: Mapping[str, StoredLocation] = field(default_factory=dict)
+    has_listed: bool = False
+    kept_incarnations: Mapping[str, tuple[int, int]] = field(default_factory=dict)
+    """The `create_revision` and the incarnation where they differ: for a key that was created again after an outage.
+
+    A restarted registrar needs them, so that subscribers see the same incarnations.
+    """
+    has_warned: bool = False
+
+    dirty: frozenset[str] = frozenset()
+    """These may have to be written or deleted."""
+    recent_writes: Mapping[str, tuple[int, float]] = field(default_factory=dict)
+    """Each with its lease and its time."""
+    forget_writes_at: float = 0.0
+    is_writing: bool = False
+    deleting: Mapping[str, StoredLocation] = field(default_factory=dict)
+    """What the latest write deletes, as it was when that was sent."""
+    has_write_failed: bool = False
+    retry_at: float = 0.0
+    rewrite_at: float | None = None
+    """When a key that has vanished just after its write may be written again."""
+
+    grace_ends_at: float = 0.0
+    """Until then, the locations of others are `held` if they vanish."""
+    held: Mapping[Location, HeldLocation] = field(default_factory=dict)
+
+    view: Mapping[Location, Registration] | None = None
+    """What subscribers have been sent, or None before the first notification."""
+    created_at: float = 0.0
+
+    @property
+    def knows_all_locations(self) -> bool:
+        """Whether a location that the view lacks is known not to be registered."""
+        return self.has_all_own and self.has_listed
+
+    @property
+    def lease(self) -> int:
+        return NO_LEASE if self.follower.lease is None else self.follower.lease.number
+
+    @property
+    def last_error(self) -> StoreOutage | None:
+        """None while the store can be used."""
+        return self.follower.outage
+
+    def has_outage(self, now: float) -> bool:
+        return self.last_error is not None and now >= self.last_error.since + OUTAGE_AFTER_S
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OwnRegistrationsChanged:
+    added: tuple[Registration, ...] = ()
+    """One at a known location replaces the previous one."""
+    removed: tuple[Location, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class AllAnnounced:
+    """All agents of this machine have announced their registrations."""
+
+
+Event = follower.KeyWatcherEvent | OwnRegistrationsChanged | AllAnnounced | KeyWriteSucceeded | KeyWriteFailed
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NotifySubscribers:
+    is_snapshot: bool
+    """The added registrations are all there are."""
+    added: tuple[Registration, ...] = ()
+    removed: tuple[Location, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LogWarning:
+    text: str
+
+
+Effect = follower.KeyWatcherRequest | RevokeLease | WriteKeys | NotifySubscribers | LogWarning
 
 
 def create_registrar(
@@ -59,556 +172,406 @@ def create_registrar(
     previous_lease: int = NO_LEASE,
     kept_incarnations: Mapping[str, tuple[int, int]] | None = None,
 ) -> RegistrarState:
-    """Return the initial state of the registrar, which syncs service registrations with etcd.
-
-    Args:
-        now: monotonic seconds.
-        fallback: the registrations that subscribers get until the store answers for the first time.
-        lease: the predecessor's lease, which the registrar keeps using if it is still alive.
-        previous_lease: the predecessor's lease, which the registrar replaces by a new one.
-        kept_incarnations: the predecessor's incarnations, so that subscribers see the same incarnations.
-    """
+    """Go on with a predecessor's `lease` if it is still alive, or replace its `previous_lease` by a new one."""
     return RegistrarState(
-        registrations_until_etcd_answers=tuple(fallback),
-        kept_incarnations=dict(kept_incarnations or {}),
         follower=KeyWatcherState(lease=None if lease == NO_LEASE else GrantedLease(number=lease, expires_at=now)),
+        leases=frozenset({lease, previous_lease} - {NO_LEASE}),
         previous_lease=previous_lease,
-        current_and_past_lease_ids=frozenset({lease, previous_lease} - {NO_LEASE}),
+        fallback=tuple(fallback),
+        kept_incarnations=dict(kept_incarnations or {}),
         created_at=now,
     )
 
 
 def decide(
-    state: RegistrarState, event: Event, now: float, rules: RegistrarSettings
+    before: RegistrarState, event: Event, now: float, settings: RegistrarSettings
 ) -> tuple[RegistrarState, list[Effect]]:
-    """Apply one event to the registrar, and return the new state and the effects to perform."""
-    knew_all_locations = state.knows_all_locations
-    state, touched, effects = _handle_event(state, event, now, rules)
-    if state.knows_all_locations and not knew_all_locations:
-        state = replace(state, view=None, deregistered_keys=frozenset())
-    state = _clear_error_if_recovered(state, now, rules)
-    state, expired = _drop_locations_after_grace(state, now)
-    touched = None if touched is None else touched | expired
-    following, requests = follower.collect_due_etcd_requests(state.follower, now, rules)
-    state = replace(state, follower=following)
-    state, writes = _plan_next_write(state, now)
-    state, revocations = _plan_lease_revocation(state)
-    effects += [*requests, *writes, *revocations]
-    if state.knows_all_locations or now >= state.created_at + rules.first_listing_timeout_s:
-        state, notifications = notify_subscribers(state, touched, rules)
-        effects += notifications
-    return state, effects
+    step = _Transition(before, now, settings)
+    state = step.state
+    step.handle(event)
+    if state.knows_all_locations and not before.knows_all_locations:
+        state.view, state.deregistered = None, frozenset()
+    step.end_outage()
+    step.expire_held()
+    step.follow_store()
+    step.write()
+    step.revoke_previous_lease()
+    if state.knows_all_locations or now >= state.created_at + settings.first_listing_timeout_s:
+        step.notify()
+    return freeze(state, before), step.effects
 
 
-def compute_next_deadline(state: RegistrarState, now: float, rules: RegistrarSettings) -> float | None:
-    """Return when the next ClockAdvanced is due after a decision at `now`, or None if no timer is needed."""
-    times = [
-        *follower.list_deadlines(state.follower, rules),
-        *(held.expires_at for held in state.vanished_locations.values()),
-    ]
+class _Transition:
+    def __init__(self, before: RegistrarState, now: float, settings: RegistrarSettings) -> None:
+        self.state = draft(before)
+        self.now, self.settings = now, settings
+        self.effects: list[Effect] = []
+        self.touched: set[Location] | None = set()
+        """The only locations that may have changed for subscribers, or None if any may have."""
+
+    def handle(self, event: Event) -> None:
+        state = self.state
+        match event:
+            case OwnRegistrationsChanged():
+                self.on_own_change(event)
+            case AllAnnounced():
+                state.has_all_own = True
+                state.dirty |= {key for key in state.stored if self.should_delete(key)}
+                self.touched = None
+            case KeyWriteSucceeded():
+                self.on_written(event)
+            case KeyWriteFailed():
+                self.on_write_failed(event)
+            case _:
+                self.on_update(*follower.handle_key_watcher_event(state.follower, event, self.now, self.settings))
+
+    # From this machine to the store
+
+    def on_own_change(self, event: OwnRegistrationsChanged) -> None:
+        state = self.state
+        added = {build_location_key(each.location): each for each in event.added}
+        removed = [build_location_key(location) for location in event.removed]
+        state.own = copy_with(state.own, added, removed)
+        state.dirty = state.dirty.union(added, removed)
+        if not state.has_all_own:
+            state.deregistered = state.deregistered.union(removed)
+        # A held location that is registered here is no longer another cluster's.
+        state.held = copy_with(state.held, {}, [each.location for each in event.added])
+        self.touched = {*event.removed, *(each.location for each in event.added)}
+
+    def write(self) -> None:
+        state = self.state
+        state.rewrite_at = None
+        if state.is_writing or not self.can_write() or not state.dirty or self.now < state.retry_at:
+            return
+        puts: list[tuple[str, str]] = []
+        removals: list[tuple[str, int]] = []
+        waiting: set[str] = set()
+        rewrite_times: list[float] = []
+        for key in sorted(state.dirty):
+            if self.should_put(key):
+                lease, at = state.recent_writes.get(key, (NO_LEASE, 0.0))
+                if lease == state.lease and self.now < at + REWRITE_INTERVAL_S:
+                    rewrite_times.append(at + REWRITE_INTERVAL_S)
+                    waiting.add(key)
+                elif len(puts) < MAX_OPERATIONS:
+                    puts.append((key, state.own[key].location.service_name))
+                else:
+                    waiting.add(key)
+            elif self.should_delete(key):
+                if len(removals) < MAX_OPERATIONS:
+                    removals.append((key, state.stored[key].lease))
+                else:
+                    waiting.add(key)
+        state.dirty = frozenset(waiting)
+        state.rewrite_at = min(rewrite_times, default=None)
+        if puts or removals:
+            state.is_writing = True
+            state.deleting = {key: state.stored[key] for key, _ in removals}
+            self.effects.append(WriteKeys(lease=state.lease, puts=tuple(puts), removals=tuple(removals)))
+
+    def can_write(self) -> bool:
+        state = self.state
+        return state.lease != NO_LEASE and state.follower.is_lease_healthy and state.follower.are_keys_up_to_date
+
+    def belongs_in_store(self, key: str) -> bool:
+        return (own := self.state.own.get(key)) is not None and not own.is_local
+
+    def should_put(self, key: str) -> bool:
+        """Leave a key under another cluster's lease alone until that ends: the cluster serves at the same location.
+
+        Take a key without a lease at once. It comes from the C# original, which never deletes a location.
+        """
+        if not self.belongs_in_store(key):
+            return False
+        state, stored = self.state, self.state.stored.get(key)
+        return stored is None or (stored.lease != state.lease and stored.lease in state.leases | {NO_LEASE})
+
+    def should_delete(self, key: str) -> bool:
+        state, stored = self.state, self.state.stored.get(key)
+        if stored is None or stored.lease not in state.leases or self.belongs_in_store(key):
+            return False
+        # Otherwise a late agent may still bring it.
+        return state.has_all_own or key in state.deregistered
+
+    def on_written(self, event: KeyWriteSucceeded) -> None:
+        state, now = self.state, self.now
+        put = {key: location for key in event.put_keys if (location := parse_location_key(key))}
+        # A key without lease was in the view as another cluster's; now it is ours.
+        self.touched = set(put.values())
+        if event.revision > state.follower.revision:
+            # Otherwise the watch has already delivered these puts, and perhaps later changes.
+            state.stored = copy_with(state.stored, {key: self.as_written(key, put[key], event) for key in put})
+        # If the entry is another one by now, the watch has delivered it since the write.
+        deleted = [key for key in event.removed_keys if state.stored.get(key) == state.deleting.get(key)]
+        state.stored = copy_with(state.stored, {}, deleted)
+
+        writes = state.recent_writes
+        if now >= state.forget_writes_at:
+            writes = {key: (lease, at) for key, (lease, at) in writes.items() if now < at + REWRITE_INTERVAL_S}
+            state.forget_writes_at = now + REWRITE_INTERVAL_S
+        # We deleted the removed keys ourselves, so the limit on rewriting does not apply.
+        state.recent_writes = copy_with(writes, dict.fromkeys(event.put_keys, (event.lease, now)), event.removed_keys)
+        state.is_writing = state.has_write_failed = False
+        state.deleting = {}
+
+    def as_written(self, key: str, location: Location, event: KeyWriteSucceeded) -> StoredLocation:
+        before = self.state.stored.get(key)
+        return StoredLocation(
+            location=location,
+            incarnation=before.incarnation if before else event.revision,
+            create_revision=before.create_revision if before else event.revision,
+            mod_revision=event.revision,
+            lease=event.lease,
+        )
+
+    def on_write_failed(self, event: KeyWriteFailed) -> None:
+        state, now = self.state, self.now
+        state.follower = follower.record_etcd_outage(state.follower, event.reason, now)
+        state.is_writing, state.has_write_failed = False, True
+        state.retry_at = now + follower.compute_retry_delay_s(state.follower, now, is_refused=event.is_refused)
+        state.dirty |= frozenset(event.keys)
+        self.on_update(*follower.lose_lease(state.follower, event.expired_lease, now))
+
+    def revoke_previous_lease(self) -> None:
+        state, lease = self.state, self.state.previous_lease
+        if lease == NO_LEASE or state.is_writing or state.dirty or not state.has_all_own or not self.can_write():
+            return
+        if all(each.lease != lease for each in state.stored.values()):
+            state.previous_lease = NO_LEASE
+            self.effects.append(RevokeLease(lease=lease))
+
+    # From the store to the subscribers
+
+    def follow_store(self) -> None:
+        self.state.follower, requests = follower.collect_due_etcd_requests(self.state.follower, self.now, self.settings)
+        self.effects += requests
+
+    def on_update(self, after: KeyWatcherState, update: KeyWatcherUpdate) -> None:
+        state = self.state
+        before, state.follower = state.follower, after
+        if state.lease != NO_LEASE and state.lease not in state.leases:
+            state.leases |= {state.lease}
+        match update:
+            case Listing():
+                self.on_listing(update, holds=update.revision < before.revision or self.is_in_grace())
+            case WatchBatch():
+                if not before.is_watching and state.has_outage(self.now):
+                    self.renew_held()
+                self.on_batch(update, holds=self.is_in_grace())
+            case LeaseLoss.CERTAIN:
+                # The cause may have ended the leases of others.
+                state.grace_ends_at = self.now + self.settings.grace_s
+            case _:
+                pass
+
+    def on_listing(self, listing: Listing, *, holds: bool) -> None:
+        state = self.state
+        stored: dict[str, StoredLocation] = {}
+        for entry in listing.entries:
+            if (location := parse_location_key(entry.key)) is None:
+                self.warn_of(entry.key)
+            else:
+                stored[entry.key] = self.as_read(entry, location, keeps_incarnation=holds)
+        held = {location: each for location, each in state.held.items() if build_location_key(location) not in stored}
+        if holds:
+            gone = (each for key, each in state.stored.items() if key not in stored and self.is_foreign(key, each))
+            held |= {each.location: self.hold(each) for each in gone}
+        state.stored, state.held, state.has_listed = stored, held, True
+        state.kept_incarnations = _list_kept_incarnations(stored)
+        # Any of ours may have changed; `write` skips those that are right.
+        state.dirty = frozenset(state.own) | {key for key, each in stored.items() if each.lease in state.leases}
+        self.touched = None
+
+    def on_batch(self, batch: WatchBatch, *, holds: bool) -> None:
+        state = self.state
+        # `as_read` compares with the state before the batch.
+        stored, held = state.stored, state.held
+        self.touched = set()
+        for event in batch.events:
+            if (location := parse_location_key(event.key)) is None:
+                self.warn_of(event.key)
+                continue
+            before = stored.get(event.key)
+            if before is not None and event.mod_revision <= before.mod_revision:
+                # An echo of a change that is older than our own last write.
+                continue
+            self.touched.add(location)
+            if isinstance(event, KeyValue):
+                after = self.as_read(event, location, keeps_incarnation=location in held)
+                stored, held = copy_with(stored, {event.key: after}), copy_with(held, {}, (location,))
+            elif before is not None:
+                stored = copy_with(stored, {}, (event.key,))
+                if holds and self.is_foreign(event.key, before):
+                    held = copy_with(held, {location: self.hold(before)})
+        state.stored, state.held = stored, held
+        state.dirty |= {build_location_key(location) for location in self.touched}
+        changed = {event.key: stored.get(event.key) for event in batch.events}
+        outdated = [key for key in changed if key in state.kept_incarnations]
+        state.kept_incarnations = copy_with(state.kept_incarnations, _list_kept_incarnations(changed), outdated)
+
+    def as_read(self, entry: KeyValue, location: Location, *, keeps_incarnation: bool) -> StoredLocation:
+        state, created = self.state, entry.create_revision
+        before = state.stored.get(entry.key)
+        if before is not None and (keeps_incarnation or before.create_revision == created):
+            incarnation = before.incarnation
+        elif (held := state.held.get(location)) is not None:
+            incarnation = held.registration.incarnation
+        else:
+            kept_for, kept = state.kept_incarnations.get(entry.key, (created, created))
+            incarnation = kept if kept_for == created else created
+        return StoredLocation(
+            location=location,
+            incarnation=incarnation,
+            create_revision=created,
+            mod_revision=entry.mod_revision,
+            lease=entry.lease,
+        )
+
+    def warn_of(self, key: str) -> None:
+        if not self.state.has_warned:
+            self.state.has_warned = True
+            text = f"the store has unknown keys, such as {key!r}; they are skipped, without further warnings"
+            self.effects.append(LogWarning(text=text))
+
+    def notify(self) -> None:
+        state, before = self.state, self.state.view
+        if before is None:
+            state.view = view = build_view(state, self.settings)
+            self.effects.append(NotifySubscribers(is_snapshot=state.knows_all_locations, added=tuple(view.values())))
+            return
+        if self.touched is None:
+            state.view = view = build_view(state, self.settings)
+            added = tuple(each for location, each in view.items() if before.get(location) != each)
+            removed = tuple(location for location in before if location not in view)
+        else:
+            changes = [(at, each) for at in self.touched if (each := self.look_up(at)) != before.get(at)]
+            added = tuple(each for _, each in changes if each is not None)
+            removed = tuple(location for location, each in changes if each is None)
+            state.view = copy_with(before, {each.location: each for each in added}, removed)
+        if added or removed:
+            self.effects.append(NotifySubscribers(is_snapshot=False, added=added, removed=removed))
+
+    def look_up(self, location: Location) -> Registration | None:
+        """Return what `build_view` has for one location."""
+        state, key = self.state, build_location_key(location)
+        if (own := state.own.get(key)) is not None:
+            return own
+        if (stored := state.stored.get(key)) is not None and stored.lease not in state.leases:
+            return _to_registration(stored, self.settings)
+        if (held := state.held.get(location)) is not None:
+            return held.registration
+        return None if state.has_listed else next((each for each in state.fallback if each.location == location), None)
+
+    # Outages
+
+    def is_in_grace(self) -> bool:
+        return self.now < self.state.grace_ends_at or self.state.has_outage(self.now)
+
+    def is_foreign(self, key: str, stored: StoredLocation) -> bool:
+        return key not in self.state.own and stored.lease not in self.state.leases
+
+    def hold(self, stored: StoredLocation) -> HeldLocation:
+        registration = _to_registration(stored, self.settings)
+        return HeldLocation(registration=registration, expires_at=self.now + self.settings.grace_s)
+
+    def renew_held(self) -> None:
+        expires_at = self.now + self.settings.grace_s
+        self.state.held = {location: replace(each, expires_at=expires_at) for location, each in self.state.held.items()}
+
+    def expire_held(self) -> None:
+        state = self.state
+        if not state.follower.is_watching:
+            # Their owners cannot register again either.
+            return
+        if expired := {location for location, each in state.held.items() if self.now >= each.expires_at}:
+            state.held = {location: each for location, each in state.held.items() if location not in expired}
+            if self.touched is not None:
+                self.touched |= expired
+
+    def end_outage(self) -> None:
+        state = self.state
+        # After a failed write, the store is sound again only when the next one has succeeded.
+        awaits_write = state.has_write_failed and (state.dirty or state.is_writing)
+        if state.last_error is None or awaits_write or state.lease == NO_LEASE:
+            return
+        if (recovered := follower.clear_etcd_outage_if_recovered(state.follower)).outage is None:
+            if state.has_outage(self.now):
+                state.grace_ends_at = self.now + self.settings.grace_s
+            state.follower, state.has_write_failed = recovered, False
+
+
+def build_view(state: RegistrarState, settings: RegistrarSettings) -> dict[Location, Registration]:
+    view = {} if state.has_listed else {each.location: each for each in state.fallback}
+    view |= {location: each.registration for location, each in state.held.items()}
+    others = (each for each in state.stored.values() if each.lease not in state.leases)
+    view |= {each.location: _to_registration(each, settings) for each in others}
+    view |= {each.location: each for each in state.own.values()}
+    return view
+
+
+def _to_registration(stored: StoredLocation, settings: RegistrarSettings) -> Registration:
+    location = stored.location
+    tls = settings.tls.get(location.service_name, _NO_TLS) if location.use_tls else _NO_TLS
+    return Registration(location=location, incarnation=stored.incarnation, tls=tls, is_static=stored.lease == NO_LEASE)
+
+
+def _list_kept_incarnations(stored: Mapping[str, StoredLocation | None]) -> dict[str, tuple[int, int]]:
+    return {
+        key: (each.create_revision, each.incarnation)
+        for key, each in stored.items()
+        if each and each.incarnation != each.create_revision
+    }
+
+
+# Questions
+
+
+def compute_next_deadline(state: RegistrarState, now: float, settings: RegistrarSettings) -> float | None:
+    times = [*follower.list_deadlines(state.follower, settings), *(each.expires_at for each in state.held.values())]
     if state.view is None:
-        times.append(state.created_at + rules.first_listing_timeout_s)
-    if state.rewrite_deleted_keys_at is not None:
-        times.append(state.rewrite_deleted_keys_at)
+        times.append(state.created_at + settings.first_listing_timeout_s)
+    if state.rewrite_at is not None:
+        times.append(state.rewrite_at)
     if state.last_error is not None:
-        times.append(state.last_error.since + ETCD_OUTAGE_THRESHOLD_S)
-    if state.keys_to_sync:
-        times.append(state.retry_failed_write_at)
+        times.append(state.last_error.since + OUTAGE_AFTER_S)
+    if state.dirty:
+        times.append(state.retry_at)
     # Whatever is due by now was decided on, or waits for an event.
     return min((at for at in times if at > now), default=None)
 
 
 def classify_store_state(state: RegistrarState, now: float) -> StoreConnectionState:
-    """Return the state of the connection to the store, as it is shown to users."""
-    if state.has_listed_store_keys:
-        return StoreConnectionState.DEGRADED if _is_etcd_outage(state, now) else StoreConnectionState.FOLLOWING
+    if state.has_listed:
+        return StoreConnectionState.DEGRADED if state.has_outage(now) else StoreConnectionState.FOLLOWING
     return StoreConnectionState.CONNECTING if state.view is None else StoreConnectionState.FALLBACK
 
 
-# Events
+def find_objection(state: RegistrarState, question: IsSuccessorOfferedQuery, now: float) -> str:
+    """Return why the balancers that nobody can ask may not know a successor's location yet, or "".
 
-
-def _handle_event(
-    state: RegistrarState, event: Event, now: float, rules: RegistrarSettings
-) -> tuple[RegistrarState, ChangedLocationsOrAll, list[Effect]]:
-    match event:
-        case OwnRegistrationsChanged():
-            return *_apply_own_registration_changes(state, event), []
-        case AllLocalRegistrationsReceived():
-            state = replace(state, have_all_local_agents_registered=True)
-            stale = {key for key in state.stored_locations if _should_delete_location_key(state, key)}
-            return replace(state, keys_to_sync=state.keys_to_sync | stale), None, []
-        case KeyWriteSucceeded():
-            # A key without lease was in the view as another cluster's; now it is ours.
-            return (
-                _handle_write_done(state, event, now),
-                {found for key in event.put_keys if (found := parse_location_key(key))},
-                [],
-            )
-        case KeyWriteFailed():
-            state = _handle_write_failure(state, event, now)
-            return _apply_store_update(
-                state, *follower.lose_lease(state.follower, event.expired_lease, now), now, rules
-            )
-        case _:
-            return _apply_store_update(
-                state, *follower.handle_key_watcher_event(state.follower, event, now, rules), now, rules
-            )
-
-
-def _apply_own_registration_changes(
-    state: RegistrarState, event: OwnRegistrationsChanged
-) -> tuple[RegistrarState, ChangedLocationsOrAll]:
-    own = copy_with(
-        state.own_registrations,
-        {build_location_key(added.location): added for added in event.added_registrations},
-        [build_location_key(location) for location in event.removed_locations],
-    )
-    if not state.have_all_local_agents_registered:
-        removed = map(build_location_key, event.removed_locations)
-        state = replace(state, deregistered_keys=state.deregistered_keys.union(removed))
-    touched = {*event.removed_locations, *(added.location for added in event.added_registrations)}
-    dirty = state.keys_to_sync | {build_location_key(location) for location in touched}
-    # A held location that is registered here is no longer another cluster's.
-    held = copy_with(state.vanished_locations, {}, [added.location for added in event.added_registrations])
-    return replace(state, own_registrations=own, keys_to_sync=dirty, vanished_locations=held), touched
-
-
-def _handle_write_failure(state: RegistrarState, event: KeyWriteFailed, now: float) -> RegistrarState:
-    following = follower.record_etcd_outage(state.follower, event.reason, now)
-    return replace(
-        state,
-        follower=following,
-        is_writing=False,
-        has_last_write_succeeded=False,
-        retry_failed_write_at=now + follower.compute_retry_delay_s(following, now, is_refused=event.is_refused),
-        keys_to_sync=state.keys_to_sync | frozenset(event.keys),
-    )
-
-
-# The content of the store
-
-
-def _apply_store_update(
-    state: RegistrarState, following: KeyWatcherState, update: KeyWatcherUpdate, now: float, rules: RegistrarSettings
-) -> tuple[RegistrarState, ChangedLocationsOrAll, list[Effect]]:
-    before, state = state.follower, replace(state, follower=following)
-    if state.lease != NO_LEASE and state.lease not in state.current_and_past_lease_ids:
-        state = replace(state, current_and_past_lease_ids=state.current_and_past_lease_ids | {state.lease})
-    match update:
-        case Listing():
-            holds = update.revision < before.revision or _is_during_or_just_after_outage(state, now)
-            state, warnings = _apply_key_listing(state, update, now, rules, holds=holds)
-            return state, None, [*warnings]
-        case WatchBatch():
-            if not before.is_watching:
-                state = _extend_vanished_location_expiry(state, now, rules)
-            state, touched, warnings = _apply_watch_batch(state, update, now, rules)
-            return state, touched, [*warnings]
-        case LeaseLoss.CERTAIN:
-            # The cause may have ended the leases of others.
-            return replace(state, post_outage_grace_ends_at=now + rules.vanished_location_grace_s), set(), []
-        case _:
-            return state, set(), []
-
-
-def _apply_key_listing(
-    state: RegistrarState, listing: Listing, now: float, rules: RegistrarSettings, *, holds: bool
-) -> tuple[RegistrarState, list[LogWarning]]:
-    """Replace the known locations by a full listing from etcd, and return the new state and any warnings.
-
-    If `holds` is true, subscribers keep other clusters' locations that the listing lacks for a grace period.
+    Those are outside the cluster, on lost hosts, or of an older version. They watch the store, so a location counts as
+    known a moment after it is there. It need not be there if those that it replaces are not.
     """
-    stored: dict[str, StoredLocation] = {}
-    unknown_keys: list[str] = []
-    for entry in listing.entries:
-        location = parse_location_key(entry.key)
-        if location is None:
-            unknown_keys.append(entry.key)
-        else:
-            stored[entry.key] = _build_stored_location(state, entry, location, keeps_incarnation=holds)
-    held = {
-        location: each
-        for location, each in state.vanished_locations.items()
-        if build_location_key(location) not in stored
-    }
-    if holds:
-        held |= {
-            gone.location: LocationKeptAfterOutage(
-                registration=_to_registration(gone, rules), expires_at=now + rules.vanished_location_grace_s
-            )
-            for key, gone in state.stored_locations.items()
-            if key not in stored and _belongs_to_other_cluster(state, key, gone)
-        }
-    state, warnings = _warn_once_of_unparsable_keys(state, unknown_keys)
-    # Any of them may have changed; `_plan_next_write` skips those that are right.
-    ours = {key for key, each in stored.items() if each.lease in state.current_and_past_lease_ids}
-    dirty = frozenset(state.own_registrations) | ours
-    kept_incarnations = {
-        key: _get_revision_and_incarnation(each)
-        for key, each in stored.items()
-        if each.incarnation != each.create_revision
-    }
-    state = replace(
-        state,
-        kept_incarnations=kept_incarnations,
-        stored_locations=stored,
-        vanished_locations=held,
-        has_listed_store_keys=True,
-        keys_to_sync=dirty,
-    )
-    return state, warnings
+    if state.view is None:
+        return "has not read the store yet"
+    if not any(_find_stored_key(state, question.service, address) for address in question.replaced):
+        return ""
+    subject = f"{question.service} at {question.address}"
+    if (key := _find_stored_key(state, question.service, question.address)) is None:
+        return f"has not stored {subject}" + ("" if state.last_error is None else f": {state.last_error.reason}")
+    if (write := state.recent_writes.get(key)) is not None:
+        is_recent = now < write[1] + PROPAGATION_S
+    else:
+        # The watch may bring a key before the answer to its write.
+        is_recent = state.is_writing and state.last_error is None
+    return f"has only just stored {subject}" if is_recent else ""
 
 
-def _apply_watch_batch(
-    state: RegistrarState, batch: WatchBatch, now: float, rules: RegistrarSettings
-) -> tuple[RegistrarState, set[Location], list[LogWarning]]:
-    """Apply a batch of etcd watch events, and return the new state, the changed locations and warnings."""
-    holds = _is_during_or_just_after_outage(state, now)
-    stored, held = state.stored_locations, state.vanished_locations
-    touched: set[Location] = set()
-    unknown_keys: list[str] = []
-    for event in batch.events:
-        location = parse_location_key(event.key)
-        if location is None:
-            unknown_keys.append(event.key)
-            continue
-        before = stored.get(event.key)
-        if before is not None and event.mod_revision <= before.mod_revision:
-            # An echo of a change that is older than our own last write.
-            continue
-        touched.add(location)
-        if isinstance(event, KeyValue):
-            after = _build_stored_location(state, event, location, keeps_incarnation=location in held)
-            stored, held = copy_with(stored, {event.key: after}), copy_with(held, {}, (location,))
-        elif before is not None:
-            stored = copy_with(stored, {}, (event.key,))
-            if holds and _belongs_to_other_cluster(state, event.key, before):
-                kept = LocationKeptAfterOutage(
-                    registration=_to_registration(before, rules), expires_at=now + rules.vanished_location_grace_s
-                )
-                held = copy_with(held, {location: kept})
-    state, warnings = _warn_once_of_unparsable_keys(state, unknown_keys)
-    dirty = state.keys_to_sync | {build_location_key(location) for location in touched}
-    state = replace(state, kept_incarnations=_update_incarnation_overrides(state, stored, batch))
-    return replace(state, stored_locations=stored, vanished_locations=held, keys_to_sync=dirty), touched, warnings
-
-
-def _extend_vanished_location_expiry(state: RegistrarState, now: float, rules: RegistrarSettings) -> RegistrarState:
-    """Restart the grace period of the vanished locations when the store answers again after an outage."""
-    if not state.vanished_locations or not _is_etcd_outage(state, now):
-        return state
-    until = now + rules.vanished_location_grace_s
-    return replace(
-        state,
-        vanished_locations={
-            location: replace(each, expires_at=until) for location, each in state.vanished_locations.items()
-        },
-    )
-
-
-def _is_during_or_just_after_outage(state: RegistrarState, now: float) -> bool:
-    return now < state.post_outage_grace_ends_at or _is_etcd_outage(state, now)
-
-
-def _belongs_to_other_cluster(state: RegistrarState, key: str, stored: StoredLocation) -> bool:
-    return key not in state.own_registrations and stored.lease not in state.current_and_past_lease_ids
-
-
-def _build_stored_location(
-    state: RegistrarState, entry: KeyValue, location: Location, *, keeps_incarnation: bool
-) -> StoredLocation:
-    before, held = state.stored_locations.get(entry.key), state.vanished_locations.get(location)
-    created, incarnation = state.kept_incarnations.get(entry.key, (entry.create_revision, entry.create_revision))
-    if created != entry.create_revision:
-        incarnation = entry.create_revision
-    if before is not None and (keeps_incarnation or before.create_revision == entry.create_revision):
-        incarnation = before.incarnation
-    elif held is not None:
-        incarnation = held.registration.incarnation
-    return StoredLocation(
-        location=location,
-        incarnation=incarnation,
-        create_revision=entry.create_revision,
-        mod_revision=entry.mod_revision,
-        lease=entry.lease,
-    )
-
-
-def _get_revision_and_incarnation(stored: StoredLocation) -> tuple[int, int]:
-    return stored.create_revision, stored.incarnation
-
-
-def _update_incarnation_overrides(
-    state: RegistrarState, stored: Mapping[str, StoredLocation], batch: WatchBatch
-) -> Mapping[str, tuple[int, int]]:
-    changed = {event.key: stored.get(event.key) for event in batch.events}
-    new = {
-        key: _get_revision_and_incarnation(each)
-        for key, each in changed.items()
-        if each and each.incarnation != each.create_revision
-    }
-    return copy_with(state.kept_incarnations, new, [key for key in changed if key in state.kept_incarnations])
-
-
-def _warn_once_of_unparsable_keys(
-    state: RegistrarState, unknown_keys: list[str]
-) -> tuple[RegistrarState, list[LogWarning]]:
-    if not unknown_keys or state.has_warned_of_unknown_keys:
-        return state, []
-    text = f"the store has unknown keys, such as {unknown_keys[0]!r}; they are skipped, without further warnings"
-    return replace(state, has_warned_of_unknown_keys=True), [LogWarning(text=text)]
-
-
-# The view of subscribers
-
-
-def _drop_locations_after_grace(state: RegistrarState, now: float) -> tuple[RegistrarState, set[Location]]:
-    """Drop the vanished locations whose grace period is over, and return the new state and those locations.
-
-    While the store does not answer, none expires: their owners cannot register again.
-    """
-    if not state.follower.is_watching:
-        return state, set()
-    expired = {location for location, each in state.vanished_locations.items() if now >= each.expires_at}
-    if not expired:
-        return state, expired
-    return replace(
-        state, vanished_locations={key: each for key, each in state.vanished_locations.items() if key not in expired}
-    ), expired
-
-
-def notify_subscribers(
-    state: RegistrarState, touched: Iterable[Location] | None, rules: RegistrarSettings
-) -> tuple[RegistrarState, list[NotifySubscribers]]:
-    """Update the subscribers' view of the registry, and return the new state and any notification for them.
-
-    Args:
-        state: the state with the last view; without one, subscribers get a whole new view.
-        touched: the only locations that may have changed; None: any may have.
-        rules: say how to connect to the locations of others.
-    """
-    if state.view is None or touched is None:
-        return _recompute_all_and_notify_subscribers(state, rules)
-    added: dict[Location, Registration] = {}
-    removed = []
-    for location in touched:
-        after = _find_registration(state, location, rules)
-        if after == state.view.get(location):
-            continue
-        if after is None:
-            removed.append(location)
-        else:
-            added[location] = after
-    if not added and not removed:
-        return state, []
-    return replace(state, view=copy_with(state.view, added, removed)), [
-        NotifySubscribers(
-            is_snapshot=False, added_registrations=tuple(added.values()), removed_locations=tuple(removed)
-        )
-    ]
-
-
-def _recompute_all_and_notify_subscribers(
-    state: RegistrarState, rules: RegistrarSettings
-) -> tuple[RegistrarState, list[NotifySubscribers]]:
-    view = (
-        {each.location: each for each in state.registrations_until_etcd_answers}
-        if not state.has_listed_store_keys
-        else {}
-    )
-    view |= {location: each.registration for location, each in state.vanished_locations.items()}
-    others = (each for each in state.stored_locations.values() if each.lease not in state.current_and_past_lease_ids)
-    view |= {each.location: _to_registration(each, rules) for each in others}
-    view |= {each.location: each for each in state.own_registrations.values()}
-    before = state.view
-    state = replace(state, view=view)
-    if before is None:
-        first = NotifySubscribers(is_snapshot=state.knows_all_locations, added_registrations=tuple(view.values()))
-        return state, [first]
-    added = tuple(each for location, each in view.items() if before.get(location) != each)
-    removed = tuple(location for location in before if location not in view)
-    return state, [
-        NotifySubscribers(is_snapshot=False, added_registrations=added, removed_locations=removed)
-    ] if added or removed else []
-
-
-def _find_registration(state: RegistrarState, location: Location, rules: RegistrarSettings) -> Registration | None:
-    key = build_location_key(location)
-    own, stored = state.own_registrations.get(key), state.stored_locations.get(key)
-    if own is not None:
-        return own
-    if stored is not None and stored.lease not in state.current_and_past_lease_ids:
-        return _to_registration(stored, rules)
-    if (held := state.vanished_locations.get(location)) is not None:
-        return held.registration
-    if state.has_listed_store_keys:
+def _find_stored_key(state: RegistrarState, service: str, address: str) -> str | None:
+    if address.startswith(UNIX_SOCKET_PREFIX):
+        # It has no port, and no other machine can reach it.
         return None
-    return next((each for each in state.registrations_until_etcd_answers if each.location == location), None)
-
-
-def _to_registration(stored: StoredLocation, rules: RegistrarSettings) -> Registration:
-    tls = rules.tls.get(stored.location.service_name, _NO_TLS) if stored.location.use_tls else _NO_TLS
-    is_static = stored.lease == NO_LEASE
-    return Registration(location=stored.location, incarnation=stored.incarnation, tls=tls, is_static=is_static)
-
-
-# Errors of the store
-
-
-def _is_etcd_outage(state: RegistrarState, now: float) -> bool:
-    """Return whether the store has been unusable for long enough to count as an outage."""
-    return state.last_error is not None and now >= state.last_error.since + ETCD_OUTAGE_THRESHOLD_S
-
-
-def _clear_error_if_recovered(state: RegistrarState, now: float, rules: RegistrarSettings) -> RegistrarState:
-    # After a failed write, the store is sound again only when the next one has succeeded.
-    writes = state.has_last_write_succeeded or not (state.keys_to_sync or state.is_writing)
-    following = follower.clear_etcd_outage_if_recovered(state.follower)
-    if state.last_error is None or following.outage is not None or not writes or state.lease == NO_LEASE:
-        return state
-    hold_until = (
-        now + rules.vanished_location_grace_s if _is_etcd_outage(state, now) else state.post_outage_grace_ends_at
-    )
-    return replace(state, follower=following, post_outage_grace_ends_at=hold_until, has_last_write_succeeded=True)
-
-
-# Requests: what to write
-
-
-def _plan_next_write(state: RegistrarState, now: float) -> tuple[RegistrarState, list[WriteKeys]]:
-    """Return the new state and the next write of registrations to etcd, if one is due and possible.
-
-    A key under another cluster's lease is left alone, because that cluster serves at the same location. When that
-    lease ends, the key is written under ours. A key without a lease is put under our lease at once: it comes from
-    the C# program quaestor-mini-cluster, which never deletes a location that has stopped serving.
-    """
-    state = replace(state, rewrite_deleted_keys_at=None)
-    if (
-        state.is_writing
-        or not _can_write_to_store(state)
-        or not state.keys_to_sync
-        or now < state.retry_failed_write_at
-    ):
-        return state, []
-    puts: list[tuple[str, str]] = []
-    removals: list[tuple[str, int]] = []
-    waiting: set[str] = set()
-    rewrite_at: list[float] = []
-    for key in sorted(state.keys_to_sync):
-        stored = state.stored_locations.get(key)
-        if _should_write_location_key(state, key):
-            lease, at = state.last_write_by_key.get(key, (NO_LEASE, 0.0))
-            if lease == state.lease and now < at + MIN_KEY_REWRITE_INTERVAL_S:
-                rewrite_at.append(at + MIN_KEY_REWRITE_INTERVAL_S)
-                waiting.add(key)
-            elif len(puts) < MAX_OPERATIONS:
-                puts.append((key, state.own_registrations[key].location.service_name))
-            else:
-                waiting.add(key)
-        elif stored is not None and _should_delete_location_key(state, key):
-            if len(removals) < MAX_OPERATIONS:
-                removals.append((key, stored.lease))
-            else:
-                waiting.add(key)
-    state = replace(state, keys_to_sync=frozenset(waiting), rewrite_deleted_keys_at=min(rewrite_at, default=None))
-    if not puts and not removals:
-        return state, []
-    write = WriteKeys(lease=state.lease, puts=tuple(puts), removals=tuple(removals))
-    removing = {key: state.stored_locations[key] for key, _ in removals}
-    return replace(state, is_writing=True, locations_being_deleted=removing), [write]
-
-
-def _handle_write_done(state: RegistrarState, done: KeyWriteSucceeded, now: float) -> RegistrarState:
-    """Return the registrar's state, updated with the keys that a successful write has put and deleted."""
-    stored = state.stored_locations
-    if done.revision > state.follower.revision:
-        # Otherwise the watch has already delivered these puts, and perhaps later changes.
-        stored = copy_with(stored, _build_stored_locations_from_write(state, done))
-    # If the entry is another one by now, the watch has delivered it since the write.
-    deleted = [key for key in done.removed_keys if stored.get(key) == state.locations_being_deleted.get(key)]
-    if now >= state.forget_old_writes_at:
-        recent = {key: at for key, at in state.last_write_by_key.items() if _is_too_recent_to_rewrite(at, now)}
-        state = replace(state, last_write_by_key=recent, forget_old_writes_at=now + MIN_KEY_REWRITE_INTERVAL_S)
-    # We deleted the removed keys ourselves, so the limit on rewriting does not apply.
-    times = copy_with(state.last_write_by_key, dict.fromkeys(done.put_keys, (done.lease, now)), done.removed_keys)
-    return replace(
-        state,
-        stored_locations=copy_with(stored, {}, deleted),
-        last_write_by_key=times,
-        is_writing=False,
-        locations_being_deleted={},
-        has_last_write_succeeded=True,
-    )
-
-
-def _build_stored_locations_from_write(state: RegistrarState, done: KeyWriteSucceeded) -> dict[str, StoredLocation]:
-    put = {}
-    for key in done.put_keys:
-        before = state.stored_locations.get(key)
-        if location := parse_location_key(key):
-            put[key] = StoredLocation(
-                location=location,
-                incarnation=before.incarnation if before else done.revision,
-                create_revision=before.create_revision if before else done.revision,
-                mod_revision=done.revision,
-                lease=done.lease,
-            )
-    return put
-
-
-def _should_write_location_key(state: RegistrarState, key: str) -> bool:
-    """Return whether a registration of this machine is missing in the store, or is not under the current lease.
-
-    A key under another cluster's lease needs no put.
-    """
-    if not _should_publish_in_etcd(state, key):
-        return False
-    stored = state.stored_locations.get(key)
-    return stored is None or (
-        stored.lease != state.lease and stored.lease in state.current_and_past_lease_ids | {NO_LEASE}
-    )
-
-
-def _should_delete_location_key(state: RegistrarState, key: str) -> bool:
-    """Return whether a key under one of our leases is stale and must be deleted from the store.
-
-    It is stale if this machine has no registration for it that belongs in the store, and no late agent may bring one.
-    """
-    stored = state.stored_locations.get(key)
-    return (
-        not _should_publish_in_etcd(state, key)
-        and stored is not None
-        and stored.lease in state.current_and_past_lease_ids
-        and (state.have_all_local_agents_registered or key in state.deregistered_keys)
-    )
-
-
-def _should_publish_in_etcd(state: RegistrarState, key: str) -> bool:
-    own = state.own_registrations.get(key)
-    return own is not None and not own.is_local
-
-
-def _plan_lease_revocation(state: RegistrarState) -> tuple[RegistrarState, list[RevokeLease]]:
-    """Return the new state and an effect that revokes the previous registrar's lease once it has no keys."""
-    is_busy = (
-        state.is_writing
-        or state.keys_to_sync
-        or not state.have_all_local_agents_registered
-        or not _can_write_to_store(state)
-    )
-    if (
-        state.previous_lease == NO_LEASE
-        or is_busy
-        or any(each.lease == state.previous_lease for each in state.stored_locations.values())
-    ):
-        return state, []
-    return replace(state, previous_lease=NO_LEASE), [RevokeLease(lease=state.previous_lease)]
-
-
-def _can_write_to_store(state: RegistrarState) -> bool:
-    return state.lease != NO_LEASE and state.follower.is_lease_healthy and state.follower.are_keys_up_to_date
-
-
-def _is_too_recent_to_rewrite(write: tuple[int, float], now: float) -> bool:
-    return now < write[1] + MIN_KEY_REWRITE_INTERVAL_S
+    host_name, port = split_address(address)
+    locations = (Location(service_name=service, host_name=host_name, port=port, use_tls=tls) for tls in (True, False))
+    return next((key for key in map(build_location_key, locations) if key in state.stored), None)

@@ -12,8 +12,8 @@ from typing import TypeVar
 
 from quaestor_actors.core.environment import STORE_PASSWORD_VARIABLE, STORE_USER_VARIABLE
 from quaestor_actors.core.location import Location, join_address
-from quaestor_actors.core.registry import location_key, owner_record
-from quaestor_actors.core.registry.owner_record import LeaseOwner
+from quaestor_actors.core.registry import location_key
+from quaestor_actors.core.registry.location_key import OWNER_KEY_PREFIX, LeaseOwner, decode_owner, parse_owner_key
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import (
     NO_LEASE,
@@ -128,8 +128,8 @@ async def read_lease_owners(store: Store) -> dict[int, LeaseOwner]:
     owners: dict[int, LeaseOwner] = {}
     # A user of etcd who may read only locations sees no owners.
     with suppress(StoreDeniedError):
-        for stored in (await store.range(owner_record.LEASE_OWNER_KEY_PREFIX)).entries:
-            lease, owner = owner_record.parse_owner_key(stored.key), owner_record.decode_owner(stored.value)
+        for stored in (await store.range(OWNER_KEY_PREFIX)).entries:
+            lease, owner = parse_owner_key(stored.key), decode_owner(stored.value)
             # A record that is not under its own lease may have outlived its writer.
             if lease is not None and lease == stored.lease and owner is not None:
                 owners[lease] = owner

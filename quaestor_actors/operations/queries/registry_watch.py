@@ -10,7 +10,7 @@ from typing import Any, NoReturn
 from quaestor_actors.adapters.etcd.store_thread import StoreRequestExecutor, receive_event
 from quaestor_actors.core import follower
 from quaestor_actors.core.registry import location_key
-from quaestor_actors.core.registry.owner_record import LeaseOwner
+from quaestor_actors.core.registry.location_key import LeaseOwner
 from quaestor_actors.core.store import (
     NO_LEASE,
     Deleted,

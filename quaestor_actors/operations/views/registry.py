@@ -14,7 +14,7 @@ from typing import Annotated, TypedDict
 from quaestor_actors.actors.messages.view import RegistrationView
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.registry import location_key
-from quaestor_actors.core.registry.owner_record import LeaseOwner
+from quaestor_actors.core.registry.location_key import LeaseOwner
 from quaestor_actors.core.store import NO_LEASE, KeyValue
 from quaestor_actors.operations.views.common_fields import SchemaVersionField
 from quaestor_actors.operations.views.fields import (

@@ -19,11 +19,11 @@ from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from queue import Empty, SimpleQueue
 
-from quaestor_actors.adapters.balancing.balancer import BalancerBecameReady, BalancerEvent, BalancerServer
+from quaestor_actors.adapters.balancing.balancer import BalancerBecameReady, BalancerServer, Notice
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
 from quaestor_actors.core.registry import location_key, registrar
-from quaestor_actors.core.registry.owner_record import LeaseOwner
-from quaestor_actors.core.registry.registrar_state import Event, LogWarning, NotifySubscribers, RegistrarSettings
+from quaestor_actors.core.registry.location_key import LeaseOwner
+from quaestor_actors.core.registry.registrar import Event, LogWarning, NotifySubscribers, RegistrarSettings
 from quaestor_actors.core.spec import BalancerSpec, StoreSpec
 from quaestor_actors.core.store import NO_LEASE, Store
 from quaestor_actors.core.store_requests import ClockAdvanced, compute_lease_renewal_interval_s
@@ -115,7 +115,7 @@ def balancer_role(pipe: Connection) -> None:
     """Act like the balancer actor: send the port, follow the registrations, and report when it serves."""
     spec: BalancerSpec = pipe.recv()
 
-    def noticed(notice: BalancerEvent) -> None:
+    def noticed(notice: Notice) -> None:
         if isinstance(notice, BalancerBecameReady):
             pipe.send("serving")
 
@@ -125,9 +125,9 @@ def balancer_role(pipe: Connection) -> None:
         while True:
             tell: NotifySubscribers = pipe.recv()
             if tell.is_snapshot:
-                balancer.set_registrations(tell.added_registrations)
+                balancer.set_registrations(tell.added)
             else:
-                balancer.change_registrations(added=tell.added_registrations, removed=tell.removed_locations)
+                balancer.change_registrations(added=tell.added, removed=tell.removed)
     except EOFError:
         balancer.stop()
 

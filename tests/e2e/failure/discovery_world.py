@@ -29,11 +29,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.core.location import Location, Registration
-from quaestor_actors.core.registry.registrar_state import (
-    AllLocalRegistrationsReceived,
-    NotifySubscribers,
-    OwnRegistrationsChanged,
-)
+from quaestor_actors.core.registry.registrar import AllAnnounced, NotifySubscribers, OwnRegistrationsChanged
 from quaestor_actors.core.spec import BalancerSpec, StoreSpec
 from quaestor_actors.core.store import NO_LEASE
 from quaestor_actors.rpc import load_reporting_pb2_grpc, service_discovery_pb2, service_discovery_pb2_grpc
@@ -173,8 +169,8 @@ class Site:
         self.registrar = self._start_registrar()
         pipe = self.registrar.pipe
         pipe.send(RegistrarStart(store=self._start.store, ttl_s=self._start.ttl_s, lease=self._lease))
-        pipe.send(OwnRegistrationsChanged(added_registrations=tuple(self.own.values())))
-        pipe.send(AllLocalRegistrationsReceived())
+        pipe.send(OwnRegistrationsChanged(added=tuple(self.own.values())))
+        pipe.send(AllAnnounced())
         self._relay = threading.Thread(target=self._pass_on, args=(pipe, self._is_told))
         self._relay.start()
 
@@ -187,9 +183,7 @@ class Site:
         for location in removed:
             del self.own[location]
         self.own.update({each.location: each for each in added})
-        self.registrar.pipe.send(
-            OwnRegistrationsChanged(added_registrations=tuple(added), removed_locations=tuple(removed))
-        )
+        self.registrar.pipe.send(OwnRegistrationsChanged(added=tuple(added), removed=tuple(removed)))
 
     def end_registrar(self) -> None:
         """End it without any last message."""
@@ -213,8 +207,8 @@ class Site:
 def _in_short(word: NotifySubscribers | int) -> str:
     if not isinstance(word, NotifySubscribers):
         return f"has the lease {word:x}"
-    added = (f"{each.location.port} (incarnation {each.incarnation})" for each in word.added_registrations)
-    removed = (str(each.port) for each in word.removed_locations)
+    added = (f"{each.location.port} (incarnation {each.incarnation})" for each in word.added)
+    removed = (str(each.port) for each in word.removed)
     return f"tells{' the whole' if word.is_snapshot else ''}: + {' '.join(added)} - {' '.join(removed)}"
 
 

@@ -23,7 +23,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.health.grpc_health import HealthReport
-from quaestor_actors.adapters.health.plain_probes import NonGrpcHealthChecker, NonGrpcProbeTarget
+from quaestor_actors.adapters.health.plain_probes import NonGrpcProbeTarget, PlainProbes
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 
@@ -198,7 +198,7 @@ class Probing:
         self.heard = Heard()
         self.loop = LoopThread(name="test", on_crash=self.heard.crash)
         self.loop.start()
-        self.probes: NonGrpcHealthChecker[str] = NonGrpcHealthChecker(loop=self.loop, on_report=on_report or self.heard)
+        self.probes: PlainProbes[str] = PlainProbes(loop=self.loop, on_report=on_report or self.heard)
 
     def add(self, target: NonGrpcProbeTarget, key: str = "one") -> None:
         """Start checking a target."""

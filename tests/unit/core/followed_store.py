@@ -18,7 +18,7 @@ from quaestor_actors.core.hosts import cluster_keys, coordination
 from quaestor_actors.core.peers import keys, session
 from quaestor_actors.core.peers.session_state import PeersSession, SessionSettings
 from quaestor_actors.core.registry import location_key, registrar
-from quaestor_actors.core.registry.registrar_state import AllLocalRegistrationsReceived, RegistrarSettings
+from quaestor_actors.core.registry.registrar import AllAnnounced, RegistrarSettings
 from quaestor_actors.core.store import Listing, StoreError, StoreUnavailableError, WatchBatch
 from quaestor_actors.core.store_requests import ClockAdvanced, StoreRequest
 from quaestor_actors.peers import states
@@ -182,7 +182,7 @@ class Registry(Machine):
 
     def __init__(self, store: FaultyStore) -> None:
         super().__init__(store, registrar.create_registrar(now=now()))
-        self.events.put_nowait(AllLocalRegistrationsReceived())
+        self.events.put_nowait(AllAnnounced())
 
     def deadline(self) -> float | None:
         return registrar.compute_next_deadline(self.state, now(), self.rules)
@@ -191,7 +191,7 @@ class Registry(Machine):
         return f"{self.prefix}/Worker/h/{number}/http"
 
     def known(self) -> dict[str, int]:
-        return {key: each.mod_revision for key, each in self.state.stored_locations.items()}
+        return {key: each.mod_revision for key, each in self.state.stored.items()}
 
 
 class Coordinator(Machine):

@@ -78,8 +78,8 @@ def restart_in_balancer(_directory: Path, count: int) -> Work:
     def restart() -> None:
         nonlocal view
         for event in (
-            live_view.LocationsAddedOrRemoved(removed_locations=(successor.location,)),
-            live_view.LocationsAddedOrRemoved(added_registrations=(successor,)),
+            live_view.LocationsAddedOrRemoved(removed=(successor.location,)),
+            live_view.LocationsAddedOrRemoved(added=(successor,)),
             live_view.HealthChanged(registration=successor, health=Health.SERVING, detail=""),
         ):
             view, _ = live_view.decide(view, event, now=0)

@@ -28,7 +28,7 @@ from support.running_balancer import DEADLINE_S, RunningBalancer
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.balancing.balancer import BalancerBecameReady, BalancerServer
-from quaestor_actors.adapters.balancing.frontend import FrontendLifecycleState
+from quaestor_actors.adapters.balancing.frontend import FrontendState
 from quaestor_actors.core.balancing.live_view import LocationWithheld
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.spec import BalancerSpec
@@ -180,7 +180,7 @@ def test__drain__reports_not_serving_and_stops_listening(start: Start) -> None:
     running.register()
     wait_until(lambda: running.health() == SERVING, DEADLINE_S, "the balancer to serve")
     running.balancer.drain(DEADLINE_S)
-    assert running.balancer.build_status().state is FrontendLifecycleState.DRAINING
+    assert running.balancer.build_status().state is FrontendState.DRAINING
     with pytest.raises(grpc.RpcError) as refusal:
         running.all()
     assert refusal.value.code() is grpc.StatusCode.UNAVAILABLE
@@ -208,7 +208,7 @@ def test__status__is_plain_data(start: Start, start_worker: StartWorker) -> None
     running.expect_offered(one)
     assert running.top(max_count=1) == [worker.port]
     status = pickle.loads(pickle.dumps(running.balancer.build_status()))  # noqa: S301 - our own
-    assert (status.host_name, status.port, status.state) == ("127.0.0.1", running.port, FrontendLifecycleState.SERVING)
+    assert (status.host_name, status.port, status.state) == ("127.0.0.1", running.port, FrontendState.SERVING)
     assert status.requests_answered == 1
     (location,) = status.locations
     assert location.registration == one

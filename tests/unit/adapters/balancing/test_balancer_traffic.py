@@ -102,11 +102,11 @@ def test__member_in_slow_start__is_the_best_one_only_for_its_share_of_the_reques
 
 
 def test__poll__is_held_until_the_report_of_another_client_ejects_a_member(stack, monkeypatch):
-    monkeypatch.setattr(service_polls, "QUIET_SERVICE_LONG_POLL_TIMEOUT_S", 3600)
+    monkeypatch.setattr(service_polls, "QUIET_TIMEOUT_S", 3600)
     broken, sound = (stack.enter_context(TinyServer()) for _ in range(2))
     running, poll = start(stack, [broken, sound])
     held = stack.enter_context(ThreadPoolExecutor(1)).submit(poll, version=poll().version)
-    wait_until(lambda: running.balancer._engine._polls._waiting_replies, what="the request")
+    wait_until(lambda: running.balancer._engine._polls._waiting, what="the request")
     host = registration(broken.port).location.host_name
     counts = ((broken.port, 20), (sound.port, 0), (1, 20))
     poll(client_id="a", calls=[{"host_name": host, "port": port, "ended": 20, "failed": n} for port, n in counts])
@@ -118,7 +118,7 @@ def test__poll__is_held_until_the_report_of_another_client_ejects_a_member(stack
 
 @pytest.mark.parametrize("knows_grpc", [True, False], ids=["on arrival", "on threads"])
 def test__poll_without_news__is_answered_nevertheless(stack, monkeypatch, knows_grpc):
-    monkeypatch.setattr(service_polls, "QUIET_SERVICE_LONG_POLL_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(service_polls, "QUIET_TIMEOUT_S", 0.05)
     if not knows_grpc:
         monkeypatch.setattr(methods, "_GRPC_INTERNALS", None)
     _, poll = start(stack, [stack.enter_context(TinyServer())], affinity_key="user")

@@ -23,7 +23,7 @@ from support.grpc_servers import NOT_SERVING, SERVING, reserved_port
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.balancing import frontend, methods
-from quaestor_actors.adapters.balancing.frontend import MAX_SERVICE_NAME_LENGTH, Frontend, FrontendLifecycleState
+from quaestor_actors.adapters.balancing.frontend import MAX_SERVICE_NAME_LENGTH, Frontend, FrontendState
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.core.balancing.live_view import LiveView
 from quaestor_actors.core.location import Location
@@ -86,7 +86,7 @@ class Running:
 
     def serve(self) -> None:
         self.loop.post(self.frontend.set_serving)
-        wait_until(lambda: self.frontend.state is FrontendLifecycleState.SERVING, DEADLINE_S, "serving")
+        wait_until(lambda: self.frontend.state is FrontendState.SERVING, DEADLINE_S, "serving")
 
     def channel(self, credentials: grpc.ChannelCredentials | None = None) -> grpc.Channel:
         address = f"localhost:{self.port}"
@@ -95,7 +95,7 @@ class Running:
         return self._stack.enter_context(grpc.secure_channel(address, credentials))
 
     def discover(self, rpc: str = "DiscoverServices", **request: Any) -> list[Location]:
-        if self.frontend.state is FrontendLifecycleState.WAITING:
+        if self.frontend.state is FrontendState.WAITING:
             self.serve()
         return found(self.channel(), rpc, **request)
 
@@ -330,7 +330,7 @@ def test__client_that_gives_up__does_not_affect_others(start: Start, gives_up: s
     wait_until(call.done, DEADLINE_S, "the call's end")
     assert call.code() is code
     assert running.discover(service_name="Worker") == list(LOCATIONS)
-    assert running.frontend.state is FrontendLifecycleState.SERVING
+    assert running.frontend.state is FrontendState.SERVING
 
 
 def test__tls__serves_clients_that_trust_the_certificate_and_refuses_plain_text(
@@ -382,7 +382,7 @@ def test__many_requests_before_the_first_view__all_wait_without_a_thread(
     threads = threading.active_count()
     message = service_discovery_pb2.DiscoverServicesRequest(service_name="Worker")
     calls = [stub.DiscoverTopServices.future(message, timeout=DEADLINE_S) for _ in range(100)]
-    waiting = running.frontend._discovery_service._requests_awaiting_initial_checks
+    waiting = running.frontend._discovery_service._held
     wait_until(lambda: len(waiting) == len(calls), DEADLINE_S, "all to wait")
     assert threading.active_count() <= threads + 10
     running.serve()

@@ -47,7 +47,7 @@ def location(port: int, *, scope: str = "", use_tls: bool = False) -> Location:
 async def tell_all(directory: Path) -> None:
     async with frontends(directory, 3) as (first, second, third):
         handed_out = [location(1, scope="s"), location(2, scope="s", use_tls=True)]
-        second.exchange.broadcast_hand_outs(handed_out)
+        second.exchange.broadcast(handed_out)
         assert await first.next() == await third.next() == tuple(handed_out)
         assert second.heard.empty()
 
@@ -63,10 +63,10 @@ def test__report_of_a_client__reaches_the_others_in_parts_that_do_not_replace_ea
     async def pass_on() -> None:
         async with frontends(tmp_path, 2) as (first, second):
             first.exchange.forward_client_report(
-                ClientReport("c", ("", "Wörker"), calls, running, counts_caller_errors_as_failures=True)
+                ClientReport("c", ("", "Wörker"), calls, running, has_caller_errors=True)
             )
             one, two = await second.next(), await second.next()
-        assert (one.client != two.client, two.counts_caller_errors_as_failures) == (True, True)
+        assert (one.client != two.client, two.has_caller_errors) == (True, True)
         assert {each: found for each, found in (one.ended_calls | two.ended_calls).items() if found.ended} == calls
         assert {each: count for each, count in (one.running_calls | two.running_calls).items() if count} == running
 
@@ -76,12 +76,12 @@ def test__report_of_a_client__reaches_the_others_in_parts_that_do_not_replace_ea
 async def tell_many(directory: Path) -> None:
     async with frontends(directory, 2) as (first, second):
         handed_out = [location(port) for port in range(1, 1001)]
-        first.exchange.broadcast_hand_outs(handed_out)
+        first.exchange.broadcast(handed_out)
         heard: list[Location] = []
         while len(heard) < len(handed_out):
             heard += await second.next()
         assert heard == handed_out
-        first.exchange.broadcast_hand_outs([])
+        first.exchange.broadcast([])
 
 
 def test__many_hand_outs_at_once__are_all_sent(tmp_path: Path) -> None:
@@ -93,12 +93,12 @@ def test__many_hand_outs_at_once__are_all_sent(tmp_path: Path) -> None:
 
 async def restart(directory: Path) -> None:
     first = Frontend(directory, 1, count=2)
-    first.exchange.broadcast_hand_outs([location(1)])
+    first.exchange.broadcast([location(1)])
     killed = Frontend(directory, 2, count=2)
     killed.exchange.close()
-    first.exchange.broadcast_hand_outs([location(2)])
+    first.exchange.broadcast([location(2)])
     successor = Frontend(directory, 2, count=2)
-    first.exchange.broadcast_hand_outs([location(3)])
+    first.exchange.broadcast([location(3)])
     assert await successor.next() == (location(3),)
     successor.exchange.close()
     first.exchange.close()
@@ -114,10 +114,10 @@ async def lose_the_folder(directory: Path) -> None:
     async with frontends(folder, 2) as (first, second):
         shutil.rmtree(folder)
         await asyncio.sleep(0)
-        first.exchange.broadcast_hand_outs([location(1)])
+        first.exchange.broadcast([location(1)])
         folder.mkdir()
         while not (heard := [] if second.heard.empty() else await second.next()):
-            first.exchange.broadcast_hand_outs([location(2)])
+            first.exchange.broadcast([location(2)])
             await asyncio.sleep(0.05)
         assert heard == (location(2),)
 
@@ -130,7 +130,7 @@ async def flood(directory: Path) -> None:
     async with frontends(directory, 2) as (first, second):
         # The loop does not run meanwhile, so the other frontend does not read.
         for _ in range(5_000):
-            first.exchange.broadcast_hand_outs([location(1)])
+            first.exchange.broadcast([location(1)])
         assert await second.next() == (location(1),)
 
 
@@ -147,7 +147,7 @@ def test__balancer__sends_its_hand_outs_and_counts_those_of_others(tmp_path: Pat
 
         async def be_the_second() -> None:
             async with second_frontend(tmp_path) as second:
-                second.exchange.broadcast_hand_outs([one.location])
+                second.exchange.broadcast([one.location])
                 assert await asyncio.to_thread(wait_until, lambda: handed_out(running, one) == 1)
                 assert await asyncio.to_thread(running.top, max_count=1) == [worker.port]
                 assert await second.next() == (one.location,)

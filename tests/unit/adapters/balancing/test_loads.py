@@ -286,7 +286,7 @@ def test__change_at_a_worker__changes_the_balancer_s_order(authority: Authority,
 
 def test__client_that_never_calls__does_not_keep_others_from_an_idle_worker(monkeypatch: pytest.MonkeyPatch) -> None:
     # Neither the end of the hand-out's lifetime nor the poll of a silent location comes in time.
-    monkeypatch.setitem(TopLocations.__init__.__kwdefaults__, "hand_out_lifetime_s", 10 * DEADLINE_S)
+    monkeypatch.setitem(TopLocations.__init__.__kwdefaults__, "lifetime_s", 10 * DEADLINE_S)
     monkeypatch.setattr(load_schedule, "BUSY_SILENCE_TIMEOUT_S", 10 * DEADLINE_S)
     monkeypatch.setattr(load_schedule, "IDLE_SILENCE_TIMEOUT_S", 10 * DEADLINE_S)
     loads = [ServiceLoad(request_capacity=4) for _ in range(2)]

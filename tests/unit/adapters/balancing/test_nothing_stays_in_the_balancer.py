@@ -80,7 +80,7 @@ class Site:
         gc.collect()
         self.running.heard.items.clear()
         # The counts of a service's last calls are kept for a time, for the comparison with its next version.
-        return [each for each in find_mentions(self.running.balancer, word) if "_removed_member_calls" not in each]
+        return [each for each in find_mentions(self.running.balancer, word) if "_departed" not in each]
 
 
 def test__services_and_their_clients_come_and_go__no_entry_or_socket_stays(stack):

@@ -14,7 +14,7 @@ from testbed.waiting import wait_until
 from unit.adapters.plain_servers import AnswerServer
 
 from quaestor_actors.core.balancing.live_view import LiveLocation, LiveView, LocationWithheld
-from quaestor_actors.core.balancing.objections import PublishedLocations, explain_unsafe_replacement
+from quaestor_actors.core.balancing.objections import PublishedLocations, find_objection
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery
@@ -103,13 +103,10 @@ def view_of(*registrations: Registration) -> LiveView:
 def test__location_without_an_ip_address__is_not_offered_yet(field: str, name: str) -> None:
     old, new = registration(1), registration(2)
     protocols = replace(PublishedLocations(), **{field: old.__eq__})
-    objection = explain_unsafe_replacement(view_of(old, new), question(new, old), protocols)
+    objection = find_objection(view_of(old, new), question(new, old), protocols)
     assert objection == f"does not offer Worker at localhost:2 by {name}: its IP address is not known"
 
 
 def test__change_from_tls__does_not_wait_for_xds_which_waits_for_the_old_location_to_leave() -> None:
     old, new = registration(1, use_tls=True), registration(2)
-    assert (
-        explain_unsafe_replacement(view_of(old, new), question(new, old), PublishedLocations(is_in_xds=old.__eq__))
-        == ""
-    )
+    assert find_objection(view_of(old, new), question(new, old), PublishedLocations(is_in_xds=old.__eq__)) == ""

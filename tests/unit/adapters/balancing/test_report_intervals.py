@@ -11,7 +11,7 @@ from support.grpc_servers import SERVING, registration
 from support.running_balancer import DEADLINE_S, RunningBalancer
 from testbed.waiting import wait_until
 
-from quaestor_actors.core.balancing import report_interval
+from quaestor_actors.core.balancing import load_schedule
 from quaestor_actors.rpc import load_reporting_pb2_grpc
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
@@ -60,10 +60,10 @@ def test__clients_come_and_go__the_interval_follows_them_for_their_service_alone
         work_until_watched_with(200)
         stub = ServiceDiscoveryGrpcStub(stack.enter_context(grpc.insecure_channel(f"127.0.0.1:{running.port}")))
         stub.PollService(PollServiceRequest(service_name="Worker"), timeout=DEADLINE_S)
-        monkeypatch.setattr(report_interval, "CLIENT_PRESENCE_S", 3600.0)
+        monkeypatch.setattr(load_schedule, "CLIENT_PRESENCE_S", 3600.0)
         assert running.top(max_count=1) == [port]
         work_until_watched_with(200, 0)
-        monkeypatch.setattr(report_interval, "CLIENT_PRESENCE_S", 0.0)
+        monkeypatch.setattr(load_schedule, "CLIENT_PRESENCE_S", 0.0)
         work_until_watched_with(200, 0, 200)
         assert reporter.intervals["Other"] == [200]
         assert running.all() == [port]

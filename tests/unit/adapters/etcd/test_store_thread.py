@@ -13,9 +13,8 @@ from testbed.ports import free_port
 
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
-from quaestor_actors.core.registry import owner_record
-from quaestor_actors.core.registry.owner_record import LeaseOwner
-from quaestor_actors.core.registry.registrar_state import Event
+from quaestor_actors.core.registry.location_key import OWNER_KEY_PREFIX, LeaseOwner, decode_owner, parse_owner_key
+from quaestor_actors.core.registry.registrar import Event
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import Deleted, HasRevision, KeyValue, Put, Store
 from quaestor_actors.core.store_requests import (
@@ -90,8 +89,8 @@ def test__lease__is_granted_with_its_owners_record__kept_alive__and_revoked() ->
     store = MemoryStore()
     with running(store) as story:
         lease = story.grant()
-        record = story.thread._loop.call(store.range(owner_record.LEASE_OWNER_KEY_PREFIX)).result().entries[0]
-        assert (owner_record.parse_owner_key(record.key), owner_record.decode_owner(record.value)) == (lease, OWNER)
+        record = story.thread._loop.call(store.range(OWNER_KEY_PREFIX)).result().entries[0]
+        assert (parse_owner_key(record.key), decode_owner(record.value)) == (lease, OWNER)
         assert record.lease == lease
         story.thread.perform(KeepLeaseAlive(lease=lease))
         assert story.next_event(LeaseConfirmed).lease == lease
@@ -162,7 +161,7 @@ def test__lease_without_an_owner__has_no_owners_record() -> None:
     store = MemoryStore()
     with running(store, owner=None) as story:
         story.grant()
-        assert story.thread._loop.call(store.range(owner_record.LEASE_OWNER_KEY_PREFIX)).result().entries == ()
+        assert story.thread._loop.call(store.range(OWNER_KEY_PREFIX)).result().entries == ()
 
 
 def test__watch__delivers_changes_until_another_one_replaces_it() -> None:

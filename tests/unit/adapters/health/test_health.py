@@ -17,7 +17,7 @@ from unit.adapters.health_watching import Watching
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.server_connection import ConcurrentConnectLimiter
 from quaestor_actors.adapters.health.grpc_health import (
-    HealthCheckConnection,
+    HealthLink,
     HealthReport,
     HealthTiming,
 )
@@ -207,7 +207,7 @@ def test__removed_while_its_loss_is_reported__its_task_ends(start_watching: Watc
     with TinyServer() as server:
         watching.add("one", server.port, "Worker")
         watching.expect(Health.SERVING)
-        task = watching.watch._watched_targets["one"].shared_connection.task
+        task = watching.watch._watched["one"].shared.task
         server.stop()
         watching.expect(Health.UNREACHABLE)
         wait_until(task.done, 10, "the link to end")
@@ -245,26 +245,26 @@ async def no_obstacle() -> None:
 def test__dropped_when_its_timeout_ends__starts_nothing_more() -> None:
     async def story(turns: int) -> None:
         with socket.create_server(("127.0.0.1", 0)) as mute:
-            link = HealthCheckConnection(
+            link = HealthLink(
                 server=(f"127.0.0.1:{mute.getsockname()[1]}", None),
                 timing=PATIENT,
                 connect_limit=ConcurrentConnectLimiter(10, stall_timeout_s=1),
-                compute_reconnect_delay=lambda _away_s, _failure: 0.1,
+                choose_delay=lambda _away_s, _failure: 0.1,
                 explain_unreachable=no_obstacle,
                 on_change=lambda _names: None,
                 on_check=lambda _duration_s: None,
             )
-            link.watch_service("Worker")
+            link.watch("Worker")
             running = asyncio.create_task(link.run())
             for _ in range(5):
                 await asyncio.sleep(0)
             assert link.channel is not None
             stub = link._stub
-            link.mark_unused()
+            link.drop()
             running.cancel()
             for _ in range(turns):
                 await asyncio.sleep(0)
-            link._poll_until_watch_answers(stub, "Worker")
+            link._start_polling(stub, "Worker")
             await asyncio.wait([running], timeout=10)
             assert running.done()
 

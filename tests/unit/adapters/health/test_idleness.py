@@ -108,7 +108,7 @@ def test__requests_running__is_idle_after_the_last_one(waiting: Waiting) -> None
 
 
 def test__polled_for_a_while__is_polled_less_often(waiting: Waiting, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quaestor_actors.adapters.health.idleness.FAST_POLL_PHASE_DURATION_S", 0.0)
+    monkeypatch.setattr("quaestor_actors.adapters.health.idleness.FAST_POLL_PHASE_S", 0.0)
     monkeypatch.setattr("quaestor_actors.adapters.health.idleness.FAST_POLL_INTERVAL_S", 3600.0)
     load = Busy(1)
     with TinyServer(report_load=load) as server:

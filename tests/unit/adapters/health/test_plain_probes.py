@@ -20,7 +20,7 @@ from quaestor_actors.adapters.health.plain_probes import (
     MAX_CONCURRENT_CHECKS,
     CheckResult,
     NonGrpcProbeTarget,
-    _compute_stagger_fraction,
+    _choose_phase,
     check_periodically,
 )
 from quaestor_actors.core.member.state import Health
@@ -173,8 +173,8 @@ def test__simultaneous_checks__are_limited(probing: Probing) -> None:
 
 
 def test__spread__is_the_same_in_every_process_and_differs_between_keys() -> None:
-    shares = [_compute_stagger_fraction((f"Worker/{number}", 1)) for number in range(100)]
-    assert _compute_stagger_fraction(("Worker/1", 1)) == pytest.approx(0.698074390180409)
+    shares = [_choose_phase((f"Worker/{number}", 1)) for number in range(100)]
+    assert _choose_phase(("Worker/1", 1)) == pytest.approx(0.698074390180409)
     assert all(0 <= share < 1 for share in shares)
     for tenth in range(10):
         assert any(tenth / 10 <= share < (tenth + 1) / 10 for share in shares)

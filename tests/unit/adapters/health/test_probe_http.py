@@ -89,7 +89,7 @@ def test__http__killed_process__is_unreachable(probing: Probing, file_server: Ht
 
 
 def test__http__server_is_not_cut_off_after_the_status(probing: Probing, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quaestor_actors.adapters.health.plain_probes.RESPONSE_DISCARD_TIMEOUT_S", PATIENT_S)
+    monkeypatch.setattr("quaestor_actors.adapters.health.plain_probes.DISCARD_TIMEOUT_S", PATIENT_S)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         probing.add(http(listener.getsockname()[1]))
         client, _ = listener.accept()
@@ -109,7 +109,7 @@ def test__http__server_is_not_cut_off_after_the_status(probing: Probing, monkeyp
 def test__http__server_keeps_the_connection_open__the_timeout_ends_with_the_status(
     probing: Probing, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quaestor_actors.adapters.health.plain_probes.RESPONSE_DISCARD_TIMEOUT_S", 1.5)
+    monkeypatch.setattr("quaestor_actors.adapters.health.plain_probes.DISCARD_TIMEOUT_S", 1.5)
     with AnswerServer(http_answer(200), stays_open=True) as server:
         probing.add(http(server.port, timeout_s=1.0))
         probing.expect(Health.SERVING)

@@ -71,7 +71,7 @@ class World:
             self.do(self.schedule.start(key, now=self.now))
 
     def stop_monitoring(self, key: int) -> None:
-        self.schedule.stop_monitoring(key)
+        self.schedule.stop(key)
         for place in (self.started, self.watched, self.asked):
             place.discard(key)
 

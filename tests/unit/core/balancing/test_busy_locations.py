@@ -12,7 +12,7 @@ ONE, TWO = registration(1), registration(2)
 
 
 def busy(one: Registration) -> LoadRequestFailed:
-    return LoadRequestFailed(registration=one, reason="no load report within 2 s", is_server_busy=True)
+    return LoadRequestFailed(registration=one, reason="no load report within 2 s", is_busy=True)
 
 
 def offered(*registrations: Registration) -> Story:

@@ -22,7 +22,7 @@ from quaestor_actors.core.balancing.live_view import (
     StartLoadMonitoring,
     StopLoadMonitoring,
     decide,
-    discover_shuffled_locations,
+    discover,
     is_service_known,
 )
 from quaestor_actors.core.balancing.load import LoadReport
@@ -113,7 +113,7 @@ def test__reports_no_load__is_discovered_but_never_among_the_best() -> None:
     refusal = LoadRequestFailed(registration=one, reason="not implemented", reports_no_load=True)
     why = "DiscoverTopServices leaves it out: not implemented"
     assert story.on(refusal) == ()
-    assert story.view.find_live_location(one).offer_status_reason == why
+    assert story.view.find_entry(one).reason == why
     assert sorted(story.all()) == [1, 2]
     assert story.top(0) == [2]
     story.on(HealthChanged(registration=one, health=Health.NOT_SERVING, detail="says NOT_SERVING"))
@@ -124,11 +124,7 @@ def test__server_reports_no_health__counts_as_serving_while_registered() -> None
     one, static = registration(1), replace(registration(2), is_static=True)
     story = Story(one, static)
     for each in (one, static):
-        story.on(
-            HealthChanged(
-                registration=each, health=Health.NOT_SERVING, detail="not implemented", is_health_unknown=True
-            )
-        )
+        story.on(HealthChanged(registration=each, health=Health.NOT_SERVING, detail="not implemented", is_unknown=True))
     story.on(LoadReported(registration=one, report=IDLE))
     assert story.all() == [1]
     assert story.reason(static) == "not implemented"
@@ -219,10 +215,9 @@ def test__discover__order_comes_from_the_shuffle() -> None:
     some = [registration(port) for port in (1, 2, 3)]
     story = Story(*some)
     story.serve(*some)
-    found = discover_shuffled_locations(
+    found = discover(
         story.view,
-        scope="",
-        service_name="Worker",
+        ("", "Worker"),
         max_count=2,
         shuffle=lambda locations: locations.sort(reverse=True),
     )
@@ -442,7 +437,7 @@ def test__unchecked_location_that_clients_may_have__only_its_service_is_unknown(
     one = registration(5001)
     story = Story(one)
     for each in (one, replace(one, incarnation=one.incarnation + 1)):
-        story.on(LocationsAddedOrRemoved(added_registrations=(each,)), serving(each))
+        story.on(LocationsAddedOrRemoved(added=(each,)), serving(each))
         assert not is_service_known(story.view, ("", "Worker"))
         assert is_service_known(story.view, ("", "Other"))
         story.on(LoadRequestFailed(registration=each, reason="no answer"))
@@ -451,5 +446,5 @@ def test__unchecked_location_that_clients_may_have__only_its_service_is_unknown(
 
 def test__first_member_of_an_empty_service__is_no_reason_to_refuse_clients() -> None:
     story = Story()
-    story.on(LocationsAddedOrRemoved(added_registrations=(registration(5001),)))
+    story.on(LocationsAddedOrRemoved(added=(registration(5001),)))
     assert is_service_known(story.view, ("", "Worker"))

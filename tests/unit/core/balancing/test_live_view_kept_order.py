@@ -77,9 +77,9 @@ class AnyInterleaving(RuleBasedStateMachine):
 
     @rule(port=some_ports)
     def renew(self, port: int) -> None:
-        entry = self.story.view.find_live_location(self.one(port))
-        if entry is not None and entry.ranking_candidate is not None:
-            self.on(LoadReported(registration=self.one(port), report=entry.ranking_candidate.report))
+        entry = self.story.view.find_entry(self.one(port))
+        if entry is not None and entry.candidate is not None:
+            self.on(LoadReported(registration=self.one(port), report=entry.candidate.report))
 
     @rule(port=some_ports)
     def ask(self, port: int) -> None:

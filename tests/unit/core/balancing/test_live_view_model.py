@@ -83,8 +83,8 @@ class AnyEvents(RuleBasedStateMachine):
         self.register({port: number for port, number in self.registered.items() if port not in removed} | added)
         self.happen(
             LocationsAddedOrRemoved(
-                added_registrations=tuple(registration(port, incarnation=number) for port, number in added.items()),
-                removed_locations=tuple(registration(port).location for port in removed),
+                added=tuple(registration(port, incarnation=number) for port, number in added.items()),
+                removed=tuple(registration(port).location for port in removed),
             )
         )
 
@@ -135,7 +135,7 @@ class AnyEvents(RuleBasedStateMachine):
             self.busy = self.busy | {one} if is_busy and could_work else self.busy - {one}
             self.unranked = self.unranked | {one} if is_refusal else self.unranked - {one}
         self.happen(
-            LoadRequestFailed(registration=one, reason="no answer", is_server_busy=is_busy, reports_no_load=is_refusal)
+            LoadRequestFailed(registration=one, reason="no answer", is_busy=is_busy, reports_no_load=is_refusal)
         )
 
     @rule(count=st.integers(0, 3))
@@ -158,8 +158,8 @@ class AnyEvents(RuleBasedStateMachine):
         assert self.asking == {one for one, entry in entries.items() if entry.health is Health.SERVING}
         for entry in entries.values():
             assert (entry.status is OfferStatus.OFFERED) == entry.is_offered
-            assert entry.offer_status_reason
-            assert entry.ranking_candidate is None or self.story.count_hand_outs(entry.registration) >= 0
+            assert entry.reason
+            assert entry.candidate is None or self.story.count_hand_outs(entry.registration) >= 0
 
 
 AnyEvents.TestCase.settings = settings(max_examples=examples(150), stateful_step_count=30)

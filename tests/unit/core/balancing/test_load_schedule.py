@@ -146,13 +146,13 @@ def test__worker_of_the_original__is_asked_at_once_and_never_watched_again() -> 
     begin = world.now
     world.pass_time(10 * load_schedule.IDLE_POLL_INTERVAL_S, answers=True)
     assert 9 <= world.asks(since=begin)[1] <= 11
-    world.pass_time(2 * load_schedule.WATCHER_LIMIT_RETRY_DELAY_S, answers=True)
+    world.pass_time(2 * load_schedule.CROWDED_RETRY_DELAY_S, answers=True)
     assert world.watches() == {1: 1}
 
 
 def test__crowded_location__is_asked_and_watched_again_after_a_minute() -> None:
     world = world_of(1, end=WatchEndReason.CROWDED)
-    world.pass_time(load_schedule.WATCHER_LIMIT_RETRY_DELAY_S - load_schedule.IDLE_POLL_INTERVAL_S, answers=True)
+    world.pass_time(load_schedule.CROWDED_RETRY_DELAY_S - load_schedule.IDLE_POLL_INTERVAL_S, answers=True)
     assert world.asks()[1] > 20
     assert world.watches() == {1: 1}
     world.pass_time(2 * load_schedule.IDLE_POLL_INTERVAL_S, answers=True)
@@ -225,7 +225,7 @@ def test__silent_watched_location__is_asked_after_a_second_under_demand() -> Non
     assert world.asks() == {1: 1}
     world.answer(1, LoadPollResult.TIMEOUT)
     assert world.failures == [(1, "timeout")]
-    world.pass_time(load_schedule.HUNG_LOCATION_POLL_DELAY_S + EPSILON_S)
+    world.pass_time(load_schedule.HUNG_POLL_DELAY_S + EPSILON_S)
     assert world.asks() == {1: 2}
 
 
@@ -269,7 +269,7 @@ def test__a_thousand_silent_watched_locations__are_asked_at_a_low_rate_without_d
     world.hear(*MANY)
     begin = world.now
     world.pass_time(60.0, answers=True)
-    assert 0 < sum(world.asks(since=begin).values()) <= 60.0 * load_schedule.MAX_SILENT_LOCATION_POLLS_IDLE_PER_S + 1
+    assert 0 < sum(world.asks(since=begin).values()) <= 60.0 * load_schedule.IDLE_SILENCE_POLLS_PER_S + 1
     assert max(world.asks(since=begin).values()) - min(world.asks(since=begin)[key] for key in MANY) <= 1
 
 
@@ -281,7 +281,7 @@ def test__silent_locations_without_demand__are_asked_in_batches_and_none_waits_l
     for key in range(count):
         world.hear(key)
         world.pass_time(0.37, answers=True)
-    period_s = max(load_schedule.IDLE_SILENCE_TIMEOUT_S, count / load_schedule.MAX_SILENT_LOCATION_POLLS_IDLE_PER_S)
+    period_s = max(load_schedule.IDLE_SILENCE_TIMEOUT_S, count / load_schedule.IDLE_SILENCE_POLLS_PER_S)
     world.pass_time(3 * period_s, answers=True)
     begin = world.now
     world.pass_time(10 * period_s, answers=True)
@@ -297,12 +297,9 @@ def test__demand_begins__silent_locations_are_asked_at_the_bounded_rate() -> Non
     world.hear(*MANY)
     world.pass_time(load_schedule.BUSY_SILENCE_TIMEOUT_S)
     begin = world.now
-    world.pass_time(len(MANY) / load_schedule.MAX_SILENT_LOCATION_POLLS_BUSY_PER_S + SLACK_S, answers=True, demand=True)
+    world.pass_time(len(MANY) / load_schedule.BUSY_SILENCE_POLLS_PER_S + SLACK_S, answers=True, demand=True)
     assert set(world.asks(since=begin)) == set(MANY)
-    assert (
-        sum(world.asks(since=begin).values())
-        <= (world.now - begin) * load_schedule.MAX_SILENT_LOCATION_POLLS_BUSY_PER_S + 1
-    )
+    assert sum(world.asks(since=begin).values()) <= (world.now - begin) * load_schedule.BUSY_SILENCE_POLLS_PER_S + 1
 
 
 def test__silent_location_that_a_client_was_sent_to__does_not_wait_for_a_thousand_others() -> None:
@@ -352,4 +349,4 @@ def test__late_wake_up__makes_up_for_a_limited_number_of_missed_calls() -> None:
     late = schedule.on_wake_up(now=4.5 * gap_s)
     assert [effect for effect in late if isinstance(effect, WatchLoad)] == [WatchLoad(key) for key in range(1, 5)]
     later = schedule.on_wake_up(now=100.0)
-    assert len(later) == 1 + 1 + load_schedule.MAX_COMPENSATED_TIMER_DELAY_S / gap_s
+    assert len(later) == 1 + 1 + load_schedule.MAX_CATCH_UP_S / gap_s

@@ -71,7 +71,7 @@ class AnyChanges(RuleBasedStateMachine):
 
     @rule(count=st.integers(1, 4))
     def hand_out(self, count: int) -> None:
-        best = self.order.list_best_candidates(count, now=self.now)
+        best = self.order.list_best(count, now=self.now)
         self.change(
             *(RankingUpdate(each.location, each.handed_out_to(each.handed_out + 1, now=self.now)) for each in best)
         )
@@ -79,16 +79,16 @@ class AnyChanges(RuleBasedStateMachine):
     @rule(seconds=st.sampled_from([0.1, 1.0, 4.9, 5.0]))
     def grow_old(self, seconds: float) -> None:
         self.now += seconds
-        due = self.order.pop_locations_due_for_reranking(now=self.now)
+        due = self.order.pop_due(now=self.now)
         self.change(*(RankingUpdate(each, self.candidates[each]) for each in due))
-        assert self.order.pop_locations_due_for_reranking(now=self.now) == []
+        assert self.order.pop_due(now=self.now) == []
 
     @invariant()
     def is_the_order_of_sorting(self) -> None:
         ranked = list(RANKING.rank(list(self.candidates.values()), now=self.now))
-        assert self.order.list_best_candidates(0, now=self.now) == ranked
-        assert self.order.list_best_candidates(1, now=self.now) == ranked[:1]
-        assert self.order.list_best_candidates(3, now=self.now) == ranked[:3]
+        assert self.order.list_best(0, now=self.now) == ranked
+        assert self.order.list_best(1, now=self.now) == ranked[:1]
+        assert self.order.list_best(3, now=self.now) == ranked[:3]
 
 
 AnyChanges.TestCase.settings = settings(max_examples=examples(100), stateful_step_count=40)
@@ -109,8 +109,8 @@ def test__valid_until__location_is_due_at_that_time_and_not_before() -> None:
     order.update(
         [RankingUpdate(LOCATIONS[0], idle(LOCATIONS[0]), 3.0), RankingUpdate(LOCATIONS[1], idle(LOCATIONS[1]))], now=0.0
     )
-    assert order.pop_locations_due_for_reranking(now=2.9) == []
-    assert order.pop_locations_due_for_reranking(now=3.0) == [LOCATIONS[0]]
+    assert order.pop_due(now=2.9) == []
+    assert order.pop_due(now=3.0) == [LOCATIONS[0]]
 
 
 class Nonsense(KeyedRanking):

@@ -5,8 +5,7 @@ from __future__ import annotations
 import math
 
 from quaestor_actors.core.balancing.ejection import CallCounts
-from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.orca import parse_orca_load
+from quaestor_actors.core.balancing.load import LoadReport, parse_orca_load
 from quaestor_actors.core.balancing.traffic import (
     ClientReport,
     LocationEjected,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import TypeVar, assert_never
 
 from unit.core.simulated_store import NEVER_S, SimStore
@@ -12,15 +12,16 @@ from quaestor_actors.core.follower import MIN_ETCD_RETRY_DELAY_S, RETRY_DELAY_AF
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.registry import registrar
 from quaestor_actors.core.registry.location_key import build_location_key
-from quaestor_actors.core.registry.registrar import MIN_KEY_REWRITE_INTERVAL_S, notify_subscribers
-from quaestor_actors.core.registry.registrar_state import (
-    AllLocalRegistrationsReceived,
+from quaestor_actors.core.registry.registrar import (
+    REWRITE_INTERVAL_S,
+    AllAnnounced,
     Effect,
     Event,
     LogWarning,
     NotifySubscribers,
     OwnRegistrationsChanged,
     RegistrarSettings,
+    build_view,
 )
 from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, WatchBatch
 from quaestor_actors.core.store_requests import (
@@ -123,13 +124,13 @@ class Host:
     def add(self, *added: Registration) -> list[Effect]:
         self.own |= {each.location: each for each in added}
         self.excuses.update(build_location_key(each.location) for each in added)
-        return self.on(OwnRegistrationsChanged(added_registrations=added))
+        return self.on(OwnRegistrationsChanged(added=added))
 
     def remove(self, *removed: Registration) -> list[Effect]:
         for each in removed:
             self.own.pop(each.location, None)
         self.excuses.update(build_location_key(each.location) for each in removed)
-        return self.on(OwnRegistrationsChanged(removed_locations=tuple(each.location for each in removed)))
+        return self.on(OwnRegistrationsChanged(removed=tuple(each.location for each in removed)))
 
     def all(self, kind: type[E]) -> list[E]:
         """Return the effects of one kind so far."""
@@ -156,8 +157,8 @@ class Host:
             case NotifySubscribers():
                 assert self.state.knows_all_locations or not effect.is_snapshot
                 before = {} if self.known is None or effect.is_snapshot else self.known
-                left = {place: each for place, each in before.items() if place not in effect.removed_locations}
-                self.known = left | {each.location: each for each in effect.added_registrations}
+                left = {place: each for place, each in before.items() if place not in effect.removed}
+                self.known = left | {each.location: each for each in effect.added}
             case LogWarning():
                 assert effect.text
             case _:
@@ -183,12 +184,12 @@ class Host:
         puts, removals = {key for key, _ in write.puts}, {key for key, _ in write.removals}
         assert write.lease == self.state.lease
         assert (puts | removals) & own == puts
-        assert self.state.have_all_local_agents_registered or removals <= self.state.deregistered_keys
+        assert self.state.has_all_own or removals <= self.state.deregistered
         assert {lease for _, lease in write.removals} <= self.leases
         assert MAX_OPERATIONS >= max(len(puts), len(removals)) > 0
         for key in puts:
             last = self.put_at.get((key, write.lease))
-            assert last is None or self.store.now >= last + MIN_KEY_REWRITE_INTERVAL_S
+            assert last is None or self.store.now >= last + REWRITE_INTERVAL_S
         self.writes.update(puts | removals)
 
     def perform(self, kind: str, *, parts: int = 2) -> None:
@@ -265,13 +266,13 @@ class Host:
         """Check the invariants."""
         state = self.state
         assert self.known == state.view
-        assert {build_location_key(location): each for location, each in self.own.items()} == state.own_registrations
-        assert not state.vanished_locations.keys() & self.own.keys()
+        assert {build_location_key(location): each for location, each in self.own.items()} == state.own
+        assert not state.held.keys() & self.own.keys()
         if state.knows_all_locations or now >= state.created_at + self.rules.first_listing_timeout_s:
             assert state.view is not None
         if state.view is not None:
             assert state.view.items() >= self.own.items()
-            assert notify_subscribers(replace(state, view=None), None, self.rules)[0].view == state.view
+            assert build_view(state, self.rules) == state.view
         assert self.wake_at is None or self.wake_at > now
         assert self.wake_at is not None or any(each.position is None for each in self.pending.values())
         for key, number in self.writes.items():
@@ -290,7 +291,7 @@ class World:
         host = Host(self.store, lease=lease, after=after)
         self.hosts.append(host)
         host.add(*own)
-        host.on(AllLocalRegistrationsReceived())
+        host.on(AllAnnounced())
         self.settle()
         host.effects.clear()
         return host

@@ -21,22 +21,20 @@ def incarnations(state: LocalRegistry) -> dict[int, int]:
 
 
 def test__announce__replaces_all_registrations_of_the_owner() -> None:
-    state = local_registry.replace_registrations(LocalRegistry(), "a", [at(1), at(2)])
-    state = local_registry.replace_registrations(state, "b", [at(3)])
-    state = local_registry.replace_registrations(state, "a", [at(2, 5)])
+    state = local_registry.announce(LocalRegistry(), "a", [at(1), at(2)])
+    state = local_registry.announce(state, "b", [at(3)])
+    state = local_registry.announce(state, "a", [at(2, 5)])
     assert incarnations(state) == {2: 5, 3: 1}
 
 
 def test__offer__leaves_out_locations_of_other_owners_until_they_are_free() -> None:
-    state = local_registry.replace_registrations(LocalRegistry(), "agent", [at(1, 2)])
+    state = local_registry.announce(LocalRegistry(), "agent", [at(1, 2)])
     offered = [at(1, 7), at(2, 7)]
-    state = local_registry.replace_registrations_unless_taken(state, "groups", offered)
+    state = local_registry.announce_unless_taken(state, "groups", offered)
     assert incarnations(state) == {1: 2, 2: 7}
-    state = local_registry.replace_registrations_unless_taken(
-        local_registry.replace_registrations(state, "agent", []), "groups", offered
-    )
+    state = local_registry.announce_unless_taken(local_registry.announce(state, "agent", []), "groups", offered)
     assert incarnations(state) == {1: 7, 2: 7}
-    assert incarnations(local_registry.replace_registrations_unless_taken(state, "groups", [at(2, 8)])) == {2: 8}
+    assert incarnations(local_registry.announce_unless_taken(state, "groups", [at(2, 8)])) == {2: 8}
 
 
 def test__register__only_a_later_incarnation_replaces() -> None:
@@ -58,13 +56,13 @@ def test__deregister__by_another_owner__changes_nothing() -> None:
 
 def test__registry__is_complete_when_every_awaited_owner_announced() -> None:
     state = LocalRegistry(awaited_owners=dict.fromkeys(("a", "b")))
-    state = local_registry.replace_registrations(state, "a", [])
+    state = local_registry.announce(state, "a", [])
     assert not state.has_all_registrations
-    assert local_registry.replace_registrations(state, "b", []).has_all_registrations
+    assert local_registry.announce(state, "b", []).has_all_registrations
 
 
 CHANGES = st.tuples(
-    st.sampled_from([local_registry.replace_registrations, local_registry.register, local_registry.deregister]),
+    st.sampled_from([local_registry.announce, local_registry.register, local_registry.deregister]),
     st.sampled_from(["a", "b"]),
     st.lists(st.builds(at, st.integers(1, 4), st.integers(1, 3)), max_size=3, unique_by=lambda r: r.location),
 )
@@ -86,4 +84,4 @@ def test__address__of_ipv6__has_brackets() -> None:
 def test__location_of_a_renamed_agent__stays_when_the_old_name_is_removed() -> None:
     state = local_registry.register(LocalRegistry(), "old", [at(1, 7)])
     state = local_registry.register(state, "new", [at(1, 1)])
-    assert incarnations(local_registry.replace_registrations(state, "old", [])) == {1: 1}
+    assert incarnations(local_registry.announce(state, "old", [])) == {1: 1}

@@ -9,8 +9,12 @@ from unit.core.registry.registrar_world import FOLLOW, LEASE, WRITE, Host, World
 from unit.core.simulated_store import NEVER_S
 
 from quaestor_actors.core.follower import MAX_ETCD_RETRY_DELAY_S, MIN_ETCD_RETRY_DELAY_S, RETRY_DELAY_AFTER_REFUSAL_S
-from quaestor_actors.core.registry.registrar import MIN_KEY_REWRITE_INTERVAL_S, classify_store_state
-from quaestor_actors.core.registry.registrar_state import AllLocalRegistrationsReceived, RegistrarSettings
+from quaestor_actors.core.registry.registrar import (
+    REWRITE_INTERVAL_S,
+    AllAnnounced,
+    RegistrarSettings,
+    classify_store_state,
+)
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
 from quaestor_actors.core.store_requests import (
@@ -72,7 +76,7 @@ def test__former_lease__is_revoked_after_its_keys_have_moved(world: World) -> No
     assert world.store.under(host.state.lease) == {key_at(1)}
     assert world.store.under(former) == {key_at(2)}
     assert not host.all(RevokeLease)
-    host.on(AllLocalRegistrationsReceived())
+    host.on(AllAnnounced())
     assert not host.all(RevokeLease)
     world.settle()
     assert host.all(RevokeLease) == [RevokeLease(lease=former)]
@@ -177,7 +181,7 @@ def test__before_all_owners_have_announced__nothing_is_deleted(world: World) -> 
     host.add(at(1), at(3))
     world.pass_time(5.0, answering=True)
     assert world.store.under(lease) == {key_at(1), key_at(2), key_at(3)}
-    host.on(AllLocalRegistrationsReceived())
+    host.on(AllAnnounced())
     world.settle()
     assert world.store.under(lease) == {key_at(1), key_at(3)}
 
@@ -219,9 +223,9 @@ def test__key_that_another_client_keeps_deleting__is_written_once_a_second(world
     host = world.start(at(1))
     for _ in range(100):
         world.store.delete(key_at(1))
-        world.pass_time(MIN_KEY_REWRITE_INTERVAL_S / 10, answering=True)
+        world.pass_time(REWRITE_INTERVAL_S / 10, answering=True)
     assert 9 <= len(host.all(WriteKeys)) <= 11
-    world.pass_time(MIN_KEY_REWRITE_INTERVAL_S, answering=True)
+    world.pass_time(REWRITE_INTERVAL_S, answering=True)
     assert world.store.under(host.state.lease) == {key_at(1)}
 
 
@@ -234,8 +238,8 @@ def test__key_that_another_client_has_deleted__is_written_as_soon_as_the_limit_a
     world.settle()
     world.store.delete(key_at(1))
     world.settle()
-    assert host.wake_at == 0.3 + MIN_KEY_REWRITE_INTERVAL_S
-    world.pass_time(MIN_KEY_REWRITE_INTERVAL_S, answering=True)
+    assert host.wake_at == 0.3 + REWRITE_INTERVAL_S
+    world.pass_time(REWRITE_INTERVAL_S, answering=True)
     assert world.store.under(host.state.lease) == {key_at(1)}
 
 
@@ -311,7 +315,7 @@ def test__deletion_that_the_watch_delivers_before_the_answer_to_our_write__is_no
     world.store.delete(key_at(1))
     host.answer(FOLLOW)
     host.answer(WRITE)
-    world.pass_time(MIN_KEY_REWRITE_INTERVAL_S, answering=True)
+    world.pass_time(REWRITE_INTERVAL_S, answering=True)
     assert world.store.under(host.state.lease) == {key_at(1)}
 
 
@@ -322,7 +326,7 @@ def test__echo_that_is_older_than_our_own_write__is_ignored(world: World) -> Non
     host.add(at(1))
     host.answer(WRITE)
     host.deliver(1)
-    world.pass_time(2 * MIN_KEY_REWRITE_INTERVAL_S)
+    world.pass_time(2 * REWRITE_INTERVAL_S)
     assert len(host.all(WriteKeys)) == 1
     host.remove(at(1))
     assert len(host.all(WriteKeys)) == 2

@@ -8,12 +8,7 @@ import pytest
 from unit.core.registry.registrar_world import FOLLOW, LEASE, Host, World, at, key_at
 
 from quaestor_actors.core.follower import MAX_ETCD_RETRY_DELAY_S, MIN_ETCD_RETRY_DELAY_S, RETRY_DELAY_AFTER_REFUSAL_S
-from quaestor_actors.core.registry.registrar_state import (
-    AllLocalRegistrationsReceived,
-    Event,
-    LogWarning,
-    RegistrarSettings,
-)
+from quaestor_actors.core.registry.registrar import AllAnnounced, Event, LogWarning, RegistrarSettings
 from quaestor_actors.core.store import Listing, WatchBatch
 from quaestor_actors.core.store_requests import (
     KeyChangesReceived,
@@ -81,7 +76,7 @@ def test__store_that_has_lost_its_data__is_listed_and_written_again(world: World
 def test__without_a_lease__the_store_is_listed_after_an_outage(world: World) -> None:
     host = Host(world.store)
     world.hosts.append(host)
-    host.on(AllLocalRegistrationsReceived())
+    host.on(AllAnnounced())
     world.store.put(key_at(1))
     host.answer(FOLLOW)
     host.fail(LEASE)
@@ -89,7 +84,7 @@ def test__without_a_lease__the_store_is_listed_after_an_outage(world: World) -> 
     world.store.wipe()
     world.store.put(key_at(2))
     host.fail(FOLLOW)
-    world.pass_time(RULES.vanished_location_grace_s + MIN_ETCD_RETRY_DELAY_S, answering=True)
+    world.pass_time(RULES.grace_s + MIN_ETCD_RETRY_DELAY_S, answering=True)
     assert host.ports() == [2]
 
 
@@ -109,7 +104,7 @@ def test__garbage__is_skipped_with_one_warning(world: World) -> None:
     world.store.put("services/x", "services//Worker/h/0/http", key_at(1))
     host = Host(world.store)
     world.hosts.append(host)
-    host.on(AllLocalRegistrationsReceived())
+    host.on(AllAnnounced())
     world.settle()
     world.store.put("services/y")
     world.store.delete("services/x")

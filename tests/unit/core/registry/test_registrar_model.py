@@ -17,13 +17,12 @@ from unit.core.simulated_store import NEVER_S
 from quaestor_actors.core.follower import RETRY_DELAY_AFTER_REFUSAL_S
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.registry.location_key import build_location_key, parse_location_key
-from quaestor_actors.core.registry.registrar import classify_store_state
-from quaestor_actors.core.registry.registrar_state import AllLocalRegistrationsReceived, RegistrarSettings
+from quaestor_actors.core.registry.registrar import AllAnnounced, RegistrarSettings, classify_store_state
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
 
 TTL_S = RegistrarSettings().ttl_s
-HOLD_S = RegistrarSettings().vanished_location_grace_s
+HOLD_S = RegistrarSettings().grace_s
 RECOVERY_S = 2.0
 """The time after which all serving locations are registered again, and the lease and the watch exist."""
 EFFECTS_OF_RECOVERY = 40
@@ -53,7 +52,7 @@ class Interleavings(RuleBasedStateMachine):
     def begin(self, number: int, complete: bool, answering: bool) -> None:  # noqa: FBT001 - by name
         self.world.hosts = [Host(self.store) for _ in range(number)]
         for host in self.world.hosts * complete:
-            host.on(AllLocalRegistrationsReceived())
+            host.on(AllAnnounced())
         self.world.pass_time(0.0, answering=answering)
 
     def host(self, number: int) -> Host:
@@ -75,7 +74,7 @@ class Interleavings(RuleBasedStateMachine):
 
     @rule(number=hosts)
     def complete(self, number: int) -> None:
-        self.host(number).on(AllLocalRegistrationsReceived())
+        self.host(number).on(AllAnnounced())
 
     @rule(number=hosts, goes_on=st.booleans(), announced=st.booleans())
     def die_and_be_succeeded(self, number: int, goes_on: bool, announced: bool) -> None:  # noqa: FBT001 - by name
@@ -87,7 +86,7 @@ class Interleavings(RuleBasedStateMachine):
         self.world.hosts[number % len(self.world.hosts)] = after
         if announced:
             after.add(*before.own.values())
-            after.on(AllLocalRegistrationsReceived())
+            after.on(AllAnnounced())
 
     # Requests under way
 
@@ -242,8 +241,8 @@ class Interleavings(RuleBasedStateMachine):
             assert len(host.effects) - number <= EFFECTS_PER_S
             self.is_registered(host)
             assert set(host.known or ()) == self.locations() | host.own.keys()
-            assert not host.state.vanished_locations
-            assert not host.state.keys_to_sync
+            assert not host.state.held
+            assert not host.state.dirty
             assert host.state.previous_lease == NO_LEASE
             assert host.former == NO_LEASE or host.former in self.store.ended or not self.store.under(host.former)
 
@@ -253,7 +252,7 @@ class Interleavings(RuleBasedStateMachine):
 
     def come_to_rest(self) -> None:
         for host in self.world.hosts:
-            host.on(AllLocalRegistrationsReceived())
+            host.on(AllAnnounced())
             while host.stale:
                 host.deliver_late()
         while self.late:

@@ -8,11 +8,12 @@ from unit.core.registry.registrar_world import FOLLOW, LEASE, WRITE, Host, World
 from quaestor_actors.core.follower import MAX_ETCD_RETRY_DELAY_S, MIN_ETCD_RETRY_DELAY_S
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.registry.location_key import build_location_key
-from quaestor_actors.core.registry.registrar import ETCD_OUTAGE_THRESHOLD_S, classify_store_state
-from quaestor_actors.core.registry.registrar_state import (
-    AllLocalRegistrationsReceived,
+from quaestor_actors.core.registry.registrar import (
+    OUTAGE_AFTER_S,
+    AllAnnounced,
     NotifySubscribers,
     RegistrarSettings,
+    classify_store_state,
 )
 from quaestor_actors.core.states import StoreConnectionState
 
@@ -98,7 +99,7 @@ def test__tls_settings_for_other_clusters__depend_on_the_service(world: World) -
     world.hosts.append(host)
     secure, plain, other = at(1, service="Secure", use_tls=True), at(2, service="Secure"), at(3, use_tls=True)
     world.store.put(*(build_location_key(each.location) for each in (secure, plain, other)))
-    host.on(AllLocalRegistrationsReceived())
+    host.on(AllAnnounced())
     world.settle()
     assert host.known is not None
     found = {location.port: each.tls for location, each in host.known.items()}
@@ -119,7 +120,7 @@ def test__location_that_vanishes_right_after_an_outage__is_held_and_keeps_its_in
     world.pass_time(MAX_ETCD_RETRY_DELAY_S, answering=True)
     world.store.delete(key_at(1), key_at(2))
     world.settle()
-    world.pass_time(RULES.vanished_location_grace_s - MAX_ETCD_RETRY_DELAY_S, answering=True)
+    world.pass_time(RULES.grace_s - MAX_ETCD_RETRY_DELAY_S, answering=True)
     assert host.known == before
     world.store.put(key_at(1), lease=world.store.grant())
     world.settle()
@@ -139,7 +140,7 @@ def test__successor__sends_the_same_incarnations_as_its_predecessor(world: World
     world.pass_time(MAX_ETCD_RETRY_DELAY_S, answering=True)
     assert host.known == before
     assert world.start(after=host).known == before
-    world.pass_time(RULES.vanished_location_grace_s, answering=True)
+    world.pass_time(RULES.grace_s, answering=True)
     world.store.delete(key_at(1))
     world.store.put(key_at(1))
     world.settle()
@@ -162,7 +163,7 @@ def test__locations_of_a_store_that_has_lost_its_data__are_held(world: World) ->
     world.store.put(key_at(2))
     world.settle()
     assert host.known == before
-    world.pass_time(RULES.vanished_location_grace_s, answering=True)
+    world.pass_time(RULES.grace_s, answering=True)
     assert host.known == {at(2).location: before[at(2).location]}
 
 
@@ -175,7 +176,7 @@ def test__location_that_vanishes_after_our_lease_was_lost__is_held(world: World)
     world.store.delete(key_at(1))
     world.settle()
     assert host.ports() == [1]
-    world.pass_time(RULES.vanished_location_grace_s, answering=True)
+    world.pass_time(RULES.grace_s, answering=True)
     assert host.ports() == []
 
 
@@ -183,13 +184,13 @@ def test__location_that_vanishes_at_any_other_time__leaves_the_view_at_once(worl
     host = world.start()
     world.store.put(key_at(1))
     world.settle()
-    outage(world, host, duration_s=ETCD_OUTAGE_THRESHOLD_S / 2)
+    outage(world, host, duration_s=OUTAGE_AFTER_S / 2)
     world.pass_time(MAX_ETCD_RETRY_DELAY_S, answering=True)
     world.store.delete(key_at(1))
     world.settle()
     assert host.ports() == []
     outage(world, host)
-    world.pass_time(RULES.vanished_location_grace_s + MAX_ETCD_RETRY_DELAY_S, answering=True)
+    world.pass_time(RULES.grace_s + MAX_ETCD_RETRY_DELAY_S, answering=True)
     world.store.put(key_at(2))
     world.store.delete(key_at(2))
     world.settle()
@@ -201,7 +202,7 @@ def test__held_location_that_returned__leaves_the_view_at_once_when_it_vanishes_
     world.store.put(key_at(1))
     world.settle()
     outage(world, host)
-    world.pass_time(RULES.vanished_location_grace_s, answering=True)
+    world.pass_time(RULES.grace_s, answering=True)
     world.store.delete(key_at(1))
     world.settle()
     assert host.ports() == [1]
@@ -221,7 +222,7 @@ def test__held_location__is_held_again_after_a_second_outage(world: World) -> No
     world.pass_time(MAX_ETCD_RETRY_DELAY_S, answering=True)
     outage(world, host)
     assert host.ports() == [1]
-    world.pass_time(RULES.vanished_location_grace_s, answering=True)
+    world.pass_time(RULES.grace_s, answering=True)
     assert host.ports() == [1]
     world.pass_time(MAX_ETCD_RETRY_DELAY_S, answering=True)
     assert host.ports() == []
@@ -250,13 +251,13 @@ def test__late_agent_or_store__subscribers_keep_what_they_know_until_it_answers(
     world.hosts.append(host)
     host.add(at(1))
     if late == "store":
-        host.on(AllLocalRegistrationsReceived())
+        host.on(AllAnnounced())
     world.pass_time(2 * RULES.first_listing_timeout_s, answering=late != "store")
-    host.on(AllLocalRegistrationsReceived())
+    host.on(AllAnnounced())
     world.settle()
     assert [each for each in host.effects if isinstance(each, NotifySubscribers)] == [
-        NotifySubscribers(is_snapshot=False, added_registrations=(at(1),)),
-        NotifySubscribers(is_snapshot=True, added_registrations=(at(1),)),
+        NotifySubscribers(is_snapshot=False, added=(at(1),)),
+        NotifySubscribers(is_snapshot=True, added=(at(1),)),
     ]
 
 
@@ -265,7 +266,7 @@ def test__first_view__waits_for_the_store_and_is_the_fallback_until_it_answers(w
     host = Host(world.store, fallback=(at(8), at(9)))
     world.hosts.append(host)
     host.add(at(1))
-    host.on(AllLocalRegistrationsReceived())
+    host.on(AllAnnounced())
     assert classify_store_state(host.state, world.store.now) is StoreConnectionState.CONNECTING
     world.pass_time(RULES.first_listing_timeout_s - MIN_ETCD_RETRY_DELAY_S)
     assert host.ports() is None
@@ -283,7 +284,7 @@ def test__first_view__waits_for_the_store_and_is_the_fallback_until_it_answers(w
 def test__fallback__never_comes_back(world: World) -> None:
     host = Host(world.store, fallback=(at(9),))
     world.hosts.append(host)
-    host.on(AllLocalRegistrationsReceived())
+    host.on(AllAnnounced())
     world.settle()
     assert host.ports() == []
     outage(world, host)
@@ -298,9 +299,9 @@ def test__outage__is_shown_to_people_only_if_it_lasts(world: World) -> None:
     world.pass_time(RULES.refresh_interval_s)
     host.fail(FOLLOW)
     assert classify_store_state(host.state, world.store.now) is StoreConnectionState.FOLLOWING
-    world.pass_time(ETCD_OUTAGE_THRESHOLD_S - MIN_ETCD_RETRY_DELAY_S)
+    world.pass_time(OUTAGE_AFTER_S - MIN_ETCD_RETRY_DELAY_S)
     assert classify_store_state(host.state, world.store.now) is StoreConnectionState.FOLLOWING
-    assert host.wake_at == RULES.refresh_interval_s + ETCD_OUTAGE_THRESHOLD_S
+    assert host.wake_at == RULES.refresh_interval_s + OUTAGE_AFTER_S
     world.pass_time(MIN_ETCD_RETRY_DELAY_S)
     assert classify_store_state(host.state, world.store.now) is StoreConnectionState.DEGRADED
     world.settle()

@@ -5,16 +5,13 @@ from __future__ import annotations
 from unit.core.registry.registrar_world import WRITE, Host, World, at
 
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery
-from quaestor_actors.core.registry.store_followers import (
-    BALANCER_PROPAGATION_DELAY_S,
-    explain_why_successor_may_be_unknown,
-)
+from quaestor_actors.core.registry.registrar import PROPAGATION_S, find_objection
 
 QUESTION = IsSuccessorOfferedQuery(service="Worker", address="10.0.0.7:2", replaced=("10.0.0.7:1",))
 
 
 def ask(host: Host) -> str:
-    return explain_why_successor_may_be_unknown(host.state, QUESTION, host.store.now)
+    return find_objection(host.state, QUESTION, host.store.now)
 
 
 def test__new_location__has_to_be_in_the_store_for_a_moment() -> None:
@@ -24,9 +21,9 @@ def test__new_location__has_to_be_in_the_store_for_a_moment() -> None:
     assert ask(host) == "has not stored Worker at 10.0.0.7:2"
     host.fail(WRITE)
     assert ask(host).startswith("has not stored Worker at 10.0.0.7:2: ")
-    world.pass_time(BALANCER_PROPAGATION_DELAY_S / 2, answering=True)
+    world.pass_time(PROPAGATION_S / 2, answering=True)
     assert ask(host) == "has only just stored Worker at 10.0.0.7:2"
-    world.pass_time(BALANCER_PROPAGATION_DELAY_S, answering=True)
+    world.pass_time(PROPAGATION_S, answering=True)
     assert ask(host) == ""
 
 

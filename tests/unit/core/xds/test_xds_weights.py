@@ -10,8 +10,8 @@ from dataclasses import replace
 import pytest
 
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.weights import WEIGHT_STEP_FACTOR, MemberWeights
 from quaestor_actors.core.location import Location
+from quaestor_actors.core.xds.weights import WEIGHT_STEP_FACTOR, MemberWeights
 
 CAPACITY = 2
 PERIOD_S = 2.0
@@ -51,7 +51,7 @@ class Members:
             if self.now >= look_at:
                 look_at += PERIOD_S
                 before = list(map(self.weights.get_weight, self.speeds))
-                self.weights.adjust_weights_to_speeds(self.speeds, now=self.now)
+                self.weights.adjust(self.speeds, now=self.now)
                 self.changes += before != list(map(self.weights.get_weight, self.speeds))
             chosen = self._next()
             places = self._free_at[chosen]
@@ -111,7 +111,7 @@ def test__members_that_do_not_count_their_requests__keep_their_capacity_as_weigh
     for second in range(100):
         weights.record_load(location(1), report(current=1, started=None), now=second)
         weights.record_load(location(2), report(current=2, started=None), now=second)
-    weights.adjust_weights_to_speeds([location(1), location(2)], now=100)
+    weights.adjust([location(1), location(2)], now=100)
     assert weights.get_weight(location(1)) == weights.get_weight(location(2)) == CAPACITY
 
 
@@ -140,6 +140,6 @@ def test__rare_reports_with_busy_time__give_the_speeds_although_no_request_is_se
         for each, duration_s in seconds_per_request.items():
             counted = replace(report(started=step * 40), busy_s=step * 40 * duration_s)
             weights.record_load(each, counted, now=step * 0.2)
-    weights.adjust_weights_to_speeds(seconds_per_request, now=4.0)
+    weights.adjust(seconds_per_request, now=4.0)
     fast, slow = (weights.get_weight(each) or 0.0 for each in seconds_per_request)
     assert 3 / WEIGHT_STEP_FACTOR <= fast / slow <= 3 * WEIGHT_STEP_FACTOR
