@@ -1,4 +1,1 @@
-"""The actors of the supervision tree, which do the I/O around the pure logic in `core`.
-
-Their messages are in `messages`.
-"""
+"""The actors of the supervision tree, which do the I/O around the pure logic in `core`."""

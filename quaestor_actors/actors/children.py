@@ -7,7 +7,6 @@ process has ended, twice, or for an address that is in use again.
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Sequence
-from types import MappingProxyType
 from typing import assert_never
 
 from thespian.actors import ActorAddress, ChildActorExited
@@ -30,30 +29,25 @@ from quaestor_actors.adapters.machine.heartbeat import Heartbeat, pass_to_forked
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import child_actors
-from quaestor_actors.core.tree.child_actors import ChildSpec, SupervisorState
+from quaestor_actors.core.tree.child_actors import ChildActor, ChildSpec
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ChildActorPlan:
-    """Everything that a parent actor needs to create one child actor.
-
-    That is the child's supervision settings, its class, and `first_message`, a function that builds its start message
-    for a given incarnation.
-    """
-
+class ChildPlan:
     spec: ChildSpec
     actor_class: type[TreeActor]
     first_message: Callable[[int], object]
+    """Builds it for an incarnation."""
+
+
+class GaveUpError(Exception):
+    """Ends a supervisor whose actors need more restarts than its intensity allows."""
 
 
 class ChildActors:
-    """Creates, watches and stops the child actors of one parent actor.
-
-    The parent passes each message that it does not know to `handle_lifecycle_message`. Callbacks notify the parent of
-    changes.
-    """
+    """The owner passes each message that it does not know to `receive`."""
 
     def __init__(
         self,
@@ -62,159 +56,123 @@ class ChildActors:
         on_ready: Callable[[str, ActorAddress | CarriedActorAddress], None],
         on_change: Callable[[], None],
         on_removed: Callable[[str], None],
-        on_stopped: Callable[[], None],
+        on_all_stopped: Callable[[], None],
     ) -> None:
-        """Begin without children; `start` creates them."""
-        self._parent_actor = owner
-        self._plans: dict[str, ChildActorPlan] = {}
+        self._owner = owner
+        self._on_ready, self._on_change = on_ready, on_change
+        self._on_removed, self._on_all_stopped = on_removed, on_all_stopped
+        self.state = child_actors.create_supervisor_state(())
+        self._plans: dict[str, ChildPlan] = {}
         self._addresses: dict[str, ActorAddress | CarriedActorAddress] = {}
         self._processes: dict[str, WatchedProcess] = {}
-        """The processes of the children that do not run in a carrier, by name."""
+        """Of the children that do not run in a carrier."""
         self._heartbeats: dict[str, Heartbeat] = {}
-        """The heartbeats of those processes that are pinged when they stand still, by name."""
-        self._on_ready = on_ready
-        self._on_change = on_change
-        self._on_removed = on_removed
-        self._on_all_children_stopped = on_stopped
-        self.state: SupervisorState = child_actors.create_supervisor_state(())
 
-    def start(self, plans: Sequence[ChildActorPlan], *, previous: Sequence[ChildActorPlan]) -> None:
-        """Create all child actors.
+    def get(self, name: str) -> ChildActor | None:
+        return self.state.children.get(name)
 
-        `previous` has the plans of children that are no longer configured. They are created only to stop the processes
-        that they left running.
-        """
-        self._plans = {plan.spec.name: plan for plan in (*previous, *plans)}
-        self.state = child_actors.create_supervisor_state(
-            (plan.spec for plan in plans), removed_specs=(plan.spec for plan in previous)
-        )
-        self._apply_event(child_actors.StartChildren())
+    def find_address(self, name: str) -> ActorAddress | CarriedActorAddress | None:
+        """Return None unless the child is running."""
+        child = self.state.children.get(name)
+        return self._addresses[name] if child is not None and child.state is ActorState.RUNNING else None
 
-    def stop(self, *, force: bool, with_leftovers: frozenset[str] = frozenset()) -> None:
-        """Stop all child actors in order, and call `on_stopped` when they have stopped.
-
-        Args:
-            force: whether members get no time to end by themselves.
-            with_leftovers: children whose predecessors, under an earlier supervisor, may have left processes.
-        """
-        self._apply_event(child_actors.StopChildren(force=force, actors_with_orphans=with_leftovers))
-
-    def _check_deadlines(self) -> None:
-        """Check which child actors have missed a deadline, and read the activity of their processes."""
-        env, now = self._parent_actor.env, self._parent_actor.env.clock()
-        overdue = {name: self._find_process(name) for name in child_actors.list_overdue_children(self.state, now)}
-        # Hundreds of actors may share a process.
-        processes = {process.process for process in overdue.values() if process is not None}
-        found = {process: env.read_activity(process) for process in processes}
-        activities = {
-            name: activity
-            for name, process in overdue.items()
-            if process is not None and (activity := found[process.process]) is not None
-        }
-        event = child_actors.ActorDeadlinePassed(
-            activities=MappingProxyType(activities),
-            supervisor_busy_time_s=env.measure_own_busy_s() if activities else 0.0,
-        )
-        # An actor whose deadline has passed only since `now` was not checked, and must not be judged.
-        self._apply_event(event, now)
-
-    def reconfigure(self, plans: Sequence[ChildActorPlan], unchanged_names: Container[str]) -> None:
-        """Replace the set of child actors by these and the unchanged ones, leaving those that stay running."""
-        # The plan of a removed child stays: a new incarnation may still have to stop its processes.
-        self._plans.update({plan.spec.name: plan for plan in plans})
-        self._apply_event(
-            child_actors.ChildrenReconfigured(specs=tuple(plan.spec for plan in plans), unchanged_names=unchanged_names)
-        )
-
-    def replace_child(self, name: str, reason: str) -> None:
-        """Stop a child gracefully, and create its next incarnation with a new first message."""
-        self._apply_event(child_actors.ReplaceChild(name=name, reason=reason))
+    def list_addresses(self, names: Iterable[str]) -> list[ActorAddress | CarriedActorAddress]:
+        return [address for name in names if (address := self.find_address(name)) is not None]
 
     def send(self, name: str, message: object) -> None:
-        """Send a message to a child if it runs."""
+        """Send a message to a child if it is running."""
         if (address := self.find_address(name)) is not None:
-            self._parent_actor.send(address, message)
+            self._owner.send(address, message)
 
     def broadcast(self, message: object) -> None:
-        """Send a message to every running child that has a process of its own."""
+        """Send a message to each running child that has a process of its own."""
         for name in self._processes:
             self.send(name, message)
 
-    def record_sign_of_life(self, name: str) -> None:
-        """Treat a message from a child as its answer to a pending liveness check.
-
-        The real answer may be queued behind hundreds of other messages.
-        """
-        child = self.state.children.get(name)
-        if child is not None and child.has_unanswered_ping:
-            self._apply_event(child_actors.ChildAnswered(name=name, incarnation=child.incarnation))
-
-    def check_liveness(self, name: str) -> None:
-        """Send a liveness check to a child now, unless an earlier check is still unanswered."""
-        self._apply_event(child_actors.PingRequested(name=name))
-
-    def read_child_cpu_activity(self, name: str) -> ProcessActivity | None:
-        """Return the current activity of a child's process, or None if it has no process."""
+    def read_activity(self, name: str) -> ProcessActivity | None:
         watched = self._find_process(name)
-        return None if watched is None else self._parent_actor.env.read_activity(watched.process)
+        return None if watched is None else self._owner.env.read_activity(watched.process)
 
-    def find_address(self, name: str) -> ActorAddress | CarriedActorAddress | None:
-        """Return the address of a running child, or None."""
+    def _find_process(self, name: str) -> WatchedProcess | None:
+        return self._processes.get(self.state.children[name].carrier or name)
+
+    # Events
+
+    def start(self, plans: Sequence[ChildPlan], *, removed: Sequence[ChildPlan]) -> None:
+        self._plans = {plan.spec.name: plan for plan in (*removed, *plans)}
+        specs = (plan.spec for plan in plans)
+        self.state = child_actors.create_supervisor_state(specs, removed=(plan.spec for plan in removed))
+        self._decide(child_actors.StartChildren())
+
+    def stop(self, *, force: bool, actors_with_orphans: frozenset[str]) -> None:
+        self._decide(child_actors.StopChildren(force=force, actors_with_orphans=actors_with_orphans))
+
+    def reconfigure(self, plans: Sequence[ChildPlan], unchanged: Container[str]) -> None:
+        # The plan of a removed child stays: a new incarnation may still have to stop its members.
+        self._plans.update({plan.spec.name: plan for plan in plans})
+        self._decide(child_actors.ChildrenReconfigured(specs=tuple(plan.spec for plan in plans), unchanged=unchanged))
+
+    def replace(self, name: str, reason: str) -> None:
+        self._decide(child_actors.ReplaceChild(name=name, reason=reason))
+
+    def ping(self, name: str) -> None:
+        self._decide(child_actors.PingRequested(name=name))
+
+    def record_sign_of_life(self, name: str) -> None:
+        """Take any message as the answer to a ping. The real one may be queued behind hundreds of others."""
         child = self.state.children.get(name)
-        if child is None or child.state is not ActorState.RUNNING:
-            return None
-        return self._addresses[name]
+        if child is not None and child.owes_answer:
+            self._decide(child_actors.ChildAnswered(name=name, incarnation=child.incarnation))
 
-    def list_addresses(self, names: Iterable[str]) -> list[ActorAddress | CarriedActorAddress]:
-        """Return the addresses of the named children that are running."""
-        return [address for name in names if (address := self.find_address(name)) is not None]
-
-    def handle_lifecycle_message(self, message: object, sender: ActorAddress) -> bool:
-        """Handle a child's lifecycle message, and return whether the message was of that kind."""
+    def receive(self, message: object, sender: ActorAddress) -> bool:
+        """Handle a message about a child's life, and return whether it was one."""
         match message:
-            case ActorReady(identity=identity, pid=pid):
-                self._on_child_ready(identity, pid, sender)
-            case ActorCrashed(identity=identity, reason=reason):
-                crashed = child_actors.ChildCrashed(name=identity.name, incarnation=identity.incarnation, reason=reason)
-                self._apply_event(crashed)
-            case ActorStopped(identity=identity):
-                self._apply_event(child_actors.ChildStopped(name=identity.name, incarnation=identity.incarnation))
-            case LivenessReply(identity=identity):
-                self._apply_event(child_actors.ChildAnswered(name=identity.name, incarnation=identity.incarnation))
-            case CarriedActorEnded(identity=identity):
-                self._apply_event(child_actors.ChildEnded(name=identity.name, incarnation=identity.incarnation))
-            case ChildActorExited():
-                return True
+            case ActorReady(identity=child):
+                self._decide(child_actors.ChildReady(name=child.name, incarnation=child.incarnation, pid=message.pid))
+                self._learn_address(child, sender)
+            case ActorCrashed(identity=child, reason=reason):
+                self._decide(child_actors.ChildCrashed(name=child.name, incarnation=child.incarnation, reason=reason))
+            case ActorStopped(identity=child):
+                self._decide(child_actors.ChildStopped(name=child.name, incarnation=child.incarnation))
+            case LivenessReply(identity=child):
+                self._decide(child_actors.ChildAnswered(name=child.name, incarnation=child.incarnation))
+            case CarriedActorEnded(identity=child):
+                self._decide(child_actors.ChildEnded(name=child.name, incarnation=child.incarnation))
             case _:
-                return False
+                return isinstance(message, ChildActorExited)
         return True
 
-    def _on_child_ready(self, identity: ActorIdentity, pid: int, sender: ActorAddress) -> None:
-        self._apply_event(child_actors.ChildReady(name=identity.name, incarnation=identity.incarnation, pid=pid))
-        child = self.state.children.get(identity.name)
-        if child is None:
-            # The child was removed, and the supervisor noticed its end before this message arrived.
-            return
-        if child.incarnation == identity.incarnation and child.state is ActorState.RUNNING:
-            # The sender is the real address of the child's process; createActor returned only a placeholder.
-            is_carried = bool(child.carrier_name)
-            address = CarriedActorAddress(carrier_address=sender, name=identity.name) if is_carried else sender
-            self._addresses[identity.name] = address
-            self._on_ready(identity.name, address)
+    def _learn_address(self, identity: ActorIdentity, sender: ActorAddress) -> None:
+        """Take the real address of a child's process. `createActor` has returned only a placeholder."""
+        # A removed child is unknown if its end was noticed before its message.
+        child = self.get(name := identity.name)
+        if child is not None and child.incarnation == identity.incarnation and child.state is ActorState.RUNNING:
+            self._addresses[name] = CarriedActorAddress(carrier_address=sender, name=name) if child.carrier else sender
+            self._on_ready(name, self._addresses[name])
 
-    def _on_child_exited(self, name: str, incarnation: int) -> None:
-        ended = self._processes.pop(name)
-        self._parent_actor.unwatch(ended.pidfd)
-        self._parent_actor.env.processes.forget(ended)
+    def _on_exit(self, name: str, incarnation: int) -> None:
+        watched = self._processes.pop(name)
+        self._owner.unwatch(watched.pidfd)
+        self._owner.env.processes.forget(watched)
         if (heartbeat := self._heartbeats.pop(name, None)) is not None:
-            self._parent_actor.unwatch(heartbeat.fd)
+            self._owner.unwatch(heartbeat.fd)
             heartbeat.close()
-        self._apply_event(child_actors.ChildEnded(name=name, incarnation=incarnation))
+        self._decide(child_actors.ChildEnded(name=name, incarnation=incarnation))
 
-    def _apply_event(self, event: child_actors.Event, now: float | None = None) -> None:
-        now = self._parent_actor.env.clock() if now is None else now
+    def _on_deadline(self) -> None:
+        env, now = self._owner.env, self._owner.env.clock()
+        suspects = child_actors.list_suspects(self.state, now)
+        processes = {name: watched.process for name in suspects if (watched := self._find_process(name))}
+        # Hundreds of actors may share a process.
+        samples = {process: env.read_activity(process) for process in set(processes.values())}
+        activities = {name: sample for name, process in processes.items() if (sample := samples[process])}
+        busy_s = env.measure_own_busy_s() if activities else 0.0
+        # An actor whose deadline has passed only since `now` was not checked, and must not be judged.
+        self._decide(child_actors.ActorDeadlinePassed(activities=activities, supervisor_busy_s=busy_s), now)
+
+    def _decide(self, event: child_actors.Event, now: float | None = None) -> None:
         before = self.state.children
-        self.state, effects = child_actors.decide(self.state, event, now)
+        self.state, effects = child_actors.decide(self.state, event, self._owner.env.clock() if now is None else now)
         self._on_change()
         for name in self.state.children.list_changed_names(before):
             if name not in self.state.children:
@@ -222,89 +180,71 @@ class ChildActors:
                 self._addresses.pop(name, None)
                 self._on_removed(name)
         for effect in effects:
-            self._perform_effect(effect)
-        self._parent_actor.call_at(self._check_deadlines, child_actors.compute_next_deadline(self.state))
+            self._perform(effect)
+        self._owner.call_at(self._on_deadline, child_actors.compute_next_deadline(self.state))
 
-    def _perform_effect(self, effect: child_actors.Effect) -> None:
+    # Effects
+
+    def _perform(self, effect: child_actors.Effect) -> None:
         match effect:
-            case child_actors.CreateChild(name=name, incarnation=incarnation):
-                self._create_child(name, incarnation)
-            case child_actors.StopChild(name=name, force=force, is_removed_from_config=removed):
-                self._parent_actor.send(self._addresses[name], StopActor(force=force, is_removed_for_good=removed))
-            case child_actors.PingChild(name=name):
-                self._parent_actor.send(self._addresses[name], LivenessCheck())
-            case child_actors.KillChild(name=name, incarnation=incarnation):
-                self._kill_child(name, incarnation)
-            case child_actors.TreatKilledChildAsEnded(name=name, incarnation=incarnation):
-                self._abandon_child(name, incarnation)
-            case child_actors.GiveUpSupervision(reason=reason):
-                raise GaveUpError(reason)
+            case child_actors.CreateChild():
+                plan = self._plans[effect.name]
+                create = self._create_in_carrier if plan.spec.carrier else self._create_process
+                create(plan, effect.incarnation)
+            case child_actors.StopChild():
+                stop = StopActor(force=effect.force, is_removed_for_good=effect.is_removed_from_config)
+                self._owner.send(self._addresses[effect.name], stop)
+            case child_actors.PingChild():
+                self._owner.send(self._addresses[effect.name], LivenessCheck())
+            case child_actors.KillChild():
+                self._kill(effect.name, effect.incarnation)
+            case child_actors.AbandonChild():
+                self._abandon(effect.name, effect.incarnation)
+            case child_actors.GiveUp():
+                raise GaveUpError(effect.reason)
             case child_actors.ReportAllStopped():
-                self._on_all_children_stopped()
+                self._on_all_stopped()
             case _:
                 assert_never(effect)
 
-    def _find_process(self, name: str) -> WatchedProcess | None:
-        return self._processes.get(self.state.children[name].carrier_name or name)
-
-    def _create_child(self, name: str, incarnation: int) -> None:
-        plan = self._plans[name]
-        if plan.spec.carrier_name:
-            self._create_in_carrier(plan, incarnation)
-            return
+    def _create_process(self, plan: ChildPlan, incarnation: int) -> None:
+        owner, name = self._owner, plan.spec.name
         with pass_to_forked_actor(*([self._watch_heartbeat(name)] if plan.spec.needs_pings else [])):
-            self._addresses[name] = self._parent_actor.createActor(plan.actor_class)
-        env = self._parent_actor.env
-        started = env.processes.watch_child(env.get_newest_child_pid(self._parent_actor))
-        self._processes[name] = started
-        self._parent_actor.watch(started.pidfd, lambda: self._on_child_exited(name, incarnation))
-        self._parent_actor.send(self._addresses[name], plan.first_message(incarnation))
+            self._addresses[name] = owner.createActor(plan.actor_class)
+        watched = self._processes[name] = owner.env.processes.watch_child(owner.env.get_newest_child_pid(owner))
+        owner.watch(watched.pidfd, lambda: self._on_exit(name, incarnation))
+        owner.send(self._addresses[name], plan.first_message(incarnation))
 
     def _watch_heartbeat(self, name: str) -> Heartbeat:
-        env = self._parent_actor.env
+        env = self._owner.env
         heartbeat = self._heartbeats[name] = env.create_adapter(Heartbeat, child_actors.HEARTBEAT_TIMEOUT_S)
 
-        def ping() -> None:
+        def on_overdue() -> None:
             heartbeat.renew(env.clock())
-            self.check_liveness(name)
+            self.ping(name)
 
         heartbeat.renew(env.clock())
-        self._parent_actor.watch(heartbeat.fd, ping)
+        self._owner.watch(heartbeat.fd, on_overdue)
         return heartbeat
 
-    def _create_in_carrier(self, plan: ChildActorPlan, incarnation: int) -> None:
-        name, process = plan.spec.name, self._addresses[plan.spec.carrier_name]
-        own = self._parent_actor.identity
+    def _create_in_carrier(self, plan: ChildPlan, incarnation: int) -> None:
+        name, carrier, own = plan.spec.name, self._addresses[plan.spec.carrier], self._owner.identity
         identity = ActorIdentity(cluster=own.cluster, name=name, incarnation=incarnation, log_level=own.log_level)
-        self._addresses[name] = CarriedActorAddress(carrier_address=process, name=name)
+        self._addresses[name] = CarriedActorAddress(carrier_address=carrier, name=name)
         first_message = plan.first_message(incarnation)
-        self._parent_actor.queue_message_for_batch(
-            process, CreateCarriedActor(identity=identity, actor_class=plan.actor_class, first_message=first_message)
-        )
+        create = CreateCarriedActor(identity=identity, actor_class=plan.actor_class, first_message=first_message)
+        self._owner.queue_message_for_batch(carrier, create)
 
-    def _kill_child(self, name: str, incarnation: int) -> None:
+    def _kill(self, name: str, incarnation: int) -> None:
         if isinstance(address := self._addresses.get(name), CarriedActorAddress):
-            self._parent_actor.log.warning(
-                "actor %s has to end at once: %s", name, self.state.children[name].state_reason
-            )
-            self._parent_actor.queue_message_for_batch(
-                address.carrier_address, DiscardCarriedActor(name=name, incarnation=incarnation)
-            )
-            return
-        if process := self._processes.get(name):
-            self._parent_actor.log.warning("actor %s (pid %d) missed its deadline: killed", name, process.process.pid)
-            self._parent_actor.env.processes.kill(process)
+            self._owner.log.warning("actor %s has to end at once: %s", name, self.state.children[name].reason)
+            discard = DiscardCarriedActor(name=name, incarnation=incarnation)
+            self._owner.queue_message_for_batch(address.carrier_address, discard)
+        elif watched := self._processes.get(name):
+            self._owner.log.warning("actor %s (pid %d) missed its deadline: killed", name, watched.process.pid)
+            self._owner.env.processes.kill(watched)
 
-    def _abandon_child(self, name: str, incarnation: int) -> None:
-        pid = self._processes[name].process.pid
-        self._parent_actor.log.warning(
-            "actor %s (pid %d) was killed, and has not ended: the tree continues without it", name, pid
-        )
-        self._on_child_exited(name, incarnation)
-
-
-class GaveUpError(Exception):
-    """Raised when a supervisor's actors need more restarts than its restart intensity allows.
-
-    The supervisor ends, and its own parent decides what happens next.
-    """
+    def _abandon(self, name: str, incarnation: int) -> None:
+        log, pid = self._owner.log, self._processes[name].process.pid
+        log.warning("actor %s (pid %d) was killed, and has not ended: the tree continues without it", name, pid)
+        self._on_exit(name, incarnation)

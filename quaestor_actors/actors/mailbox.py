@@ -15,7 +15,6 @@ class Mailbox(Generic[ItemT]):
     """A queue that any thread may `post` to. A posted exception is raised, so a thread's crash ends the actor."""
 
     def __init__(self, owner: TreeActor, handler: Callable[[ItemT], None]) -> None:
-        """Have the actor call the handler with each item, in order."""
         self._handler = handler
         self._queue: PollableQueue[ItemT | BaseException] = owner.env.create_adapter(PollableQueue)
         self.post = self._queue.post

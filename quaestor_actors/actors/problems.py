@@ -1,18 +1,17 @@
-"""Judges what is wrong with a cluster's agents and actors. `status`, `doctor`, the page and the alerts all ask here."""
+"""Judges what is wrong with a cluster. `status`, `doctor`, the page and the alerts all ask here."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import Enum, auto
 
-from quaestor_actors.actors.messages.view import ActorView, AgentView, CoordinationView, MemberView
-from quaestor_actors.core.states import ActorState, AgentPhase, DisplayState, MemberState
+from quaestor_actors.actors.messages.view import ActorView, AgentView, CoordinationView, MemberView, TreeView
+from quaestor_actors.core.configuration import join_release, parse_release_name
+from quaestor_actors.core.states import CONFIG_OUTCOMES_DURING_TRIAL, ActorState, AgentPhase, DisplayState, MemberState
 from quaestor_actors.util.data_classes import dataclass
 
 
 class ProblemKind(Enum):
-    """The ways in which something does not do its work."""
-
     UNKNOWN = auto()
     """Its supervisor or the prober does not answer."""
     BLOCKED = auto()
@@ -38,7 +37,7 @@ class Problem:
     agent: str
     kind: ProblemKind
     since: float | None
-    """When it began, in seconds since the epoch; None: that is not known."""
+    """In seconds since the epoch, if it is known."""
     reason: str
     member: MemberView | None = None
 
@@ -88,11 +87,7 @@ def find_absent_members(
 ) -> dict[str, str]:
     """Return the floating members that run nowhere, each with the reason.
 
-    Args:
-        floating: all floating members.
-        present: the members of the hosts that answer.
-        hosts: those hosts, with this one.
-        coordination: what this host knows from etcd.
+    `hosts` are those that answer, with this one, and `present` are their members.
     """
     reason, excepted = "no host that answers runs it", set() if coordination is None else set(coordination.withheld)
     if coordination is not None and coordination.trouble:
@@ -147,5 +142,47 @@ def _judge_member(  # noqa: C901, PLR0911 - a table
 
 
 def find_last_failed_member(members: Iterable[MemberView]) -> MemberView | None:
-    """Return the member whose process failed most recently, or None if none has failed."""
     return max((one for one in members if one.failed_at), key=lambda one: one.failed_at or 0.0, default=None)
+
+
+# Hosts that run another release than the cluster
+
+
+def find_release_record(trees: Iterable[TreeView]) -> CoordinationView | None:
+    """Return the latest report of a host that reads the releases from etcd now, if there is one."""
+    views = (view for tree in trees if (view := tree.coordination) and view.release_number is not None)
+    return max((view for view in views if not view.trouble), key=lambda view: view.release_number or 0, default=None)
+
+
+def is_on_trial(tree: TreeView) -> bool:
+    """Return whether a change or a canary is under way on a host."""
+    change = tree.change
+    return bool(change and change.former and change.result in CONFIG_OUTCOMES_DURING_TRIAL)
+
+
+def find_release_differences(trees: Mapping[str, TreeView]) -> dict[str, str]:
+    """Say for each host with another release, outside a deploy, what to do. Without etcd, most hosts are right."""
+    record = find_release_record(trees.values())
+    recorded = record.releases[-1:] if record else ()
+    # A host of 0.3.0 tells only its settings.
+    name = parse_release_name(next(filter(None, (*recorded, *(tree.release for tree in trees.values()))), ""))
+    releases = {host: tree.release or join_release(name, tree.configuration) for host, tree in trees.items()}
+    tried = {releases[host] for host, tree in trees.items() if is_on_trial(tree)}
+    settled = {host: each for host, each in releases.items() if trees[host].configuration and each not in tried}
+    wanted = max(recorded or settled.values(), key=list(settled.values()).count, default="")
+    right = {host: trees[host] for host, each in settled.items() if each == wanted}
+    whose, remedy = "the cluster" if recorded else ", ".join(right), _advise(right)
+    lacks = {host: tree.change.lack for host, tree in trees.items() if tree.change and tree.change.lack}
+    return {
+        host: f"{host} runs another release than {whose}: {each}, not {wanted}; {lacks.get(host, remedy)}"
+        for host, each in settled.items()
+        if each != wanted
+    }
+
+
+def _advise(right: Mapping[str, TreeView]) -> str:
+    """Return how all hosts get the release of these. After a rollback, their files still have another one."""
+    host = max(right, key=lambda name: bool(right[name].release), default="")
+    if host and (change := right[host].change) and change.differs and change.former:
+        return f"run `quaestor rollback {change.former} --hosts all` on {host}"
+    return f"run `quaestor apply --hosts all --carry` on {host or 'a host with the right one'}"

@@ -66,7 +66,6 @@ class VersionedTree:
     """
 
     def __init__(self) -> None:
-        """Begin without a tree, under an id that no other source has."""
         self.source = os.urandom(8).hex()
         self.number = 0
         """The number of the last change, or 0 before the first tree."""
@@ -76,7 +75,6 @@ class VersionedTree:
 
     @property
     def version(self) -> tuple[str, int]:
-        """The version of a reader that is up to date."""
         return self.source, self.number
 
     def update(self, tree: TreeView) -> None:
@@ -113,12 +111,10 @@ class VersionedTree:
         )
 
     def answer(self, request: StatusRequest) -> StatusReply | StatusDifferenceReply:
-        """Return the reply to a request: a difference, if the requester takes one."""
         if request.known_version is None:
             return StatusReply(request_id=request.request_id, tree=self.tree)
-        return StatusDifferenceReply(
-            request_id=request.request_id, difference=self.build_difference(request.known_version)
-        )
+        difference = self.build_difference(request.known_version)
+        return StatusDifferenceReply(request_id=request.request_id, difference=difference)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -155,13 +151,11 @@ class TreeCopy:
                 views = (*getattr(before, table), *changed)
                 by_name = dict(zip(map(get_name, views), views, strict=True))
                 changes[table] = tuple(map(by_name.__getitem__, names.get(table, by_name)))
-        return TreeCopy(
-            tree=replace(before, **changes) if changes else before, version=(difference.source, difference.number)
-        )
+        tree = replace(before, **changes) if changes else before
+        return TreeCopy(tree=tree, version=(difference.source, difference.number))
 
 
 def list_versions(copies: Mapping[str, TreeCopy]) -> tuple[tuple[str, tuple[str, int]], ...]:
-    """Return the versions of the copies of several hosts' trees, for a `HostsRequest`."""
     return tuple((host, copy.version) for host, copy in copies.items())
 
 

@@ -18,7 +18,7 @@ from quaestor_actors.actors.messages.view import (
     collect_current_trees,
     map_loads_to_members,
 )
-from quaestor_actors.actors.release_differences import find_release_differences
+from quaestor_actors.actors.problems import find_release_differences
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.states import (

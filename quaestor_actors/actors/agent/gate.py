@@ -15,11 +15,11 @@ from quaestor_actors.actors.carrier import Carrier
 from quaestor_actors.adapters.members import start_prerequisites
 from quaestor_actors.core.agent import start_slots
 from quaestor_actors.core.agent.member_map import is_outdated
+from quaestor_actors.core.agent.report import AgentReport, build_agent_report
 from quaestor_actors.core.agent.rules import CONCURRENT_STARTS_PER_CPU
 from quaestor_actors.core.agent.state import Event, MemberStartsAllowed, MemberStartsBlocked
 from quaestor_actors.core.member.state import LIVE_STATES, Member
 from quaestor_actors.core.states import AgentPhase, MemberState
-from quaestor_actors.core.tree.cluster_agents import AgentReport, build_agent_report
 
 POLL_INTERVAL_S = 2.0
 

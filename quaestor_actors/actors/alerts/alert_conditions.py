@@ -27,8 +27,9 @@ from quaestor_actors.actors.problems import (
     find_absent_members,
     find_last_failed_member,
     find_problems,
+    find_release_differences,
+    is_on_trial,
 )
-from quaestor_actors.actors.release_differences import find_release_differences, is_on_trial
 from quaestor_actors.core.alerts.crashes import CrashSeries, describe_crash_loop, update_crash_series
 from quaestor_actors.core.alerts.incidents import CRASH_LOOP_STAGE, AlertCondition
 from quaestor_actors.core.alerts.message import WHOLE_CLUSTER_SUBJECT

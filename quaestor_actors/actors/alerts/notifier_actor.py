@@ -19,7 +19,7 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.alerts import alert_conditions
 from quaestor_actors.actors.alerts.alert_conditions import LatestClusterViews
-from quaestor_actors.actors.base import ProcessActor
+from quaestor_actors.actors.base import CallWith, ProcessActor
 from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.actors.messages.hosts import ALL_HOSTS_WILDCARD, HostsChanged, HostsReply, HostsRequest
 from quaestor_actors.actors.messages.launcher import ClusterEnding
@@ -32,7 +32,6 @@ from quaestor_actors.actors.messages.status import (
 )
 from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.tree_versions import TreeCopy, apply_hosts_reply, list_versions
-from quaestor_actors.actors.wakeups import CallWith
 from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
 from quaestor_actors.adapters.alerts.sender_process import DELIVERY_ATTEMPT_TIMEOUT_S, DeliveryAttempt
 from quaestor_actors.adapters.output.member_output import build_log_path, read_log_excerpt

@@ -13,6 +13,7 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.messages.supervision import CarriedActorAddress
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.core.agent.one_off import StepHold
+from quaestor_actors.core.agent.report import AgentReport
 from quaestor_actors.core.agent.state import (
     Dependencies,
     Event,
@@ -37,7 +38,6 @@ from quaestor_actors.core.member.state import (
     UndrainRequested,
 )
 from quaestor_actors.core.spec import AgentSpec
-from quaestor_actors.core.tree.cluster_agents import AgentReport
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:

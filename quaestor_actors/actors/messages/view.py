@@ -628,7 +628,7 @@ def build_actor_view(child: ChildActor, *, parent: str, since: float) -> ActorVi
         name=child.spec.name,
         parent=parent,
         state=child.state.value,
-        reason=child.state_reason,
+        reason=child.reason,
         since=since,
         pid=child.pid,
         restarts=max(0, child.incarnation - 1),

@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from quaestor_actors.actors.messages.view import TreeView
-from quaestor_actors.actors.release_differences import find_release_differences
+from quaestor_actors.actors.problems import find_release_differences
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.members.output_relay import find_log_writer, find_readers
 from quaestor_actors.adapters.members.processes import is_stopped

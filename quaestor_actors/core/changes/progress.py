@@ -10,6 +10,7 @@ from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from dataclasses import field, replace
 from types import MappingProxyType
 
+from quaestor_actors.core.agent.report import AgentReport
 from quaestor_actors.core.agent.trial import TrialStage
 from quaestor_actors.core.changes.verdict import (
     ChangeStep,
@@ -22,7 +23,7 @@ from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.shared_agents import list_unshared_agents
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
-from quaestor_actors.core.tree.cluster_agents import AgentReport, ClusterAgents, TrackedAgent
+from quaestor_actors.core.tree.cluster_agents import ClusterAgents, TrackedAgent
 from quaestor_actors.util.data_classes import dataclass
 
 

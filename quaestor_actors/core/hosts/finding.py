@@ -66,7 +66,7 @@ def check_actor_availability(name: str, child: ChildActor | None, known_names: I
             problem = ActorUnavailableReason.AWAY
     is_failed = child.state is ActorState.FAILED
     state = "was given up" if is_failed else f"is {child.state.value.replace('_', ' ')}"
-    return ActorAvailability(trouble=problem, reason=f"it {state}: {child.state_reason}")
+    return ActorAvailability(trouble=problem, reason=f"it {state}: {child.reason}")
 
 
 def check_actor_availability_on_other_host(host: KnownHost, answer: ActorAvailability | None) -> ActorAvailability:

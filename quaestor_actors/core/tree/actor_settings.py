@@ -1,7 +1,6 @@
-"""Decides which child actors of the root must be replaced when the configuration changes.
+"""Derives the settings that a child of the root gets only at its start, and finds the children that a change outdates.
 
-Some settings reach a child only at its start, so the root replaces a child whose settings have changed. This module
-also derives those settings. A child that only the new or only the old configuration has is created or removed instead.
+The root replaces those. A child that only one of the two configurations has is created or removed instead.
 """
 
 from __future__ import annotations
@@ -13,10 +12,7 @@ from quaestor_actors.core.xds.bootstrap import list_balancer_addresses
 
 
 def list_static_registrations(spec: ClusterSpec) -> tuple[Registration, ...]:
-    """Return the registrations of the static services, which run outside of the cluster.
-
-    The registry lists them while the cluster runs.
-    """
+    """Return the registrations of the services that run outside of the cluster."""
     return tuple(
         Registration(
             location=Location(service_name=name, host_name=agent.host_name, port=port, use_tls=agent.use_tls),
@@ -38,13 +34,6 @@ def collect_registry_tls(spec: ClusterSpec) -> dict[str, ClientTls]:
     return dict(spec.tls_of_remote_services) | others | known
 
 
-def is_balancer_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
-    """Return whether a configuration change requires the balancer's frontends to be replaced."""
-    if before.balancer is None or after.balancer is None:
-        return False
-    return (before.balancer, list_queue_balancers(before)) != (after.balancer, list_queue_balancers(after))
-
-
 def list_queue_balancers(spec: ClusterSpec) -> tuple[str, ...]:
     """Return the balancers of all hosts in the order in which clients try them for a queue, if they share one."""
     balancer = spec.balancer
@@ -60,13 +49,16 @@ def list_placeable_agents(spec: ClusterSpec) -> tuple[Floating, ...]:
     return tuple(agent.floating for agent in spec.agents if agent.floating is not None and not agent.step_digest)
 
 
-def is_registry_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
-    """Return whether a configuration change requires the registry actor to be replaced.
+def is_balancer_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
+    if before.balancer is None or after.balancer is None:
+        return False
+    return (before.balancer, list_queue_balancers(before)) != (after.balancer, list_queue_balancers(after))
 
-    A registry without a store accepts new static services while it runs.
-    """
+
+def is_registry_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
     if before.stores != after.stores:
         return True
+    # Without a store, it accepts new static services while it runs.
     return bool(after.stores) and (
         before.static_agents != after.static_agents
         or collect_registry_tls(before) != collect_registry_tls(after)
@@ -74,25 +66,19 @@ def is_registry_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
     )
 
 
-def is_metrics_actor_outdated(before: ClusterSpec, after: ClusterSpec, *, has_new_certificates: bool) -> bool:
-    """Return whether the actor that serves the metrics must be replaced."""
+def is_metrics_outdated(before: ClusterSpec, after: ClusterSpec, *, has_new_certificates: bool) -> bool:
     return None not in {before.metrics, after.metrics} and (before.metrics != after.metrics or has_new_certificates)
 
 
 def is_api_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
-    """Return whether the actor that serves the API must be replaced."""
     return before.api is not None and after.api not in {None, before.api}
 
 
-def is_notifier_outdated(
-    before: ClusterSpec, after: ClusterSpec, *, has_new_certificates: bool, has_new_links: bool
-) -> bool:
-    """Return whether a change of receivers, certificates or the page's addresses requires a new notifier actor."""
-    is_changed = before.notify != after.notify or has_new_certificates or has_new_links
-    return bool(before.notify and after.notify) and is_changed
+def is_notifier_outdated(before: ClusterSpec, after: ClusterSpec, *, has_new_inputs: bool) -> bool:
+    """Its other inputs are the certificates and the addresses of the web page."""
+    return bool(before.notify and after.notify) and (before.notify != after.notify or has_new_inputs)
 
 
 def is_keeper_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
-    """Return whether the keeper of etcd must be replaced."""
     etcd_before, etcd = find_managed_etcd(before), find_managed_etcd(after)
     return None not in {etcd_before, etcd} and (etcd_before, before.stores) != (etcd, after.stores)

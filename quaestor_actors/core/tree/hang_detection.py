@@ -1,123 +1,134 @@
-"""Decides whether an actor that missed its deadline hangs, or is only slow because of high load.
+"""Decides whether an actor that does not answer in time hangs, or is only slow because the machine is busy.
 
-An actor counts as hung in three cases. First, its process has been idle for some seconds, neither using a CPU nor
-waiting for one. While the supervisor is overloaded, idle time counts only in part, because the actor may have sent an
-answer that the supervisor has not read yet. Second, the process has used too much CPU time, as in an endless loop.
-
-Third, it has waited too long for a disk, which may never answer.
+The root judges its children with `extend_deadline`. The launcher judges the root and Thespian's admin with `Liveness`.
+Times are monotonic seconds.
 """
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from quaestor_actors.util.data_classes import dataclass
 
-HANG_CHECK_INTERVAL_S = 1.0
-"""The seconds between two checks of an actor that has missed its deadline."""
-MAX_OVERDUE_SLEEP_S = 3.0
-"""The seconds that an overdue actor's process may sleep before the actor counts as hung."""
-MAX_DISK_WAIT_S = 10.0
-"""The seconds that an overdue actor may wait for a disk without a break before it counts as hung."""
-MAX_HANG_CHECK_LATENESS_S = 0.5
-"""The seconds by which a hang check may be late before the supervisor itself counts as overloaded.
-
-Such a supervisor may not have read an actor's answer yet, so it waits longer before it kills the actor.
-"""
-SUPERVISOR_OVERLOAD_CPU_FRACTION = 0.8
-"""The fraction of time spent running or waiting for a CPU at which a supervisor counts as overloaded."""
-IDLE_TIME_WEIGHT_UNDER_OVERLOAD = 0.1
-"""The factor on an overdue actor's idle time while its supervisor is overloaded.
-
-It makes the supervisor wait longer before it declares the actor hung.
-"""
-MIN_CPU_FRACTION_TO_COUNT_AS_BUSY = 0.05
-"""The minimum fraction of time that a process must run or wait for a CPU to count as working."""
-MAX_OVERDUE_CPU_S = 30.0
-"""The CPU seconds that an actor may use after its deadline before it counts as hung."""
-MAX_OVERDUE_CPU_PER_MEMBER_S = 0.1
+MIN_BUSY_FRACTION = 0.05
+"""A process works if it runs or waits for a CPU for this part of the time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProcessActivity:
-    """A sample of a process's CPU use and scheduling state."""
+    """One sample. The seconds count from the start of the process."""
 
     cpu_s: float
-    """The CPU time that the process has used since its start."""
     is_waiting_for_cpu_or_disk: bool
-    """Whether the process could continue, but waits for a CPU or for a disk."""
     is_waiting_for_disk: bool = False
-    """Whether the process waits for a disk."""
     cpu_wait_s: float = 0.0
-    """The seconds for which the process has waited for a CPU since its start."""
 
     @property
     def runnable_s(self) -> float:
-        """The seconds for which the process has run or waited for a CPU since its start."""
         return self.cpu_s + self.cpu_wait_s
 
 
+# The root's children
+
+EXTENSION_S = 1.0
+MAX_OVERDUE_SLEEP_S = 3.0
+MAX_DISK_WAIT_S = 10.0
+MAX_OVERDUE_CPU_S = 30.0
+MAX_OVERDUE_CPU_PER_MEMBER_S = 0.1
+OVERLOAD_LATENESS_S = 0.5
+OVERLOAD_BUSY_FRACTION = 0.8
+OVERLOAD_SLEEP_WEIGHT = 0.1
+"""A supervisor that is late or busy may not have read the actor's answer yet. So the actor's sleep counts less."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ActorHangCheckState:
-    """The observations of an actor's process since it missed its deadline, which tell whether it hangs."""
+class Extension:
+    """More time for an overdue actor, and what its process has done since the deadline."""
 
-    cpu_time_at_first_check_s: float
-    """The CPU seconds that the actor's process had used at the first check after its deadline."""
-    runnable_s: float
-    supervisor_busy_time_s: float
-    checked_at: float
     next_check_at: float
-    continuous_idle_s: float = 0.0
-    """The seconds for which the actor has slept without a break."""
-    disk_wait_s: float = 0.0
-    """The seconds for which the actor has waited for a disk without a break."""
+    checked_at: float
+    first_cpu_s: float
+    runnable_s: float
+    supervisor_busy_s: float
+    sleep_s: float
+    """Without a break, as is `disk_wait_s`."""
+    disk_wait_s: float
 
 
-def extend_deadline_unless_hung(
-    before: ActorHangCheckState | None,
-    activity: ProcessActivity,
-    *,
-    members: int,
-    now: float,
-    supervisor_awake_s: float = 0.0,
-) -> ActorHangCheckState | None:
-    """Check an overdue actor, and return the updated observations, or None if the actor hangs.
-
-    The observations include the time of the next check.
-
-    Args:
-        before: the result of the last check.
-        activity: what its process does now.
-        members: how many processes the actor keeps.
-        now: seconds of the caller's monotonic clock.
-        supervisor_awake_s: how long the supervisor's own process has had something to do since its start.
-    """
-    initial_cpu_s, asleep_s, blocked_s = activity.cpu_s, 0.0, 0.0
+def extend_deadline(
+    before: Extension | None, activity: ProcessActivity, *, members: int, now: float, supervisor_busy_s: float = 0.0
+) -> Extension | None:
+    """Return None if the actor hangs: it sleeps, loops endlessly, or waits for a disk that may never answer."""
+    first_cpu_s, sleep_s, disk_wait_s = activity.cpu_s, 0.0, 0.0
     if before is not None:
-        initial_cpu_s = before.cpu_time_at_first_check_s
-        passed_s = now - before.checked_at
-        is_late = now > before.next_check_at + MAX_HANG_CHECK_LATENESS_S
-        if not is_late and activity.cpu_s - initial_cpu_s > MAX_OVERDUE_CPU_S + members * MAX_OVERDUE_CPU_PER_MEMBER_S:
+        first_cpu_s, passed_s = before.first_cpu_s, now - before.checked_at
+        is_late = now > before.next_check_at + OVERLOAD_LATENESS_S
+        if not is_late and activity.cpu_s - first_cpu_s > MAX_OVERDUE_CPU_S + members * MAX_OVERDUE_CPU_PER_MEMBER_S:
             return None
-        if (
-            not activity.is_waiting_for_cpu_or_disk
-            and activity.runnable_s - before.runnable_s < MIN_CPU_FRACTION_TO_COUNT_AS_BUSY * passed_s
-        ):
-            is_held_up = (
-                is_late
-                or supervisor_awake_s - before.supervisor_busy_time_s >= SUPERVISOR_OVERLOAD_CPU_FRACTION * passed_s
-            )
-            asleep_s = before.continuous_idle_s + HANG_CHECK_INTERVAL_S * (
-                IDLE_TIME_WEIGHT_UNDER_OVERLOAD if is_held_up else 1.0
-            )
-        if activity.is_waiting_for_disk and activity.runnable_s == before.runnable_s:
-            blocked_s = before.disk_wait_s + HANG_CHECK_INTERVAL_S
-        if asleep_s >= MAX_OVERDUE_SLEEP_S or blocked_s >= MAX_DISK_WAIT_S:
+        worked_s = activity.runnable_s - before.runnable_s
+        if not activity.is_waiting_for_cpu_or_disk and worked_s < MIN_BUSY_FRACTION * passed_s:
+            is_overloaded = is_late or supervisor_busy_s - before.supervisor_busy_s >= OVERLOAD_BUSY_FRACTION * passed_s
+            sleep_s = before.sleep_s + EXTENSION_S * (OVERLOAD_SLEEP_WEIGHT if is_overloaded else 1.0)
+        if activity.is_waiting_for_disk and not worked_s:
+            disk_wait_s = before.disk_wait_s + EXTENSION_S
+        if sleep_s >= MAX_OVERDUE_SLEEP_S or disk_wait_s >= MAX_DISK_WAIT_S:
             return None
-    return ActorHangCheckState(
-        cpu_time_at_first_check_s=initial_cpu_s,
-        runnable_s=activity.runnable_s,
-        supervisor_busy_time_s=supervisor_awake_s,
+    return Extension(
+        next_check_at=now + EXTENSION_S,
         checked_at=now,
-        next_check_at=now + HANG_CHECK_INTERVAL_S,
-        continuous_idle_s=asleep_s,
-        disk_wait_s=blocked_s,
+        first_cpu_s=first_cpu_s,
+        runnable_s=activity.runnable_s,
+        supervisor_busy_s=supervisor_busy_s,
+        sleep_s=sleep_s,
+        disk_wait_s=disk_wait_s,
     )
+
+
+# The root and the admin
+
+LIVENESS_CHECK_INTERVAL_S = 3.0
+ROOT_HEARTBEAT_TIMEOUT_S = 3.0
+ROOT_TIMEOUT_S = 15.0
+ADMIN_HEARTBEAT_TIMEOUT_S = 10.0
+ADMIN_TIMEOUT_S = 9.0
+BUSY_WEIGHT = 0.1
+"""Busy time counts only in part, because on an overloaded machine a new tree would be even slower."""
+AGENTS_THAT_HALVE_BUSY_WEIGHT = 100
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Liveness:
+    """A process is pinged when its heartbeat is overdue, and any message from it is an answer."""
+
+    timeout_s: float
+    busy_weight: float
+    checked_at: float
+    owes_answer: bool
+    silent_s: float = 0.0
+    hangs: bool = False
+
+    @classmethod
+    def of_root(cls, agents: int, now: float) -> Liveness:
+        """Begin with a new root, which owes its first message."""
+        busy_weight = BUSY_WEIGHT / (1 + agents / AGENTS_THAT_HALVE_BUSY_WEIGHT)
+        return cls(timeout_s=ROOT_TIMEOUT_S, busy_weight=busy_weight, checked_at=now, owes_answer=True)
+
+    @classmethod
+    def of_admin(cls, now: float) -> Liveness:
+        return cls(timeout_s=ADMIN_TIMEOUT_S, busy_weight=BUSY_WEIGHT, checked_at=now, owes_answer=False)
+
+    @property
+    def next_check_at(self) -> float | None:
+        return self.checked_at + LIVENESS_CHECK_INTERVAL_S if self.owes_answer else None
+
+    def after_ping(self, now: float) -> Liveness:
+        return replace(self, owes_answer=True, checked_at=now)
+
+    def after_answer(self) -> Liveness:
+        return replace(self, owes_answer=False, silent_s=0.0)
+
+    def after_check(self, now: float, *, is_busy: bool) -> Liveness:
+        # The launcher itself may have been suspended.
+        passed_s = min(now - self.checked_at, 2 * LIVENESS_CHECK_INTERVAL_S)
+        silent_s = self.silent_s + passed_s * (self.busy_weight if is_busy else 1.0)
+        return replace(self, checked_at=now, silent_s=silent_s, hangs=silent_s >= self.timeout_s)

@@ -15,7 +15,7 @@ from quaestor_actors.adapters.machine.heartbeat import Heartbeat, pass_to_forked
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.tree.root_liveness import ADMIN_HEARTBEAT_TIMEOUT_S, ROOT_HEARTBEAT_TIMEOUT_S
+from quaestor_actors.core.tree.hang_detection import ADMIN_HEARTBEAT_TIMEOUT_S, ROOT_HEARTBEAT_TIMEOUT_S
 from quaestor_actors.daemon.launcher.admin_record import ActorSystemAdminPidRecord
 from quaestor_actors.daemon.root.root import RootSupervisor
 from quaestor_actors.errors import NotRunningError, OperationError

@@ -164,7 +164,7 @@ class LauncherLoop:
         while self._move_tree_at is None or time.monotonic() < self._move_tree_at:
             match watch.wait_for_event(self._event_sources, signal_fd=pipe.fd):
                 case TreeLost() as loss:
-                    self._narrator.say(f"the {loss.component_name} {loss.end_description}: starting the tree again")
+                    self._narrator.say(f"the {loss.part} {loss.how}: starting the tree again")
                     self._service_manager.handle_event(loss)
                     return TreeEndReason.LOST
                 case ActorStopped():

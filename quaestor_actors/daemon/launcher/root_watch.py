@@ -1,6 +1,6 @@
 """Detects that the root actor or the actor system's administrator has ended or hangs.
 
-A process whose heartbeat is overdue gets a ping. `core.tree.root_liveness` decides whether one hangs.
+A process whose heartbeat is overdue gets a ping. `core.tree.hang_detection` decides whether one hangs.
 """
 
 from __future__ import annotations
@@ -14,8 +14,7 @@ from quaestor_actors.actors.messages.supervision import ActorCrashed
 from quaestor_actors.adapters.machine.heartbeat import Heartbeat
 from quaestor_actors.adapters.members.processes import read_activity
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.tree import root_liveness
-from quaestor_actors.core.tree.hang_detection import MIN_CPU_FRACTION_TO_COUNT_AS_BUSY
+from quaestor_actors.core.tree.hang_detection import MIN_BUSY_FRACTION, Liveness
 from quaestor_actors.core.tree.readiness import TreeLost
 from quaestor_actors.daemon.launcher.actor_tree import ActorTree
 from quaestor_actors.daemon.launcher.event_source import EventSource
@@ -40,18 +39,18 @@ class RootLivenessWatch:
         self._heartbeat = heartbeat
         self._last_busy_time_s = 0.0
         self._send_ping = send_ping
-        self._liveness_state = root_liveness.create_root_liveness_state(agents, time.monotonic())
+        self._liveness = Liveness.of_root(agents, time.monotonic())
         self._crash_reason: str | None = None
 
     @property
     def wake_at(self) -> float | None:
         """The monotonic time at which `check_for_failure` must be called next, or None if no answer is awaited."""
-        return root_liveness.compute_next_check_time(self._liveness_state)
+        return self._liveness.next_check_at
 
     @property
     def fds(self) -> tuple[int, ...]:
         """The descriptor that is readable when the process needs a ping."""
-        return () if self._liveness_state.is_answer_pending else (self._heartbeat.fd,)
+        return () if self._liveness.owes_answer else (self._heartbeat.fd,)
 
     def handle_readable(self, ready: Collection[int]) -> None:
         """Ping the process if its heartbeat is overdue."""
@@ -61,12 +60,12 @@ class RootLivenessWatch:
             self._heartbeat.renew(now)
             activity = read_activity(self._process)
             self._last_busy_time_s = 0.0 if activity is None else activity.runnable_s
-            self._liveness_state = root_liveness.record_ping(self._liveness_state, now)
+            self._liveness = self._liveness.after_ping(now)
             self._send_ping()
 
     def record_message(self) -> None:
         """Record that a message of the root has arrived."""
-        self._liveness_state = root_liveness.record_answer(self._liveness_state)
+        self._liveness = self._liveness.after_answer()
 
     def record_crash(self, reason: str) -> None:
         """Record that the root actor has crashed, so that the launcher restarts the actor tree.
@@ -79,10 +78,9 @@ class RootLivenessWatch:
         """Check the root's liveness if that is due, and return why it must be replaced, or None if it works."""
         now = time.monotonic()
         if self._crash_reason is None and self.wake_at is not None and now >= self.wake_at:
-            self._liveness_state = root_liveness.check_liveness(
-                self._liveness_state, now, is_busy=self._is_process_busy(now - self._liveness_state.checked_at)
-            )
-        return "does not answer any more" if self._liveness_state.has_ping_timed_out else self._crash_reason
+            is_busy = self._is_process_busy(now - self._liveness.checked_at)
+            self._liveness = self._liveness.after_check(now, is_busy=is_busy)
+        return "does not answer any more" if self._liveness.hangs else self._crash_reason
 
     def _is_process_busy(self, passed_s: float) -> bool:
         """Return whether the watched process has run since the last check, or is waiting for a CPU or a disk."""
@@ -94,7 +92,7 @@ class RootLivenessWatch:
         is_stuck = activity.is_waiting_for_disk and self._last_busy_time_s == before_s
         return (
             activity.is_waiting_for_cpu_or_disk and not is_stuck
-        ) or self._last_busy_time_s - before_s >= MIN_CPU_FRACTION_TO_COUNT_AS_BUSY * passed_s
+        ) or self._last_busy_time_s - before_s >= MIN_BUSY_FRACTION * passed_s
 
 
 class AdminLivenessWatch(RootLivenessWatch):
@@ -106,12 +104,12 @@ class AdminLivenessWatch(RootLivenessWatch):
     def __init__(self, tree: ActorTree) -> None:
         """Start watching an administrator process that has just responded."""
         super().__init__(tree.admin_process, tree.admin_heartbeat, agents=0, send_ping=tree.connection.start_admin_ping)
-        self._liveness_state = root_liveness.create_admin_liveness_state(time.monotonic())
+        self._liveness = Liveness.of_admin(time.monotonic())
         self._tree = tree
 
     def check_for_failure(self) -> str | None:
         """Check the administrator's liveness if due, and return why the tree must be replaced, or None."""
-        if self._liveness_state.is_answer_pending and not self._tree.connection.is_admin_send_pending:
+        if self._liveness.owes_answer and not self._tree.connection.is_admin_send_pending:
             self.record_message()
         return super().check_for_failure()
 
@@ -139,7 +137,7 @@ class TreeWatch:
         """
         for name, watch in (("root actor", self._root_liveness_watch), ("actor system", self._admin_liveness_watch)):
             if (failure := watch.check_for_failure()) is not None:
-                return TreeLost(component_name=name, end_description=failure)
+                return TreeLost(part=name, how=failure)
         watches = self._root_liveness_watch, self._admin_liveness_watch
         waiting: tuple[RootLivenessWatch | EventSource, ...] = (*watches, *sources)
         fds = (signal_fd, *self._actor_tree.process_pidfds, *(fd for each in waiting for fd in each.fds))
@@ -148,7 +146,7 @@ class TreeWatch:
         match event:
             case ReadableDescriptors(fds=ready):
                 if (process := self._actor_tree.find_ended_process(ready)) is not None:
-                    return TreeLost(component_name=process)
+                    return TreeLost(part=process)
                 for watch in watches:
                     watch.handle_readable(ready)
             case ActorCrashed(reason=reason):

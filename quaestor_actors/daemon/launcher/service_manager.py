@@ -16,7 +16,7 @@ from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import ActorState, MemberState
 from quaestor_actors.core.tree import readiness
 from quaestor_actors.daemon.launcher.event_source import EventSource
-from quaestor_actors.daemon.root.child_plans import BALANCER_ACTOR_NAME
+from quaestor_actors.daemon.root.child_plans import BALANCER
 
 
 class ServiceManagerNotifier(EventSource):
@@ -86,21 +86,19 @@ class ServiceManagerNotifier(EventSource):
     def handle_tree_change(self, change: TreeChanged) -> None:
         """Update the cluster's readiness with a change of members, agents or actors that the root reported."""
         self.handle_event(readiness.RootMessageReceived())
-        if any(actor.name == BALANCER_ACTOR_NAME and actor.state == ActorState.RUNNING for actor in change.actors):
+        if any(actor.name == BALANCER and actor.state == ActorState.RUNNING for actor in change.actors):
             self.handle_event(readiness.BalancerStarted())
         if change.agents or change.removed_agents:
             self.handle_event(
-                readiness.AgentDependencyWaitsChanged(
-                    is_waiting_by_agent={each.agent: bool(each.waits_for) for each in change.agents}
+                readiness.WaitsChanged(
+                    is_waiting={each.agent: bool(each.waits_for) for each in change.agents}
                     | dict.fromkeys(change.removed_agents, False)
                 )
             )
         if change.members or change.gone:
             states = {each.member: _choose_state_for_readiness(each) for each in change.members}
             completed = frozenset(each.member for each in change.members if each.counts_as_completed)
-            self.handle_event(
-                readiness.MemberStatesChanged(states=states, completed_members=completed, gone=change.gone)
-            )
+            self.handle_event(readiness.MemberStatesChanged(states=states, completed=completed, gone=change.gone))
 
     def notify_reloading(self) -> None:
         """Notify systemd that the launcher is reloading the configuration."""

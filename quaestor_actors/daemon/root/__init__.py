@@ -1,1 +1,1 @@
-"""The root actor, which supervises all other actors on a host, and its components."""
+"""The root actor, which supervises all other actors on a host, and its parts."""

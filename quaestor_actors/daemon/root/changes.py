@@ -1,4 +1,4 @@
-"""Carries out a configuration change step by step in the root actor, as `core.changes` decides."""
+"""Keeps the configuration that the launcher has sent, and how far its change has got. It does no I/O."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.core.changes import interim, late_runs, leaving, progress, scaling
-from quaestor_actors.core.changes.leaving import RemovedAgents
 from quaestor_actors.core.changes.plan import ChangePlan, build_plan
 from quaestor_actors.core.changes.progress import ChangeProgress
 from quaestor_actors.core.changes.verdict import (
@@ -23,165 +22,117 @@ from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 
 
 class PlannedScaling(NamedTuple):
-    """The result of scaling an agent: the new configuration, the updated change on trial, and the plan."""
-
-    desired_spec: ClusterSpec
+    desired: ClusterSpec
     change: ConfigurationChange | None
     plan: ChangePlan
 
 
-class ConfigurationChangeRunner:
-    """Rolls out the configuration that the launcher has sent, and tracks the progress of that change."""
-
-    def __init__(
-        self, desired_spec: ClusterSpec, change: ConfigurationChange | None, removed: Sequence[AgentSpec]
-    ) -> None:
-        """Create the runner with the configuration to roll out.
-
-        `removed` are agents that are no longer configured, but whose members may still run from before the root
-        started.
-        """
-        self.desired_spec = desired_spec
-        self.change_progress: ChangeProgress | None = None
-        self._agents_being_removed = RemovedAgents()
-        self.still_running_one_off_steps: late_runs.UnfinishedOneOffSteps = {}
-        self._apply_desired_spec(desired_spec, change, removed)
-        self.start_delay_reasons_by_agent = self._compute_start_delay_reasons(ClusterAgents(), {})
+class Changes:
+    def __init__(self, desired: ClusterSpec, change: ConfigurationChange | None, removed: Sequence[AgentSpec]) -> None:
+        """The members of the `removed` agents may still run from before the root's start."""
+        self.progress: ChangeProgress | None = None
+        self._leaving = leaving.RemovedAgents()
+        self.late_steps: late_runs.UnfinishedOneOffSteps = {}
+        """The one-off steps of earlier changes that still run."""
+        self._take(desired, change, removed)
+        self.holds = self._find_holds(ClusterAgents(), {})
         """The agents whose members must neither start nor be replaced yet, each with the reason."""
 
     @property
     def change(self) -> ConfigurationChange | None:
-        """The configuration change that is being rolled out, or None if no change is on trial."""
-        return None if self.change_progress is None else self.change_progress.change
+        """The one on trial."""
+        return None if self.progress is None else self.progress.change
+
+    @property
+    def last_good(self) -> ClusterSpec | None:
+        """Only during a trial."""
+        return None if self.progress is None else self.progress.change.previous_spec
 
     @property
     def running_spec(self) -> ClusterSpec:
-        """The specification that the cluster runs now."""
-        return late_runs.add_agents_needed_by_running_steps(
-            self._agents_being_removed.add_jobs_to_spec(self._spec_until_commit), self.still_running_one_off_steps
-        )
+        with_jobs = self._leaving.add_jobs_to_spec(self._interim)
+        return late_runs.add_agents_needed_by_running_steps(with_jobs, self.late_steps)
 
-    def set_desired_spec(
-        self, desired_spec: ClusterSpec, change: ConfigurationChange | None, cluster: ClusterAgents
-    ) -> None:
-        """Set the configuration to roll out from now on.
+    def set_desired(self, desired: ClusterSpec, change: ConfigurationChange | None, cluster: ClusterAgents) -> None:
+        if (before := self.progress) is not None and (change is None or change.number != before.change.number):
+            unfinished = late_runs.find_unfinished_one_off_steps(before, self.desired, cluster)
+            self.late_steps = {**self.late_steps, **unfinished}
+        self._take(desired, change, self.desired.agents, self._interim.agents)
 
-        `cluster` holds the last reported state of each agent, which shows which one-off steps are still running.
-        """
-        if (before := self.change_progress) is not None and (change is None or change.number != before.change.number):
-            self.still_running_one_off_steps = {
-                **self.still_running_one_off_steps,
-                **late_runs.find_unfinished_one_off_steps(before, self.desired_spec, cluster),
-            }
-        self._apply_desired_spec(desired_spec, change, self.desired_spec.agents, self._spec_until_commit.agents)
-
-    def _apply_desired_spec(
-        self, desired_spec: ClusterSpec, change: ConfigurationChange | None, *previous: Sequence[AgentSpec]
-    ) -> None:
-        self.desired_spec, self._spec_until_commit = (
-            desired_spec,
-            interim.build_spec_to_run_during_change(desired_spec, change),
-        )
-        self.change_progress = progress.start_or_continue_change_progress(
-            self.change_progress, change, awaited_one_offs=tuple(sorted(self.still_running_one_off_steps))
-        )
+    def _take(self, desired: ClusterSpec, change: ConfigurationChange | None, *previous: Sequence[AgentSpec]) -> None:
+        self.desired = desired
+        self._interim = interim.build_spec_to_run_during_change(desired, change)
+        awaited = tuple(sorted(self.late_steps))
+        self.progress = progress.start_or_continue_change_progress(self.progress, change, awaited_one_offs=awaited)
         last_good_agents = () if change is None or change.previous_spec is None else change.previous_spec.agents
         self.last_good_agents = interim.index_agents_by_type_name(last_good_agents)
-        """The agents of the last good configuration by name, or empty if no change is on trial."""
-        self.agents_in_change = (
-            {} if change is None else progress.select_agents_in_change(change, self._spec_until_commit)
-        )
-        """The agents that take part in the change on trial, by name. The supervisors of the others never hear of it."""
+        self.agents_on_trial = {} if change is None else progress.select_agents_in_change(change, self._interim)
+        """The supervisors of the others never hear of the change."""
         for agents in filter(None, (*previous, last_good_agents)):
-            self._agents_being_removed = leaving.update_removed_agents(
-                self._agents_being_removed, agents, self._spec_until_commit, desired_spec
-            )
+            self._leaving = leaving.update_removed_agents(self._leaving, agents, self._interim, desired)
 
     def advance(self, cluster: ClusterAgents, unplaced: Container[str]) -> tuple[set[str], ChangeVerdict | None]:
-        """Advance the configuration change according to the agents' last reports.
-
-        Return the names of the agents whose supervisors need a new plan, and the verdict if the trial has just reached
-        one.
-        """
-        if (before := self.change_progress) is None:
+        """Follow the last reports. Return the agents that need a new plan, and the verdict if it is new."""
+        if (before := self.progress) is None:
             return set(), None
-        after = self.change_progress = progress.advance_progress(before, cluster, self.agents_in_change, unplaced)
+        after = self.progress = progress.advance_progress(before, cluster, self.agents_on_trial, unplaced)
         if after is before:
             return set(), None
-        staged = (name for name in after.stage_by_agent if after.get_agent_stage(name) != before.get_agent_stage(name))
-        released = (
-            MemberName.parse(member).agent
-            for member in after.members_stopped_for_conflict - before.members_stopped_for_conflict
-        )
-        names = set(self.agents_in_change) if after.failure_reason else {*staged, *released}
-        return names, after.verdict if after.verdict != before.verdict else None
+        verdict = after.verdict if after.verdict != before.verdict else None
+        if after.failure_reason:
+            return set(self.agents_on_trial), verdict
+        staged = {name for name in after.stage_by_agent if after.get_agent_stage(name) != before.get_agent_stage(name)}
+        stopped = after.members_stopped_for_conflict - before.members_stopped_for_conflict
+        return staged | {MemberName.parse(member).agent for member in stopped}, verdict
 
-    def describe_step(self, change_number: int) -> str | None:
-        """Return a description of the current step of a change, or None if that change is not in progress."""
-        if self.change_progress is None or self.change_progress.change.number != change_number:
+    def describe_step(self, number: int) -> str | None:
+        """Return None unless the change with this number is on trial."""
+        if self.progress is None or self.progress.change.number != number:
             return None
-        return self.change_progress.step_description
+        return self.progress.step_description
 
     def plan_scaling(self, agent: str, count: int) -> PlannedScaling | scaling.Unscalable:
-        """Return what scaling an agent to a number of members would change, or why it is refused."""
-        after = scaling.scale_agent(self.desired_spec, agent, count)
-        if isinstance(after, scaling.Unscalable):
-            if after.is_unknown and agent in self.last_good_agents:
+        desired = scaling.scale_agent(self.desired, agent, count)
+        if isinstance(desired, scaling.Unscalable):
+            if desired.is_unknown and agent in self.last_good_agents:
                 return scaling.Unscalable(reason=f"the configuration on trial removes {agent}; abort it first")
-            return after
+            return desired
         if reason := self._explain_scaling_refusal(agent, count):
             return scaling.Unscalable(reason=f"until the change is in force, {reason}")
         # During a change both configurations have the number, so added members start with the last good one.
         change = apply_edit_to_last_good_spec(
             self.change, lambda previous: scaling.scale_agent_if_possible(previous, agent, count)
         )
-        old, new = (None if each is None else each.previous_spec for each in (self.change, change))
+        old, new = self.last_good, None if change is None else change.previous_spec
         if old is None or new is None or old == new:
-            old, new = self.desired_spec, after
-        return PlannedScaling(desired_spec=after, change=change, plan=build_plan(old, new))
+            old, new = self.desired, desired
+        return PlannedScaling(desired, change, build_plan(old, new))
 
     def _explain_scaling_refusal(self, agent: str, count: int) -> str | None:
-        """Return why the change in progress forbids scaling an agent, or None if it does not."""
         steps = () if self.change is None else self.change.steps
         if any(step.kind is ChangeStepKind.RUN and agent in step.agents for step in steps):
             return f"{agent} keeps its members, because the change needs its result"
-        return (
-            scaling.explain_scaling_refusal(self.last_good_agents[agent], count)
-            if agent in self.last_good_agents
-            else None
-        )
+        last_good = self.last_good_agents.get(agent)
+        return None if last_good is None else scaling.explain_scaling_refusal(last_good, count)
 
     def forget_finished_runs(self, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:
-        """Forget the removed jobs and one-off steps whose last runs have ended, and return whether any have."""
-        finished = {
-            job.agent_type
-            for job in self._agents_being_removed.jobs
-            if _is_removed_job_finished(job.agent_type, cluster, members)
-        }
-        if finished:
-            self._agents_being_removed = leaving.forget_finished_removed_jobs(self._agents_being_removed, finished)
-        before, self.still_running_one_off_steps = (
-            self.still_running_one_off_steps,
-            late_runs.select_running_one_off_steps(self.still_running_one_off_steps, cluster),
-        )
-        return bool(finished) or len(before) != len(self.still_running_one_off_steps)
+        """Forget the removed jobs and the late steps whose last runs have ended, and return whether any have."""
+        jobs = {job.agent_type for job in self._leaving.jobs if _has_finished(job.agent_type, cluster, members)}
+        if jobs:
+            self._leaving = leaving.forget_finished_removed_jobs(self._leaving, jobs)
+        before, self.late_steps = self.late_steps, late_runs.select_running_one_off_steps(self.late_steps, cluster)
+        return bool(jobs) or len(before) != len(self.late_steps)
 
-    def update_start_delay_reasons(
+    def update_holds(
         self, cluster: ClusterAgents, supervised: Iterable[str], members: Mapping[str, MemberView]
     ) -> set[str]:
-        """Recompute why each agent's members must not start yet, and return the agents whose reason changed.
+        """Return the agents whose hold has changed."""
+        if self._leaving.possibly_renamed_agent_pairs:
+            self._leaving = leaving.forget_completed_agent_renames(self._leaving, set(supervised))
+        before, self.holds = self.holds, self._find_holds(cluster, members)
+        return {name for name, _ in before.items() ^ self.holds.items()}
 
-        `supervised` names the agents that currently have a supervisor.
-        """
-        before = self.start_delay_reasons_by_agent
-        if self._agents_being_removed.possibly_renamed_agent_pairs:
-            self._agents_being_removed = leaving.forget_completed_agent_renames(
-                self._agents_being_removed, set(supervised)
-            )
-        self.start_delay_reasons_by_agent = self._compute_start_delay_reasons(cluster, members)
-        return {name for name, _ in before.items() ^ self.start_delay_reasons_by_agent.items()}
-
-    def _compute_start_delay_reasons(self, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> dict[str, str]:
+    def _find_holds(self, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> dict[str, str]:
         def runs_old_process(name: str) -> bool:
             if name in members:
                 return members[name].pid is not None and not members[name].is_changed
@@ -189,13 +140,13 @@ class ConfigurationChangeRunner:
             agent = cluster.agents.get(MemberName.parse(name).agent)
             return agent is None or agent.report.has_processes is None
 
-        by_stop = progress.find_agents_awaiting_stops(self.change_progress, self.agents_in_change, runs_old_process)
-        awaited = leaving.find_blockers_of_renamed_agents(self._agents_being_removed, cluster).items()
+        by_stop = progress.find_agents_awaiting_stops(self.progress, self.agents_on_trial, runs_old_process)
+        awaited = leaving.find_blockers_of_renamed_agents(self._leaving, cluster).items()
         by_data = {name: f"{other} has not stopped, and may use the same data" for name, other in awaited}
-        return by_stop | by_data | late_runs.find_agents_blocked_by_running_steps(self.still_running_one_off_steps)
+        return by_stop | by_data | late_runs.find_agents_blocked_by_running_steps(self.late_steps)
 
 
-def _is_removed_job_finished(job: str, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:
+def _has_finished(job: str, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:
     if (member := members.get(f"{job}/1")) is None:
         # It floats, and runs elsewhere.
         return cluster.agents[job].report.has_processes is False

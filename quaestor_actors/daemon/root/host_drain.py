@@ -15,7 +15,7 @@ from quaestor_actors.actors.messages.prober import CountRunningCalls, WatchIdlen
 from quaestor_actors.adapters.records.drain_file import DRAIN_FILE_NAME, DrainRecord, read_drain_file, write_drain_file
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec
-from quaestor_actors.daemon.root.child_plans import PROBER_ACTOR_NAME, format_supervisor_name
+from quaestor_actors.daemon.root.child_plans import PROBER, format_supervisor_name
 from quaestor_actors.daemon.root.context import RootContext
 
 FILE_CHECK_INTERVAL_S = 1.0
@@ -23,7 +23,7 @@ ANNOUNCEMENT_LIFETIME_S = 20.0
 """The seconds for which other drains wait for a command that was killed during its checks."""
 
 
-class HostDrainKeeper:
+class HostDrain:
     """Stores the host's drain, and passes it to the supervisors, the coordinator and the peers daemons."""
 
     def __init__(self, root: RootContext) -> None:
@@ -33,9 +33,9 @@ class HostDrainKeeper:
         self._is_loaded = False
         self._last_error = ""
         self._announced_until = 0.0
-        self.sync_files()
+        self._sync_files()
 
-    def sync_files(self) -> None:
+    def _sync_files(self) -> None:
         """Read the stored drain until that succeeds, and keep its copy in the runtime directory up to date."""
         error = ""
         try:
@@ -56,10 +56,9 @@ class HostDrainKeeper:
             self._root.log.error("cannot use %s, and tries again: %s", DRAIN_FILE_NAME, error)
         self._last_error = error
         if error or self._root.plans.drain is not None:
-            self._root.call_in(self.sync_files, FILE_CHECK_INTERVAL_S)
+            self._root.call_in(self._sync_files, FILE_CHECK_INTERVAL_S)
 
-    def handle_request(self, request: DrainRequest) -> DrainReply:
-        """Drain or undrain this host, and begin the requested moves."""
+    def handle(self, request: DrainRequest) -> DrainReply:
         now = self._root.env.clock()
         if request.is_announced is not None:
             self._announced_until = now + ANNOUNCEMENT_LIFETIME_S if request.is_announced else 0.0
@@ -75,37 +74,34 @@ class HostDrainKeeper:
                 self._root.events.record_drain(self._root.plans.spec.host, is_drained=request.is_drained, reason=by)
             self._is_loaded = True
             self._apply(reason)
-            self.sync_files()
-        if self._root.floating is not None:
+            self._sync_files()
+        if self._root.floating:
             for member, host in request.moves:
                 self._root.floating.begin_move(member, host)
-        return DrainReply(
-            request_id=request.request_id,
-            agents=tuple(map(_describe_agent, self._root.plans.agents.values())),
-            is_announced=now < self._announced_until,
-        )
+        agents = tuple(map(_describe_agent, self._root.plans.agents.values()))
+        return DrainReply(request_id=request.request_id, agents=agents, is_announced=now < self._announced_until)
 
     def _apply(self, reason: str | None) -> None:
         if reason == self._root.plans.drain:
             return
         self._root.plans.drain = reason
-        if self._root.floating is not None:
+        if self._root.floating:
             self._root.floating.on_drain_changed()
-        self._root.send_agent_plans(agent.agent_type for agent in self._root.plans.agents.values())
+        self._root.send_plans(agent.agent_type for agent in self._root.plans.agents.values())
 
     def count_running_calls(self, request: RunningCallsRequest, sender: ActorAddress) -> None:
         """Have the prober answer with the running calls of those members that speak gRPC."""
         targets = []
         for member in filter(None, map(self._root.members.get, request.members)):
-            agent = self._root.plans.agents.get(name := format_supervisor_name(member.agent))
+            agent = self._root.plans.agents.get(format_supervisor_name(member.agent))
             if agent is not None and agent.probe.kind is ProbeKind.GRPC and agent.service_names and member.port:
-                plan = build_probe_plan(self._root.plans.build_agent_plan(name))
+                plan = build_probe_plan(self._root.plans.build_agent_plan(agent))
                 targets.append(
                     WatchIdleness(member_id=member.member, incarnation=member.incarnation, port=member.port, plan=plan)
                 )
         if targets:
             count = CountRunningCalls(request_id=request.request_id, reply_to=sender, members=tuple(targets))
-            self._root.children.send(PROBER_ACTOR_NAME, count)
+            self._root.children.send(PROBER, count)
         else:
             self._root.send(sender, RunningCallsReply(request_id=request.request_id))
 

@@ -18,7 +18,7 @@ RECORD_TIMEOUT_S = 20.0
 _NOT_RUN = "not run, because"
 
 
-class ReleaseFollower:
+class Releases:
     """Keeps the release and the hold in the root's plans up to date, and tells the launcher when to catch up."""
 
     def __init__(self, root: RootContext) -> None:
@@ -42,12 +42,10 @@ class ReleaseFollower:
         self._is_confirmed, self._missed_rollback = True, None
 
     def on_spec_changed(self) -> None:
-        """Take over a configuration of the launcher."""
         self._update_release()
         self._send_hold()
 
-    def on_report(self, view: CoordinationView) -> None:
-        """Take over what the coordinator has read."""
+    def on_coordination(self, view: CoordinationView) -> None:
         if view.release_number is None:
             return
         is_behind = view.releases and view.host in view.behind
@@ -65,8 +63,8 @@ class ReleaseFollower:
     def _update_release(self) -> None:
         plans, change = self._root.plans, self._root.changes.change
         plans.release = HostRelease(
-            release=self._root.changes.desired_spec.release,
-            is_on_trial=change is not None and change.previous_spec is not None,
+            release=self._root.changes.desired.release,
+            is_on_trial=self._root.changes.last_good is not None,
             is_rollback=plans.release.is_rollback if change is None else change.is_rollback,
         )
 
@@ -76,14 +74,13 @@ class ReleaseFollower:
         change, first = self._root.changes.change, self._root.start.change
         if change is None or change.previous_spec is None or (first is not None and first.number == change.number):
             return False
-        return have_same_hosts(change.previous_spec, self._root.changes.desired_spec)
+        return have_same_hosts(change.previous_spec, self._root.changes.desired)
 
     def _choose_hold(self) -> StepHold | None:
-        spec = self._root.changes.desired_spec
+        spec = self._root.changes.desired
         if spec.release == self._missed_rollback:
-            return StepHold(
-                reason=f"{_NOT_RUN} the cluster has gone back to this release", outcome=CompletedOnOtherHost
-            )
+            reason = f"{_NOT_RUN} the cluster has gone back to this release"
+            return StepHold(reason=reason, outcome=CompletedOnOtherHost)
         if self._catch_up is not None and (wanted := self._catch_up.release):
             reason = f"{_NOT_RUN} the cluster wants release {wanted}"
             return StepHold(reason=reason, spares_configured=spec.release == wanted or self._is_deploying)
@@ -99,10 +96,10 @@ class ReleaseFollower:
         before, plans.step_hold = plans.step_hold, self._choose_hold()
         if before == plans.step_hold:
             return
-        root.send_agent_plans(steps := plans.spec.one_off_steps)
+        root.send_plans(steps := plans.spec.one_off_steps)
         is_over = plans.step_hold.outcome is CompletedOnOtherHost if plans.step_hold else not plans.release.is_on_trial
         for agent in steps if is_over else ():
-            members = root.members.get_agent_members(agent).values()
+            members = root.members.of_agent(agent).values()
             if held := tuple(each.member for each in members if _NOT_RUN in each.reason and not each.completed):
                 start = MemberCommandMessage(command=MemberCommand.START, members=held, requested_by="the release")
                 root.children.send(format_supervisor_name(agent), start)

@@ -1,21 +1,33 @@
 """The root actor, which supervises everything that a cluster runs on one host, and answers operators.
 
-It dispatches each message to a part, which owns its state.
+The launcher creates it, and replaces it if it ends or hangs. The members keep running meanwhile.
+
+1. `_start` has `children` create the actors that `plans` derives from the configuration. From then on `children`
+   restarts each that ends, as `core/tree/child_actors.py` decides.
+2. `_introduce` gives each new incarnation the addresses of the others, and what it has missed. So one actor can be
+   restarted alone.
+3. `receive` hands each message to the part that owns its subject. The parts share a `RootContext`.
+4. The root restarts no member: the agent's supervisor does. Its report arrives in `_on_agent_changed`, and goes into
+   the status and to `agent_order`, which starts the agents that have waited for this one.
+5. `on_messages_handled` takes the next steps and publishes the status, once for a whole batch of messages.
+6. `agent_order.stop_cluster` stops the children in their order, and `_on_all_stopped` ends the root.
 """
 
 from __future__ import annotations
 
-from functools import partial
+from collections.abc import Iterable
+from itertools import count
 
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.children import ChildActors
-from quaestor_actors.actors.messages.agent import AgentChanged
+from quaestor_actors.actors.messages.agent import AgentChanged, ConfigureAgent, RegistryAvailable
 from quaestor_actors.actors.messages.balancer import BalancerChanged
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest, RecordDeployRequest
 from quaestor_actors.actors.messages.coordinator import CoordinationReported
 from quaestor_actors.actors.messages.host_drain import DrainRequest, RunningCallsRequest
 from quaestor_actors.actors.messages.hosts import (
+    ConfigureHosts,
     ForwardedReply,
     ForwardedRequest,
     HostsChanged,
@@ -26,6 +38,7 @@ from quaestor_actors.actors.messages.hosts import (
 from quaestor_actors.actors.messages.keeper import EtcdUnavailabilityReported, RestartEtcd
 from quaestor_actors.actors.messages.launcher import (
     ApplyClusterSpec,
+    ClusterEnding,
     Ping,
     Pong,
     StartRoot,
@@ -38,6 +51,7 @@ from quaestor_actors.actors.messages.observer import ObservationRequest, UsageRe
 from quaestor_actors.actors.messages.offers import CheckAgentOffersRequest, OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import (
     CommandRequest,
+    EndReply,
     EndRequest,
     PlanRequest,
     RegistryRequest,
@@ -46,92 +60,90 @@ from quaestor_actors.actors.messages.operator import (
     XdsClientsRequest,
 )
 from quaestor_actors.actors.messages.parts import MessageAssembler, MessagePart
+from quaestor_actors.actors.messages.prober import ProberAvailable
 from quaestor_actors.actors.messages.records import EventsRequest, OutputRequest
-from quaestor_actors.actors.messages.registry import RegistryStatusReported
+from quaestor_actors.actors.messages.registry import AnnounceRegistrations, RegistryStatusReported, SubscribeToRegistry
 from quaestor_actors.actors.messages.signals import SignalReply, SignalRequest
 from quaestor_actors.actors.messages.silences import SilenceRequest
 from quaestor_actors.actors.messages.spec_difference import ApplySpecDifference
 from quaestor_actors.actors.messages.status import StatusRequest
-from quaestor_actors.actors.messages.supervision import ListenStatusReported, SetLogLevel, StopActor
+from quaestor_actors.actors.messages.supervision import ActorStopped, ListenStatusReported, SetLogLevel, StopActor
 from quaestor_actors.actors.messages.user_actor import FindActor, FindActorOnThisHost
 from quaestor_actors.adapters.records.counter_file import remove_counter_files
 from quaestor_actors.core.hosts.capabilities import ROOT_ADDRESS_CAPABILITY
 from quaestor_actors.core.hosts.grants import FloatingMemberGrant, JobHistoriesReadFromEtcd, OneOffRunAnswersReceived
-from quaestor_actors.core.spec import LOAD_BALANCER, Condition
-from quaestor_actors.core.states import AgentPhase, StoreConnectionState
-from quaestor_actors.core.tree.cluster_agents import AgentReport, AgentReported, StoreReported, create_cluster_agents
-from quaestor_actors.daemon.root import agent_order, cluster_stop, operator_requests, user_actors
+from quaestor_actors.core.states import ClusterPhase
+from quaestor_actors.core.tree.cluster_agents import AgentReported, create_cluster_agents
+from quaestor_actors.daemon.root import agent_order, requests
 from quaestor_actors.daemon.root.child_plans import (
-    NOTIFIER_ACTOR_NAME,
-    REGISTRY_ACTOR_NAME,
-    ChildActorPlanner,
+    API,
+    COORDINATOR,
+    HOSTS,
+    NOTIFIER,
+    PROBER,
+    REGISTRY,
+    ChildPlans,
     parse_supervisor_name,
 )
 from quaestor_actors.daemon.root.context import RootContext
-from quaestor_actors.daemon.root.events import RootEventRecorder
-from quaestor_actors.daemon.root.feed import StatusFeed
-from quaestor_actors.daemon.root.host_drain import HostDrainKeeper
-from quaestor_actors.daemon.root.inquiries import ChildInquiries
-from quaestor_actors.daemon.root.introductions import ChildActorConnector
-from quaestor_actors.daemon.root.launcher_link import LauncherLink
-from quaestor_actors.daemon.root.member_commands import MemberCommandSender
-from quaestor_actors.daemon.root.member_settings import answer_member_settings_request
-from quaestor_actors.daemon.root.member_views import MemberViews
-from quaestor_actors.daemon.root.offer_inquiries import OfferRequestAggregator
-from quaestor_actors.daemon.root.pending_commands import PendingCommands
+from quaestor_actors.daemon.root.events import RootEvents
+from quaestor_actors.daemon.root.feed import Feed, LauncherLink
+from quaestor_actors.daemon.root.host_drain import HostDrain
+from quaestor_actors.daemon.root.inquiries import OfferInquiries, SignalInquiries
+from quaestor_actors.daemon.root.member_commands import MemberCommands
 from quaestor_actors.daemon.root.reconfigurer import Reconfigurer
-from quaestor_actors.daemon.root.releases import ReleaseFollower
-from quaestor_actors.daemon.root.signal_requests import forward_signal
-from quaestor_actors.daemon.root.silences import SilenceKeeper
-from quaestor_actors.daemon.root.view import TreeViewBuilder
+from quaestor_actors.daemon.root.releases import Releases
+from quaestor_actors.daemon.root.silences import Silences
+from quaestor_actors.daemon.root.status import Status
+from quaestor_actors.daemon.root.views import MemberViews
 
 
 class RootSupervisor(RootContext):
-    """Supervises the registry, the balancers, the agents' supervisors and the other actors of the tree."""
-
     def __init__(self) -> None:
         super().__init__()
-        self._is_initialized = False
+        self._has_started = False
         self._assembler = MessageAssembler()
+        self._connections = count(1)
+        """Numbers the introductions to the registry, so that it can ignore the messages of a replaced supervisor."""
+        self._removed_agents: list[str] = []
+        """Those of which the registry has not been told yet. A starting one may await them."""
 
     def _start(self, start: StartRoot, launcher: ActorAddress) -> None:
         self.begin(start.identity, launcher)
-        self.start, self.members, self.pending_commands = start, MemberViews(), PendingCommands()
-        self.events = RootEventRecorder(self, cluster=start.spec.name, log_directory=start.log_directory)
+        self.start, self.members, self.launcher = start, MemberViews(), LauncherLink(self)
+        self.events = RootEvents(self, cluster=start.spec.name, log_directory=start.log_directory)
         if start.identity.incarnation == 1:
             remove_counter_files(start.state_directory)
         self.events.record_start(start.identity.incarnation)
-        self.plans = ChildActorPlanner(start, get_dependencies=self.get_dependencies)
+        self.plans = ChildPlans(start, get_dependencies=self.get_dependencies)
         self.changes = self.plans.changes
-        self._connector = ChildActorConnector(self)
         self.children = ChildActors(
             self,
-            on_ready=self._connector.on_child_ready,
+            on_ready=self._introduce,
             on_change=self.note_change,
-            on_removed=self._forget_child,
-            on_stopped=partial(cluster_stop.on_all_stopped, self),
+            on_removed=self._forget,
+            on_all_stopped=self._on_all_stopped,
         )
-        self.plans.spec = self.apply_grant(self.plans.spec)
-        self.launcher = LauncherLink(self)
-        self._view = TreeViewBuilder(self)
-        self.agent_states = create_cluster_agents(self.changes.running_spec)
-        self._commands = MemberCommandSender(self)
-        self._offers = OfferRequestAggregator(self)
-        self._signals: ChildInquiries[SignalReply] = ChildInquiries(self)
-        self._releases = ReleaseFollower(self)
-        self.on_spec_changed = self._releases.on_spec_changed
-        self._reconfigurer = Reconfigurer(self, self._view, self._releases)
-        self._feed = StatusFeed(self, self._view)
-        self._drain = HostDrainKeeper(self)
-        self._silences = SilenceKeeper(self, self._view)
-        self._is_initialized = True
-        self.children.start(self.plans.take_changed_plans()[0], previous=self.plans.plan_removed_agent_supervisors())
+        self.plans.set_spec(self.apply_grant(self.plans.spec))
+        self.cluster = create_cluster_agents(self.changes.running_spec)
+
+        self._status = Status(self)
+        self._feed = Feed(self, self.children, self._status.build_tree)
+        self._commands = MemberCommands(self)
+        self._offers, self._signals = OfferInquiries(self), SignalInquiries(self)
+        self._releases = Releases(self)
+        self._reconfigurer = Reconfigurer(self, self._status, self._releases, self._commands)
+        self._drain = HostDrain(self)
+        self._silences = Silences(self, self._status)
+        self._has_started = True
+
+        plans, _ = self.plans.take_changed_children()
+        self.children.start(plans, removed=self.plans.plan_removed_supervisors())
         if start.spec.has_other_hosts:
             self.updateCapability(ROOT_ADDRESS_CAPABILITY, self.myAddress)
         self.report_ready()
 
     def receive(self, message: object, sender: ActorAddress) -> None:  # noqa: C901, PLR0912, PLR0915 - a table
-        """Dispatch a message to the part of the root that handles it."""
         match message:
             # From the launcher
             case MessagePart():
@@ -144,13 +156,14 @@ class RootSupervisor(RootContext):
             case ApplyClusterSpec():
                 self._reconfigurer.reload(message)
             case ApplySpecDifference():
-                self._reconfigurer.reload_from_difference(message)
+                self._reconfigurer.reload_difference(message)
             case UpdateConfigurationView():
-                self._reconfigurer.publish_configuration(message.view)
+                self._reconfigurer.publish(message.view)
             case ForwardedReply():
                 self.send(message.reply_to, message.reply)
             case StopActor():
-                cluster_stop.stop_children(self, "as commanded", force=message.force)
+                agent_order.stop_cluster(self, "as commanded", force=message.force)
+
             # From operators
             case StatusRequest():
                 self._feed.add(message, sender)
@@ -159,120 +172,197 @@ class RootSupervisor(RootContext):
             case ScaleRequest():
                 self.send(sender, self._reconfigurer.scale(message))
             case EndRequest():
-                self.send(sender, operator_requests.stop_on_request(self, message))
+                self._stop_on_request(message)
+                self.send(sender, EndReply(request_id=message.request_id))
             case CommandRequest():
-                self.send(sender, self._commands.handle_request(message))
+                self.send(sender, self._commands.handle(message))
             case SignalRequest():
-                forward_signal(self, self._signals, message, sender)
-            case SignalReply():
-                self._signals.add_answer(message.request_id, message)
+                self._signals.ask(message, sender)
             case MemberSettingsRequest():
-                self.send(sender, answer_member_settings_request(message, self.plans, self.members))
+                self.send(sender, requests.find_member_settings(self, message))
             case ReloadRequest() | ConfigurationRequest() | LauncherRequest():
-                operator_requests.forward_to_launcher(self, message, sender)
+                requests.forward_to_launcher(self, message, sender)
             case RecordDeployRequest() if self.floating:
                 self.floating.record_deploy(message.deploy)
                 self.send(sender, MaintenanceReply(request_id=message.request_id))
             case DrainRequest():
                 self.note_change()
-                self.send(sender, self._drain.handle_request(message))
-            case SilenceRequest():
-                self.send(sender, self._silences.handle_request(message))
+                self.send(sender, self._drain.handle(message))
             case RunningCallsRequest():
                 self._drain.count_running_calls(message, sender)
+            case SilenceRequest():
+                self.send(sender, self._silences.handle(message))
             case RegistryRequest():
-                self.children.send(REGISTRY_ACTOR_NAME, ForwardedRequest(request=message, reply_to=sender))
+                self.children.send(REGISTRY, ForwardedRequest(request=message, reply_to=sender))
             case LoadsRequest():
-                operator_requests.request_loads(self, message, sender)
+                requests.ask_for_loads(self, message, sender)
             case XdsClientsRequest():
-                operator_requests.request_xds_clients(self, message, sender)
+                requests.ask_for_xds_clients(self, message, sender)
             case HostsRequest() | EventsRequest() | OutputRequest():
-                operator_requests.forward_to_hosts_actor(self, message, sender)
+                requests.forward_to_hosts(self, message, sender)
             case ObservationRequest() | UsageRequest():
-                operator_requests.forward_to_observer(self, message, sender)
-            # From children, and from other hosts
+                requests.forward_to_observer(self, message, sender)
+
+            # From children
             case AgentChanged():
-                self._apply_agent_report(message)
+                self._on_agent_changed(message)
             case BalancerChanged():
-                self._view.apply_balancer_report(message)
-                reached = frozenset({Condition.STARTED, Condition.SERVING})
-                report = AgentReport(phase=AgentPhase.RUNNING, met_conditions=reached)
-                agent_order.apply_event(self, AgentReported(agent=LOAD_BALANCER, report=report))
+                self._status.on_balancer(message)
+                agent_order.on_balancer_serving(self)
             case RegistryStatusReported():
-                self._view.apply_registry_report(message.view)
-                is_away = message.view.state in {StoreConnectionState.FALLBACK, StoreConnectionState.DEGRADED}
-                agent_order.apply_event(self, StoreReported(is_away=is_away))
+                self._status.on_registry(message.view)
+                agent_order.on_registry(self, message.view)
             case ListenStatusReported():
-                self._view.apply_port_report(message)
+                self._status.on_listening(message)
+            case SignalReply():
+                self._signals.add_answer(message)
+            case CheckAgentOffersRequest():
+                self._offers.ask_for_agent(message)
+            case OffersReply():
+                self._offers.add_answer(message)
+            case FindActor():
+                requests.find_actor(self, message, sender)
+
+            # Only with etcd, or with other hosts
             case HostsChanged():
                 self.launcher.report(TreeChanged(hosts=message.hosts))
-                self.children.send(NOTIFIER_ACTOR_NAME, message)
+                self.children.send(NOTIFIER, message)
             case EtcdUnavailabilityReported():
-                self._view.set_etcd_unavailable_reason(message.reason)
+                self._status.set_etcd_outage(message.reason)
             case RestartEtcd():
                 self._commands.restart_etcd(message.reason)
-            case FloatingMemberGrant() | JobHistoriesReadFromEtcd() | OneOffRunAnswersReceived() if self.floating:
-                self.floating.handle_coordinator_message(message)
+            case FloatingMemberGrant() if self.floating:
+                self.floating.on_grant(message)
+            case JobHistoriesReadFromEtcd() if self.floating:
+                self.floating.on_job_histories(message.records)
+            case OneOffRunAnswersReceived() if self.floating:
+                self.floating.on_step_answers(message.answers)
             case CoordinationReported() if self.floating:
                 # A change may be waiting for floating members to be placed.
                 self.note_change()
-                self.floating.handle_coordinator_message(message)
-                self._releases.on_report(message.view)
-            case CheckAgentOffersRequest() | OffersRequest() | OffersReply():
-                self._offers.handle_offer_request_or_reply(message, sender)
-            case FindActor():
-                user_actors.find_actor(self, message, sender)
+                self.floating.on_coordination(message.view)
+                self._releases.on_coordination(message.view)
+            case OffersRequest():
+                self._offers.ask_for_host(message, sender)
             case FindActorOnThisHost():
-                self.send(sender, user_actors.locate_on_this_host(self, message.name, message.request_id))
-            case _ if not self.children.handle_lifecycle_message(message, sender):
-                self.log.warning("unexpected message %s", type(message).__name__)
+                self.send(sender, requests.find_local_actor(self, message.name, message.request_id))
 
-    def _apply_agent_report(self, message: AgentChanged) -> None:
-        """Apply the report of an agent's supervisor, unless that supervisor has been replaced since."""
-        child = self.children.state.children.get(message.agent)
-        if child is None or child.incarnation != message.incarnation:
+            # A child is ready, has answered a ping, or has crashed, stopped or ended
+            case _:
+                if not self.children.receive(message, sender):
+                    self.log.warning("unexpected message %s", type(message).__name__)
+
+    def _on_agent_changed(self, message: AgentChanged) -> None:
+        supervisor = self.children.get(message.agent)
+        if supervisor is None or supervisor.incarnation != message.incarnation:
             return
-        self.children.record_sign_of_life(child.carrier_name)
-        self.pending_commands.acknowledge(message.agent, message.last_command_number)
-        if self.floating is not None:
-            self.floating.on_agent_report(message)
-        self._view.apply_agent_report(message)
+        self.children.record_sign_of_life(supervisor.carrier)
+        self._commands.confirm(message.agent, message.last_command_number)
+        if self.floating:
+            self.floating.on_agent(message)
+        self._status.on_agent(message)
         agent = parse_supervisor_name(message.agent)
-        agent_order.apply_event(
-            self, AgentReported(agent=agent, report=message.report, member_restart_times=message.restarts)
-        )
+        agent_order.decide(self, AgentReported(agent=agent, report=message.report, restart_times=message.restarts))
         self.note_change()
 
     def on_messages_handled(self) -> None:
-        """Publish the changes from a whole batch of messages at once.
-
-        Hundreds of agents may report at the same time.
-        """
-        if not self._is_initialized:
+        """Act on all changes together, because hundreds of agents may report at the same time."""
+        if not self._has_started:
             return
-        while self.has_unpublished_changes:
-            self.has_unpublished_changes = False
-            self._reconfigurer.advance_change()
+        while self.has_changed:
+            self.has_changed = False
+            self._reconfigurer.advance()
             self._commands.advance()
-            agent_order.apply_user_actor_states(self)
-            self._view.detect_silent_actors()
-            if self.floating is not None:
+            agent_order.follow_user_actors(self)
+            self._status.detect_silence()
+            if self.floating:
                 self.floating.notify_coordinator()
-            self._view.report_actors_and_agents()
-        if not self._view.is_liveness_ping_pending:
+            self._status.report_actors_and_agents()
+        if not self._status.awaits_answer:
             self._feed.answer()
 
     def on_crash(self, _reason: str) -> None:
-        """Publish the last changes before the root exits, because they may explain the crash."""
+        """Publish the last changes, which may explain the crash."""
         self.on_messages_handled()
 
     def on_log_level(self, message: SetLogLevel) -> None:
-        """Pass the log level on to all children."""
         self.children.broadcast(message)
 
-    def _forget_child(self, name: str) -> None:
-        self._connector.deregister_removed_agent(name)
-        self._view.remove_supervisor(name)
-        if self.floating is not None:
-            self.floating.forget_supervisor(name)
-        self.plans.sent_agent_plans.pop(name, None)
+    # Children come and go
+
+    def _introduce(self, name: str, address: ActorAddress) -> None:
+        """Connect a child that is ready. Of two that need each other, the later one brings about the introduction."""
+        if name in self.plans.agents:
+            self._introduce_prober([name])
+            self._update_supervisor(name, address)
+            self._introduce_registry(supervisors=[name])
+        elif name in self.plans.balancers:
+            self._introduce_registry(balancers=[name])
+        elif name == PROBER:
+            self._introduce_prober(self.plans.agents)
+        elif name == REGISTRY:
+            self._deregister_removed_agents()
+            self._introduce_registry(self.plans.agents, self.plans.balancers)
+        elif name in {HOSTS, API}:
+            # The list may have changed while the actor was being created.
+            self.send(address, ConfigureHosts(hosts=self.plans.spec.hosts))
+        elif name == COORDINATOR and self.floating:
+            self.floating.on_coordinator_ready(address)
+
+    def _introduce_prober(self, supervisors: Iterable[str]) -> None:
+        if (prober := self.children.find_address(PROBER)) is None:
+            return
+        message = ProberAvailable(prober=prober, incarnation=self.children.state.children[PROBER].incarnation)
+        for supervisor in supervisors:
+            self.children.send(supervisor, message)
+
+    def _introduce_registry(self, supervisors: Iterable[str] = (), balancers: Iterable[str] = ()) -> None:
+        if (registry := self.children.find_address(REGISTRY)) is None:
+            return
+        for address in self.children.list_addresses(supervisors):
+            self.send(address, RegistryAvailable(registry=registry, registry_connection_number=next(self._connections)))
+        for address in self.children.list_addresses(balancers):
+            self.send(registry, SubscribeToRegistry(follower=address))
+
+    def _update_supervisor(self, name: str, address: ActorAddress) -> None:
+        """Send what has changed while it was being created, and the commands that its predecessor has left undone."""
+        agent = parse_supervisor_name(name)
+        if (plan := self.plans.take_changed_agent_plan(name)) is not None:
+            self.send(address, ConfigureAgent(plan=plan))
+        self.send(address, self.get_dependencies(agent))
+        if self.floating:
+            self.floating.send_job_history(agent)
+        self._commands.resend(name)
+
+    def _forget(self, name: str) -> None:
+        if (agent := parse_supervisor_name(name)) != name:
+            self._removed_agents.append(agent)
+            self._deregister_removed_agents()
+        self._status.forget(name)
+        if self.floating:
+            self.floating.forget(agent)
+        self.plans.sent.pop(name, None)
+
+    def _deregister_removed_agents(self) -> None:
+        """Do what their supervisors may have left undone at their end."""
+        while self._removed_agents and (registry := self.children.find_address(REGISTRY)) is not None:
+            agent, number = self._removed_agents.pop(), next(self._connections)
+            self.send(registry, AnnounceRegistrations(owner=agent, registry_connection_number=number, registrations=()))
+
+    # The stop
+
+    def _stop_on_request(self, request: EndRequest) -> None:
+        force, stops_all = request.force, request.stops_all_members
+        if self.children.state.is_stopping and not (force or stops_all):
+            return
+        how = "killing members at once" if force else "stopping"
+        reason = f"asked by `quaestor down`: {how}{', with all members' if stops_all else ''}"
+        self.launcher.send(ClusterEnding(reason=reason, has_failed=False, stops_all_members=stops_all, force=force))
+        if stops_all:
+            self._reconfigurer.include_all_members_in_stop()
+        agent_order.stop_cluster(self, reason, force=force)
+
+    def _on_all_stopped(self) -> None:
+        self.events.record_phase(ClusterPhase.STOPPED, "every actor has stopped")
+        self.launcher.send(ActorStopped(identity=self.identity))
+        self.end()

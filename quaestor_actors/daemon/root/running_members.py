@@ -1,7 +1,4 @@
-"""Describes this host's members as the input for planning a configuration change.
-
-The root actor and the launcher both compute the plan, and must agree.
-"""
+"""Describes this host's members for the plan of a change. The root and the launcher both compute it, and must agree."""
 
 from __future__ import annotations
 
@@ -32,17 +29,7 @@ def describe_members(
     ports: PortOperations,
     processes: ProcessOperations,
 ) -> Mapping[str, RunningMember]:
-    """Return, by member name, what planning a change needs to know of each member, such as its state and port.
-
-    A member is examined only when it is first looked up.
-
-    Args:
-        members: the members as their supervisors have reported them, by name.
-        is_completed: returns whether an agent has done its work.
-        new_spec: the configuration to plan for.
-        ports: answers whether a port can be shared.
-        processes: answers on which Unix sockets the members listen.
-    """
+    """Return a mapping that examines a member only when it is first looked up. `is_completed` takes an agent."""
     agents = index_agents_by_type_name(agent for agent in new_spec.agents if agent.ports)
 
     @cache

@@ -9,34 +9,33 @@ from quaestor_actors.actors.messages.silences import SilenceRequest
 from quaestor_actors.adapters.records.silence_file import SILENCE_FILE_NAME, load_silences, save_silences
 from quaestor_actors.core.alerts.silences import SilenceView, merge_silences
 from quaestor_actors.daemon.root.context import RootContext
-from quaestor_actors.daemon.root.view import TreeViewBuilder
+from quaestor_actors.daemon.root.status import Status
 
 FILE_RETRY_INTERVAL_S = 5.0
 
 
-class SilenceKeeper:
+class Silences:
     """Merges the silences from operators, other hosts and the file, and stores them."""
 
-    def __init__(self, root: RootContext, view: TreeViewBuilder) -> None:
+    def __init__(self, root: RootContext, status: Status) -> None:
         """Read the stored silences. This comes before the notifier starts."""
-        self._root, self._view = root, view
+        self._root, self._status = root, status
         self._log_directory = root.start.log_directory
         self._versions: tuple[SilenceView, ...] = ()
         self._stored: tuple[SilenceView, ...] | None = None
         """What the file has, or None until it has been read."""
         self._last_error = ""
-        self.update()
+        self._update()
 
-    def handle_request(self, request: SilenceRequest) -> MaintenanceReply:
-        """Take the silences of an operator, or of another host."""
+    def handle(self, request: SilenceRequest) -> MaintenanceReply:
         if request.is_new:
             if error := self._store(request.silences):
                 return MaintenanceReply(request_id=request.request_id, refusal=error)
             self._root.events.record_silences(request.silences)
-        self.update(request.silences)
+        self._update(request.silences)
         return MaintenanceReply(request_id=request.request_id)
 
-    def update(self, learned: Iterable[SilenceView] = ()) -> None:
+    def _update(self, learned: Iterable[SilenceView] = ()) -> None:
         """Add versions, drop the expired ones, and bring the file and the status up to date."""
         env = self._root.env
         self._versions = merge_silences((*self._versions, *learned), at=env.wall_clock())
@@ -44,10 +43,10 @@ class SilenceKeeper:
         if error and not self._last_error:
             self._root.log.error("%s; it is tried again", error)
         self._last_error, at = error, env.wall_clock()
-        self._view.set_silences(self._versions, at=at)
+        self._status.set_silences(self._versions, at=at)
         delays = [end - at for each in self._versions for end in (each.until, each.kept_until) if end > at]
         delays += [FILE_RETRY_INTERVAL_S] if error else []
-        self._root.call_at(self.update, env.clock() + min(delays) if delays else None)
+        self._root.call_at(self._update, env.clock() + min(delays) if delays else None)
 
     def _store(self, new: Iterable[SilenceView]) -> str:
         """Make the file and the memory hold the same versions, with the new ones; return an error if that fails."""

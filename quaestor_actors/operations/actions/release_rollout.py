@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.actors.messages.view import CoordinationView, TreeView, collect_current_trees
-from quaestor_actors.actors.release_differences import find_release_record
+from quaestor_actors.actors.problems import find_release_record
 from quaestor_actors.core.changes import rollback_target
 from quaestor_actors.core.changes.history import ConfigurationHistory
 from quaestor_actors.core.changes.plan import ChangePlan

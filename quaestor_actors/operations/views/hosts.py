@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from quaestor_actors.actors.messages.view import HostView
-from quaestor_actors.actors.release_differences import is_on_trial
+from quaestor_actors.actors.problems import is_on_trial
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.states import (
     MemberState,

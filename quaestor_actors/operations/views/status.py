@@ -28,8 +28,7 @@ from quaestor_actors.actors.messages.view import (
     collect_current_trees,
     describe_error_rate,
 )
-from quaestor_actors.actors.problems import find_problems
-from quaestor_actors.actors.release_differences import find_release_differences
+from quaestor_actors.actors.problems import find_problems, find_release_differences
 from quaestor_actors.core.alerts.silences import list_silences_in_force
 from quaestor_actors.core.diagnosis.remedies import suggest_etcd_remedy
 from quaestor_actors.core.duration import format_duration

@@ -15,7 +15,7 @@ from quaestor_actors.actors.messages.view import (
     TreeView,
     collect_current_trees,
 )
-from quaestor_actors.actors.release_differences import find_release_differences
+from quaestor_actors.actors.problems import find_release_differences
 from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.core.hosts.placement import place_members, plan_rebalance
 from quaestor_actors.core.member_name import MemberName

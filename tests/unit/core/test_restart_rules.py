@@ -85,12 +85,12 @@ def test__end__is_followed_as_the_restart_type_says(
 ) -> None:
     crashed, finished = Story(with_rule(restart)).crashes(), Story(with_rule(restart)).finishes()
     assert (crashed.child.state, finished.child.state) == (after_crash, after_finish)
-    assert "boom" in crashed.child.state_reason
-    assert "it has done its work" in finished.child.state_reason
+    assert "boom" in crashed.child.reason
+    assert "it has done its work" in finished.child.reason
 
 
 def test__temporary_actor__explains_why_it_is_not_restarted() -> None:
-    assert Story(with_rule(TEMPORARY)).crashes().child.state_reason == "boom; not started again, as it is temporary"
+    assert Story(with_rule(TEMPORARY)).crashes().child.reason == "boom; not started again, as it is temporary"
 
 
 def test__restarts__do_not_count_in_the_supervisor_s_intensity() -> None:
@@ -120,7 +120,7 @@ def test__limit__allows_exactly_that_many_restarts(limit: int, period_s: float) 
     assert story.child.state is ActorState.FAILED
     assert story.effects == ()
     within = f"{limit + 1} restarts within {period_s * 1000:g} s (limit {limit})"
-    assert story.child.state_reason == f"boom; {within}"
+    assert story.child.reason == f"boom; {within}"
     assert child_actors.compute_next_deadline(story.state) is None
 
 
@@ -143,7 +143,7 @@ def test__given_up__later_events_change_nothing() -> None:
 def test__given_up__replaced__starts_without_earlier_failures() -> None:
     story = Story(with_rule(intensity=Intensity(limit=0, period_s=60))).crashes()
     assert story.tell(ReplaceChild(name="T", reason="anew")).effects == (CreateChild(name="T", incarnation=2),)
-    assert (story.child.restart_times, story.child.consecutive_failures, story.child.state_reason) == ((), 0, "anew")
+    assert (story.child.restart_times, story.child.consecutive_failures, story.child.reason) == ((), 0, "anew")
     assert story.works_again().crashes().child.state is ActorState.FAILED
 
 

@@ -13,7 +13,7 @@ from quaestor_actors.actors.messages.history import HistoryRequest
 from quaestor_actors.actors.messages.hosts import ForwardedRequest
 from quaestor_actors.actors.messages.launcher import CatchUp, ConfigurationTrialEnded
 from quaestor_actors.actors.messages.view import CoordinationView, TreeView
-from quaestor_actors.actors.release_differences import find_release_differences
+from quaestor_actors.actors.problems import find_release_differences
 from quaestor_actors.cli.commands.host_by_host import ChangeOptions, run_rollout
 from quaestor_actors.config import load_cluster
 from quaestor_actors.core.changes.verdict import ChangeVerdict

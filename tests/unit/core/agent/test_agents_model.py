@@ -6,11 +6,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.profiles import examples
 
+from quaestor_actors.core.agent.report import AgentReport
 from quaestor_actors.core.restart import AutoShutdown, Intensity, Strategy
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.states import AgentPhase
 from quaestor_actors.core.tree import cluster_agents
-from quaestor_actors.core.tree.cluster_agents import AgentReport, AgentReported, RestartAgent, StopWholeCluster
+from quaestor_actors.core.tree.cluster_agents import AgentReported, RestartAgent, StopWholeCluster
 
 NAMES = ("C", "A", "B")
 PERIOD_S = 20.0

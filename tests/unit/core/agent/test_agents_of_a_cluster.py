@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from support.agent_story import create_agent_state
 
+from quaestor_actors.core.agent.report import AgentReport, build_agent_report
 from quaestor_actors.core.agent.state import AgentStartRequested
 from quaestor_actors.core.agent.supervision import decide_agent
 from quaestor_actors.core.member.state import Member, MemberRules
@@ -18,7 +19,6 @@ from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Condition
 from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.core.tree.cluster_agents import (
-    AgentReport,
     AgentReported,
     ClusterReconfigured,
     RestartAgent,
@@ -82,7 +82,7 @@ def test__gate__no_dependencies__is_open_from_the_start() -> None:
 @pytest.mark.parametrize("condition", Condition)
 def test__gate__condition_reached__opens_once(condition: Condition) -> None:
     story = Story(replace(THREE, agents=(agent("A"), agent("B", ("A", condition)))))
-    assert story.cluster.agents["B"].unmet_dependencies == (f"A ({condition.value})",)
+    assert story.cluster.agents["B"].waits_for == (f"A ({condition.value})",)
     assert story.met_conditions("A", *(set(Condition) - {condition})).effects == ()
     assert story.met_conditions("A", condition).opened == ["B"]
     assert story.met_conditions("A").met_conditions("A", condition).effects == ()
@@ -91,7 +91,7 @@ def test__gate__condition_reached__opens_once(condition: Condition) -> None:
 def test__gate__several_dependencies__waits_for_all() -> None:
     story = Story(replace(THREE, agents=(agent("A"), agent("B"), agent("C", ("A", SERVING), ("B", STARTED)))))
     assert story.met_conditions("A", SERVING).effects == ()
-    assert story.cluster.agents["C"].unmet_dependencies == ("B (started)",)
+    assert story.cluster.agents["C"].waits_for == ("B (started)",)
     assert story.met_conditions("B", STARTED).opened == ["C"]
 
 
@@ -124,9 +124,7 @@ def test__report__of_an_unknown_agent__changes_nothing() -> None:
 
 def report(*members: Member, phase: AgentPhase = AgentPhase.RUNNING) -> AgentReport:
     state = create_agent_state({each.member_id: "f1" for each in members})
-    return cluster_agents.build_agent_report(
-        replace(state, phase=phase, members={each.member_id: each for each in members})
-    )
+    return build_agent_report(replace(state, phase=phase, members={each.member_id: each for each in members}))
 
 
 UP = {"process": ProcessId(pid=1, start_ticks=1)}
@@ -153,7 +151,7 @@ def test__report_of__waiting_group__has_reached_nothing() -> None:
 
 def test__report_of__group_that_gave_up__carries_its_reason() -> None:
     state = decide_agent(create_agent_state({"W/1": "f1"}), [AgentStartRequested()], 0.0, MemberRules(), 0.5)[0]
-    found = cluster_agents.build_agent_report(replace(state, phase=AgentPhase.GAVE_UP, reason="too many restarts"))
+    found = build_agent_report(replace(state, phase=AgentPhase.GAVE_UP, reason="too many restarts"))
     assert (found.phase, found.reason) == (AgentPhase.GAVE_UP, "too many restarts")
 
 

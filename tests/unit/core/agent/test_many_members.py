@@ -10,10 +10,10 @@ from support.agent_story import RULES, AgentStory
 
 from quaestor_actors.core.agent import start_slots
 from quaestor_actors.core.agent.events import list_events, list_restarts
+from quaestor_actors.core.agent.report import build_agent_report
 from quaestor_actors.core.agent.state import AgentStopRequested
 from quaestor_actors.core.member.state import ProcessExited
 from quaestor_actors.core.states import MemberState
-from quaestor_actors.core.tree.cluster_agents import build_agent_report
 
 
 def count_calls(members: int, *, is_stopping: bool) -> int:

@@ -7,13 +7,13 @@ from dataclasses import replace
 import pytest
 from support.agent_story import RULES, AgentStory
 
+from quaestor_actors.core.agent.report import build_agent_report
 from quaestor_actors.core.agent.state import AgentSpecChanged
 from quaestor_actors.core.agent.supervision import resume_agent
 from quaestor_actors.core.agent.trial import TrialStage
 from quaestor_actors.core.member.state import ProcessExited, SpawnProcess, TerminateProcess
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import Condition
-from quaestor_actors.core.tree.cluster_agents import build_agent_report
 
 OLD, NEW = {"W/1": "f1"}, {"W/1": "new"}
 BACK = AgentSpecChanged(OLD)

@@ -24,7 +24,7 @@ from quaestor_actors.core.tree.child_actors import (
     ChildSpec,
     ChildStopped,
     CreateChild,
-    GiveUpSupervision,
+    GiveUp,
     KillChild,
     PingChild,
     PingRequested,
@@ -43,7 +43,7 @@ CARRIED = tuple(
         stop_rank=0,
         stop_deadline_s=50,
         max_stop_attempts=3,
-        carrier_name="agents",
+        carrier="agents",
         restart_rule=RestartRule(),
     )
     for name in ("one", "two", "three")
@@ -70,7 +70,7 @@ def test__start__the_carrier_comes_first_and_takes_all_at_once() -> None:
 
 
 def test__three_hundred_carried_actors__take_one_start_slot() -> None:
-    many = [ChildSpec(name=f"{n}", stop_rank=0, stop_deadline_s=5, carrier_name="agents") for n in range(300)]
+    many = [ChildSpec(name=f"{n}", stop_rank=0, stop_deadline_s=5, carrier="agents") for n in range(300)]
     others = [ChildSpec(name=name, stop_rank=0, stop_deadline_s=5) for name in ("registry", "balancer")]
     assert len(Story(CARRIER, *many, *others).tell(StartChildren()).created) == 303
 
@@ -79,16 +79,16 @@ def test__crash_of_a_carried_actor__restarts_it_alone_and_does_not_count_for_the
     story = Story(limit=0).running()
     story.tell(ChildCrashed(name="two", incarnation=1, reason="a bug")).ended("two")
     assert story.created == ["two"]
-    assert story.state.children["two"].state_reason == "a bug; restarted"
+    assert story.state.children["two"].reason == "a bug; restarted"
     assert not story.state.has_given_up
 
 
 def test__end_of_the_carrier__creates_all_again_and_counts_once() -> None:
     story = Story(limit=1).running().ended("agents")
     assert story.created == ["agents", *NAMES]
-    assert {story.state.children[name].state_reason for name in NAMES} == {CARRIER_ENDED_REASON}
-    assert all(story.state.children[name].was_ended_by_carrier_exit for name in NAMES)
-    assert not any(isinstance(each, GiveUpSupervision) for each in story.effects)
+    assert {story.state.children[name].reason for name in NAMES} == {CARRIER_ENDED_REASON}
+    assert all(story.state.children[name].has_lost_carrier for name in NAMES)
+    assert not any(isinstance(each, GiveUp) for each in story.effects)
 
 
 def test__carrier_that_backs_off__its_actors_wait_for_it() -> None:
@@ -127,7 +127,7 @@ def test__carrier_hangs_while_its_actors_start__only_the_carrier_is_killed() -> 
     )
     killed: list[str] = []
     for _ in range(30):
-        late = child_actors.list_overdue_children(story.state, story.now + 1.0)
+        late = child_actors.list_suspects(story.state, story.now + 1.0)
         asleep = dict.fromkeys(late, ProcessActivity(cpu_s=0.5, is_waiting_for_cpu_or_disk=False))
         story.tell(ActorDeadlinePassed(activities=asleep), after_s=1.0)
         killed += [each.name for each in story.effects if isinstance(each, KillChild)]

@@ -20,7 +20,7 @@ from quaestor_actors.core.tree.child_actors import (
     ChildSpec,
     ChildStopped,
     CreateChild,
-    GiveUpSupervision,
+    GiveUp,
     KillChild,
     ReplaceChild,
     ReportAllStopped,
@@ -59,13 +59,13 @@ def test__start__creates_every_actor() -> None:
 def test__end__is_followed_by_a_restart_with_a_reason() -> None:
     story = Story().running().ended("agent")
     assert story.effects == (CreateChild(name="agent", incarnation=2),)
-    assert story.state.children["agent"].state_reason == "its process ended unexpectedly; restarted"
+    assert story.state.children["agent"].reason == "its process ended unexpectedly; restarted"
 
 
 def test__crash_then_end__keeps_the_reason_of_the_crash() -> None:
     story = Story().running().tell(ChildCrashed(name="agent", incarnation=1, reason="KeyError: 'x'"))
     assert story.state_of("agent") is ActorState.CRASHED
-    assert story.ended("agent").state.children["agent"].state_reason == "KeyError: 'x'; restarted"
+    assert story.ended("agent").state.children["agent"].reason == "KeyError: 'x'; restarted"
 
 
 def test__crashed_actor_that_does_not_end__is_killed() -> None:
@@ -99,7 +99,7 @@ def test__second_end_in_a_row__waits_and_the_third_longer() -> None:
     story = Story().running().ended("agent").ended("agent")
     assert story.state_of("agent") is ActorState.BACKING_OFF
     assert story.effects == ()
-    assert "failure 2 in a row, next try after 0.2 s" in story.state.children["agent"].state_reason
+    assert "failure 2 in a row, next try after 0.2 s" in story.state.children["agent"].reason
     assert story.tell(ActorDeadlinePassed(), after_s=0.2).effects == (CreateChild(name="agent", incarnation=3),)
     story.ended("agent")
     assert story.state.children["agent"].deadline == story.now + 0.4
@@ -115,7 +115,7 @@ def test__more_ends_than_the_intensity_allows__give_up_with_a_reason() -> None:
     story = Story(Intensity(limit=2, period_s=10)).running()
     story.ended("agent").ended("balancer").ended("registry")
     (effect,) = story.effects
-    assert isinstance(effect, GiveUpSupervision)
+    assert isinstance(effect, GiveUp)
     assert effect.reason == "registry: its process ended unexpectedly; 3 restarts of actors within 10 s (limit 2)"
 
 
@@ -191,7 +191,7 @@ NEW = ChildSpec(name="agent/New", stop_rank=1, stop_deadline_s=5)
 def test__reconfigured__added_actor__is_created() -> None:
     story = Story().running().tell(ChildrenReconfigured(specs=(*SPECS, NEW)))
     assert story.effects == (CreateChild(name=NEW.name, incarnation=1),)
-    assert story.state.children[NEW.name].state_reason == "added to the configuration"
+    assert story.state.children[NEW.name].reason == "added to the configuration"
 
 
 def test__reconfigured__removed_actor__is_asked_to_stop_and_removed() -> None:
@@ -236,7 +236,7 @@ def test__replace__running_actor__stops_and_is_followed_at_once() -> None:
     story.tell(ChildStopped(name="agent", incarnation=1))
     assert story.ended("agent").effects == (CreateChild(name="agent", incarnation=2),)
     child = story.state.children["agent"]
-    assert (child.state_reason, child.consecutive_failures, story.state.restart_times) == ("another balancer", 0, ())
+    assert (child.reason, child.consecutive_failures, story.state.restart_times) == ("another balancer", 0, ())
 
 
 def test__replace__twice__does_not_kill() -> None:

@@ -18,7 +18,7 @@ from quaestor_actors.core.tree.child_actors import (
     ChildReady,
     ChildSpec,
     CreateChild,
-    GiveUpSupervision,
+    GiveUp,
     KillChild,
     StartChildren,
 )
@@ -67,7 +67,7 @@ class ChildRestartMachine(RuleBasedStateMachine):
         for name in created:
             before = self.seen[name]
             self.seen[name] = Seen(incarnation=before.incarnation + 1, created=self.now, streak=before.streak)
-        assert any(isinstance(each, GiveUpSupervision) for each in effects) == (self.gave_up and not self.has_given_up)
+        assert any(isinstance(each, GiveUp) for each in effects) == (self.gave_up and not self.has_given_up)
         self.has_given_up = self.gave_up
         self.killed += [each.name for each in effects if isinstance(each, KillChild)]
 

@@ -102,9 +102,7 @@ class SlowMachine:
                 assert due > self.now - 1e-9, "the supervisor would be woken for ever"
                 self.now = due
                 self.tell(
-                    ActorDeadlinePassed(
-                        activities=self.activities_of(child_actors.list_overdue_children(self.state, self.now))
-                    )
+                    ActorDeadlinePassed(activities=self.activities_of(child_actors.list_suspects(self.state, self.now)))
                 )
                 continue
             self.now = done_at
@@ -183,21 +181,21 @@ def test__added_actors__wait_for_a_start_slot() -> None:
 
 
 def test__actor_in_an_endless_loop__hangs_after_its_allowance_of_processor_time() -> None:
-    first = hang_detection.extend_deadline_unless_hung(
+    first = hang_detection.extend_deadline(
         None, ProcessActivity(cpu_s=9.0, is_waiting_for_cpu_or_disk=True), members=0, now=10.0
     )
     assert first is not None
     limit_s = 9.0 + hang_detection.MAX_OVERDUE_CPU_S
-    assert hang_detection.extend_deadline_unless_hung(
+    assert hang_detection.extend_deadline(
         first, ProcessActivity(cpu_s=limit_s, is_waiting_for_cpu_or_disk=True), members=0, now=11.0
     )
     assert (
-        hang_detection.extend_deadline_unless_hung(
+        hang_detection.extend_deadline(
             first, ProcessActivity(cpu_s=limit_s + 1, is_waiting_for_cpu_or_disk=True), members=0, now=11.0
         )
         is None
     )
-    assert hang_detection.extend_deadline_unless_hung(
+    assert hang_detection.extend_deadline(
         first, ProcessActivity(cpu_s=limit_s + 1, is_waiting_for_cpu_or_disk=True), members=100, now=11.0
     )
 
@@ -205,11 +203,11 @@ def test__actor_in_an_endless_loop__hangs_after_its_allowance_of_processor_time(
 def judgements_until_it_hangs(*, supervisor_awake: float = 0.0, late_s: float = 0.0) -> int:
     """Return how often an actor that sleeps is judged until it counts as hanging."""
     asleep, now, count = ProcessActivity(cpu_s=9.0, is_waiting_for_cpu_or_disk=False), 10.0, 1
-    missed = hang_detection.extend_deadline_unless_hung(None, asleep, members=0, now=now)
+    missed = hang_detection.extend_deadline(None, asleep, members=0, now=now)
     while missed is not None:
         now, count = missed.next_check_at + late_s, count + 1
-        missed = hang_detection.extend_deadline_unless_hung(
-            missed, asleep, members=0, now=now, supervisor_awake_s=now * supervisor_awake
+        missed = hang_detection.extend_deadline(
+            missed, asleep, members=0, now=now, supervisor_busy_s=now * supervisor_awake
         )
     return count
 
@@ -225,7 +223,7 @@ def test__actor_that_waits_for_a_processor__does_not_hang() -> None:
     for second in range(100):
         # At the moment of each look it sleeps.
         activity = ProcessActivity(cpu_s=9.0, cpu_wait_s=0.1 * second, is_waiting_for_cpu_or_disk=False)
-        missed = hang_detection.extend_deadline_unless_hung(missed, activity, members=0, now=10.0 + second)
+        missed = hang_detection.extend_deadline(missed, activity, members=0, now=10.0 + second)
         assert missed is not None
 
 
@@ -237,7 +235,7 @@ def test__actor_that_waits_for_a_disk__hangs_only_if_it_never_runs(work_s, hangs
         activity = ProcessActivity(
             cpu_s=9.0 + work_s * second, is_waiting_for_cpu_or_disk=True, is_waiting_for_disk=True
         )
-        missed = hang_detection.extend_deadline_unless_hung(missed, activity, members=0, now=10.0 + second)
+        missed = hang_detection.extend_deadline(missed, activity, members=0, now=10.0 + second)
     assert (missed is None) == hangs
 
 
@@ -246,7 +244,7 @@ def test__killed_actor_that_does_not_end__is_abandoned_unless_it_waits_for_a_pro
     story = ChildStory([ChildSpec(name="a", stop_rank=0, stop_deadline_s=5.0)]).tell(StartChildren())
     story.tell(ActorDeadlinePassed(), after_s=child_actors.READY_DEADLINE_S)
     assert story.effects == (KillChild(name="a", incarnation=1),)
-    assert child_actors.list_overdue_children(story.state, story.now + 1.0) == ["a"]
+    assert child_actors.list_suspects(story.state, story.now + 1.0) == ["a"]
     activity = ProcessActivity(cpu_s=1.0, is_waiting_for_cpu_or_disk=True, is_waiting_for_disk=not is_runnable)
     story.tell(ActorDeadlinePassed(activities={"a": activity}), after_s=1.0)
-    assert (child_actors.TreatKilledChildAsEnded(name="a", incarnation=1) in story.effects) != is_runnable
+    assert (child_actors.AbandonChild(name="a", incarnation=1) in story.effects) != is_runnable

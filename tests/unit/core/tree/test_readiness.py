@@ -20,7 +20,6 @@ from quaestor_actors.core.tree import readiness
 from quaestor_actors.core.tree.readiness import (
     MIN_STATUS_INTERVAL_S,
     TREE_START_ALLOWANCE_S,
-    AgentDependencyWaitsChanged,
     AnnounceReady,
     BalancerStarted,
     Effect,
@@ -34,6 +33,7 @@ from quaestor_actors.core.tree.readiness import (
     RootMessageReceived,
     TimePassed,
     TreeLost,
+    WaitsChanged,
 )
 
 WORKER = AgentSpec(agent_type="Worker", executable="/bin/worker", process_count=2, startup_deadline_s=8.0)
@@ -123,7 +123,7 @@ def test__no_tree__never_counts_as_started() -> None:
 
 def test__lost_tree__changes_the_status_without_a_second_start() -> None:
     launcher = started()
-    assert launcher.sees(TreeLost(component_name="root actor")) == [
+    assert launcher.sees(TreeLost(part="root actor")) == [
         NotifyStatus(status="the root actor ended unexpectedly: starting the tree again")
     ]
     assert launcher.sees(RootMessageReceived(), at=102.0) == [NotifyStatus(status="2/2 members serving")]
@@ -185,7 +185,7 @@ def test__no_watchdog__does_not_ask_the_root() -> None:
 STATES = st.dictionaries(st.sampled_from(["Worker/1", "Worker/2", "Other/1"]), st.sampled_from(MemberState))
 EVENTS = st.one_of(
     st.builds(MemberStatesChanged, states=STATES),
-    st.sampled_from([BalancerStarted(), RootMessageReceived(), TimePassed(), TreeLost(component_name="root actor")]),
+    st.sampled_from([BalancerStarted(), RootMessageReceived(), TimePassed(), TreeLost(part="root actor")]),
 )
 
 
@@ -256,7 +256,7 @@ def waiting_for_db(condition: Condition) -> Launcher:
     )
     launcher = Launcher(ClusterSpec(name="test", agents=agents))
     launcher.sees(RootMessageReceived())
-    launcher.sees(AgentDependencyWaitsChanged(is_waiting_by_agent={"Proxy": True, "Web": True, "Db": False}))
+    launcher.sees(WaitsChanged(is_waiting={"Proxy": True, "Web": True, "Db": False}))
     return launcher
 
 
@@ -267,8 +267,8 @@ def test__members_whose_dependency_was_given_up__do_not_delay_the_start(conditio
 
 
 def test__members_whose_dependency_was_met__delay_the_start() -> None:
-    done = MemberStatesChanged(states={"Db/1": MemberState.STOPPED}, completed_members=frozenset({"Db/1"}))
+    done = MemberStatesChanged(states={"Db/1": MemberState.STOPPED}, completed=frozenset({"Db/1"}))
     assert waiting_for_db(Condition.COMPLETED).sees(done) == []
     launcher = waiting_for_db(Condition.SERVING)
-    launcher.sees(AgentDependencyWaitsChanged(is_waiting_by_agent={"Web": False}))
+    launcher.sees(WaitsChanged(is_waiting={"Web": False}))
     assert launcher.sees(MemberStatesChanged(states={"Db/1": FAILED})) == []

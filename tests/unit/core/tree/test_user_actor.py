@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quaestor_actors.core.agent.report import AgentReport
 from quaestor_actors.core.changes import plan
 from quaestor_actors.core.changes.plan import PlanAction
 from quaestor_actors.core.hosts import finding, membership
@@ -18,7 +19,7 @@ from quaestor_actors.core.spec import ActorSpec, AgentSpec, ClusterSpec, HostSpe
 from quaestor_actors.core.states import ActorState, AgentPhase, HostConnectionState
 from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.core.tree.child_actors import ChildActor, ChildSpec
-from quaestor_actors.core.tree.cluster_agents import AgentReport, AgentReported, RestartAgent, StopWholeCluster
+from quaestor_actors.core.tree.cluster_agents import AgentReported, RestartAgent, StopWholeCluster
 from quaestor_actors.core.tree.user_actor_hosts import (
     list_missing_capabilities,
     runs_on_this_host,
@@ -68,7 +69,7 @@ def test__lacking__names_each_capability_once_in_order() -> None:
 
 
 def child(state: ActorState) -> ChildActor:
-    return ChildActor(spec=ChildSpec(name="actor/T", stop_rank=0, stop_deadline_s=1), state=state, state_reason="why")
+    return ChildActor(spec=ChildSpec(name="actor/T", stop_rank=0, stop_deadline_s=1), state=state, reason="why")
 
 
 @pytest.mark.parametrize(
@@ -207,7 +208,7 @@ def test__actors_of_other_hosts__are_not_among_the_agents() -> None:
 def test__agent_replaced_by_an_actor_of_its_name__is_called_an_actor() -> None:
     before = cluster_agents.create_cluster_agents(replace(TWO, agents=(AgentSpec(agent_type="T"),), actors=()))
     after, _ = cluster_agents.decide(before, cluster_agents.ClusterReconfigured(spec=TWO), 1.0)
-    assert after.agents["T"].agent_or_actor_label == "actor"
+    assert after.agents["T"].kind == "actor"
 
 
 # A changed configuration

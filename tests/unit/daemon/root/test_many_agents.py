@@ -12,6 +12,7 @@ from support.tree_changes import TreeChanges
 from quaestor_actors.actors.messages.launcher import ApplyClusterSpec
 from quaestor_actors.actors.messages.spec_difference import ApplySpecDifference
 from quaestor_actors.actors.messages.supervision import ActorCrashed
+from quaestor_actors.core.agent.report import AgentReport
 from quaestor_actors.core.changes import progress
 from quaestor_actors.core.changes.planning import plan_change
 from quaestor_actors.core.changes.verdict import ConfigurationChange
@@ -36,7 +37,7 @@ def build_cluster(count: int) -> ClusterSpec:
 
 def start_and_stop_supervisors(spec: ClusterSpec) -> None:
     names = [each.agent_type for each in spec.agents]
-    carried = (child_actors.ChildSpec(name=n, stop_rank=0, stop_deadline_s=5, carrier_name="agents") for n in names)
+    carried = (child_actors.ChildSpec(name=n, stop_rank=0, stop_deadline_s=5, carrier="agents") for n in names)
     carrier = child_actors.ChildSpec(name="agents", stop_rank=1, stop_deadline_s=5)
     state = child_actors.create_supervisor_state([carrier, *carried])
     for event in (
@@ -54,7 +55,7 @@ def prove_first_configuration(spec: ClusterSpec) -> None:
     cluster, change = cluster_agents.create_cluster_agents(spec), ConfigurationChange(number=1, previous_spec=None)
     state = progress.start_or_continue_change_progress(None, change, awaited_one_offs=())
     agents = progress.select_agents_in_change(change, spec)
-    report = cluster_agents.AgentReport(
+    report = AgentReport(
         phase=AgentPhase.RUNNING, met_conditions=frozenset(Condition), change=1, finished=max(progress.TrialStage)
     )
     for name in agents:

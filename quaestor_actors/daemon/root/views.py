@@ -1,26 +1,62 @@
-"""Keeps the views of the root's child actors and agents, and builds only those again whose state has changed."""
+"""Keeps the views of the members, the agents and the root's children, and builds only the changed ones again."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator, Mapping, ValuesView
 from dataclasses import replace
 from typing import Generic, TypeVar
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages import view
 from quaestor_actors.actors.messages.launcher import TreeChanged
-from quaestor_actors.actors.messages.view import ActorView, AgentView
+from quaestor_actors.actors.messages.view import ActorView, AgentView, MemberView
 from quaestor_actors.core.chunked_map import ChunkedMap
 from quaestor_actors.core.spec import NEVER
 from quaestor_actors.core.tree.child_actors import ChildActor
 from quaestor_actors.core.tree.cluster_agents import TrackedAgent
-from quaestor_actors.daemon.root.events import RootEventRecorder
+from quaestor_actors.daemon.root.events import RootEvents
 
 StateT = TypeVar("StateT")
 ViewT = TypeVar("ViewT")
 
 _MAX_CLOCK_DRIFT_S = 0.5
 """The seconds by which the wall clock may move against the monotonic one before the views get new times."""
+
+
+class MemberViews(Mapping[str, MemberView]):
+    """Each member as its supervisor last reported it, even if that no longer answers."""
+
+    def __init__(self) -> None:
+        self._views: dict[str, MemberView] = {}
+        self._views_by_agent: dict[str, dict[str, MemberView]] = {}
+        self.version = 0
+
+    def __getitem__(self, name: str) -> MemberView:
+        return self._views[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._views)
+
+    def __len__(self) -> int:
+        return len(self._views)
+
+    def values(self) -> ValuesView[MemberView]:
+        return self._views.values()
+
+    def of_agent(self, agent: str) -> Mapping[str, MemberView]:
+        return self._views_by_agent.get(agent, {})
+
+    def update(self, agent: str, changed: Iterable[MemberView], gone: Iterable[str]) -> None:
+        own = self._views_by_agent.setdefault(agent, {})
+        for member in changed:
+            own[member.member] = self._views[member.member] = member
+            self.version += 1
+        for name in gone:
+            if own.pop(name, None) is not None:
+                del self._views[name]
+                self.version += 1
+        if not own:
+            del self._views_by_agent[agent]
 
 
 class _ViewCache(Generic[StateT, ViewT]):
@@ -57,11 +93,8 @@ class _ViewCache(Generic[StateT, ViewT]):
 
 
 class ActorAndAgentViews:
-    """The current views of the child actors and agents."""
-
-    def __init__(self, root: TreeActor, events: RootEventRecorder) -> None:
-        self._root_actor = root
-        self._event_recorder = events
+    def __init__(self, root: TreeActor, events: RootEvents) -> None:
+        self._root, self._events = root, events
         self._wall_clock_offset_s = root.to_wall_clock_time(0.0)
         self._startup_retries = 1
         self.actors = _ViewCache(self._build_actor_view)
@@ -72,16 +105,16 @@ class ActorAndAgentViews:
         self, children: ChunkedMap[ChildActor], agents: ChunkedMap[TrackedAgent], startup_retries: int
     ) -> TreeChanged:
         """Bring the views up to date, record the events of actors, and return the changes."""
-        offset_s = self._root_actor.to_wall_clock_time(0.0)
+        offset_s = self._root.to_wall_clock_time(0.0)
         if has_clock_moved := abs(offset_s - self._wall_clock_offset_s) > _MAX_CLOCK_DRIFT_S:
             self._wall_clock_offset_s = offset_s
         has_new_retries, self._startup_retries = startup_retries != self._startup_retries, startup_retries
         actor_changes = self.actors.update(children, rebuild_all=has_clock_moved)
         agent_changes = self.agents.update(agents, rebuild_all=has_clock_moved or has_new_retries)
         # The carrier's event covers all actors that it carried.
-        after = {name: new for name, _, new in actor_changes if new and not children[name].was_ended_by_carrier_exit}
+        after = {name: new for name, _, new in actor_changes if new and not children[name].has_lost_carrier}
         before = {name: self._published_actors[name] for name in after if name in self._published_actors}
-        self._event_recorder.record_actor_changes(before, after)
+        self._events.record_actors(before, after)
         self._published_actors.update(after)
         removed_actors = tuple(name for name, _, new in actor_changes if new is None)
         for name in removed_actors:
@@ -95,7 +128,7 @@ class ActorAndAgentViews:
 
     def _build_actor_view(self, _name: str, child: ChildActor) -> ActorView:
         since = child.since + self._wall_clock_offset_s
-        return view.build_actor_view(child, parent=self._root_actor.identity.name, since=since)
+        return view.build_actor_view(child, parent=self._root.identity.name, since=since)
 
     def _build_agent_view(self, name: str, agent: TrackedAgent) -> AgentView | None:
         if (spec := agent.spec) is None or spec.is_builtin_balancer:
@@ -105,12 +138,12 @@ class ActorAndAgentViews:
             agent=name,
             phase=report.phase.value,
             reason=report.reason,
-            waits_for=agent.unmet_dependencies,
+            waits_for=agent.waits_for,
             dependencies_away=agent.dependencies.away,
             startup_retries=None if self._startup_retries == NEVER else max(1, self._startup_retries),
             restart_limit=None if intensity is None else intensity.limit,
             restart_period_s=None if intensity is None else intensity.period_s,
-            recent_restarts=agent.member_restart_times,
+            recent_restarts=agent.restart_times,
             to_replace=report.to_replace,
             aborted=report.rollout_abort_reason,
             rolling_restarts=report.rolling_restart_count,
