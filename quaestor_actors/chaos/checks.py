@@ -162,7 +162,7 @@ def explain_unhealthy_cluster(
     """Return why a cluster is not healthy, or None if it is healthy.
 
     Args:
-        spec: of the cluster.
+        spec: the specification of the cluster.
         tree: the cluster's own answer, from before the snapshot; None: it does not answer.
         snapshot: its processes.
         answers: the latest answer for each service; None: there is no client.

@@ -124,7 +124,7 @@ def copy_configuration(
     Args:
         original: the directory of the original; None: the sample, with etcd if that is installed.
         directory: for the copy, and for etcd's data.
-        name: of the new cluster.
+        name: the name of the new cluster.
         environ: the environment of this process.
 
     Raises:

@@ -1,6 +1,6 @@
 """Derives the faults of a chaos run from a seed, so that the run can be repeated.
 
-The plan names targets by role and index; `ChaosCluster.find` looks for the process when the fault is due.
+The plan names targets by role and index; `ChaosCluster.find_process` looks for the process when the fault is due.
 """
 
 from __future__ import annotations

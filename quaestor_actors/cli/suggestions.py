@@ -226,7 +226,7 @@ def translate_arguments(word: str, arguments: list[str]) -> list[str]:
 
     Args:
         word: the other tool's command, such as `ps`.
-        arguments: such as `aux`, which shows all, as the command here does anyway.
+        arguments: its arguments. One such as `aux` asks for everything, which the command here shows anyway.
     """
     if word in {"ps", "ls"}:
         return [each for each in arguments if each not in _IGNORED_PS_AND_LS_ARGUMENTS]
@@ -239,7 +239,7 @@ def suggest_option(option: str, known: Collection[str]) -> str:
     """Return a "did you mean" hint for an unknown option, or an empty string if no option is similar.
 
     Args:
-        option: `--tail`.
+        option: the unknown option, such as `--tail`.
         known: the options of the command, and `all` if it takes selectors.
     """
     same = [

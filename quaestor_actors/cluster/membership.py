@@ -216,7 +216,7 @@ class GroupMembership:
         """Call `condition` and return its result. If it is false and the membership is over, raise an error.
 
         Raises:
-            ClusterError: it does not, and never will: the member cannot join, or has left.
+            ClusterError: the condition is false, and the member cannot join, or has left.
         """
         with self._change_condition:
             if condition():

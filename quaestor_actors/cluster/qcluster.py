@@ -54,7 +54,7 @@ class QCluster(BaseCluster):
             listen_host: its host, as the other peers name it.
             listen_port: its port, as the other peers name it.
             peers: the other peers: `host`, `port`, `identifier`, and `metadata` if they have any.
-            metadata: of this peer. The metadata that the others have for it in their configuration is added.
+            metadata: this peer's metadata. What the others have for it in their configuration is added.
             group: a name for the group, which two groups with the same identifiers need.
             cookieFile: a secret that all machines share. With it, they keep an etcd together.
             etcd: see `Cluster`; peers on several machines need this, or `cookieFile`.

@@ -135,6 +135,6 @@ class DaemonSnapshot(TypedDict, total=False):
 
     version: str
     code: tuple[str, int, int] | None
-    """The installed copy of this package that the daemon runs, as a list of the fields of `Installation`."""
+    """The installed copy of this package that the daemon runs, as a list of the fields of `QuaestorInstallation`."""
     pid: int
     stores: Required[list[DaemonEtcdSnapshot]]

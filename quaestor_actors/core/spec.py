@@ -652,7 +652,7 @@ class ApiSpec:
 class WebhookSpec:
     """The settings of a webhook that gets an HTTP request for each alert.
 
-    Texts may have the placeholders of `core.alerts.wording`.
+    Texts may have the placeholders of `core.alerts.placeholders`.
     """
 
     url: str = field(repr=False)

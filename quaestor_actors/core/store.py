@@ -3,8 +3,8 @@
 It has etcd's keys, revisions, leases, watches and transactions.
 
 A store is one ordered history: each change has a greater revision than all changes before it. Keys that were written
-under a lease vanish when the lease ends. `adapters.etcd.store` and `adapters.etcd.memory` implement the interface, and
-`testing.store_contract` tests that they behave alike.
+under a lease vanish when the lease ends. `adapters.etcd.store` implements the interface, and `testing.store_contract`
+has the tests that every implementation must pass.
 """
 
 from __future__ import annotations

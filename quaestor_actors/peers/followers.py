@@ -132,10 +132,10 @@ class SharedStateWatch:
         """Start watching a shared state in etcd for its first subscriber.
 
         Args:
-            watches: this becomes one of them.
+            watches: the registry to which this watch is added.
             prefix: the beginning of the state's keys.
-            reader: the first one.
-            state: what the reader knows, with `unsent`.
+            reader: the first subscriber.
+            state: what the reader knows once it has got `unsent`.
             check_etcd: returns why this etcd must not be used, or an empty text; None: it is in use already.
             unsent: changes that the reader has yet to get.
         """

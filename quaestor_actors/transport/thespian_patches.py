@@ -71,7 +71,7 @@ def _patch_connections() -> None:
     TCPTransport.MAX_INCOMING_SOCKET_PERIOD = FRAME_TIMEOUT
     # Stock creates a selector for each message, which costs more than the message.
     TCPTransport.selectors = poll_selector
-    # `send_queues` sends one message at a time to each target, so this limits targets. With the 20 of the stock, 20
+    # `send_queues` sends one message at a time to each target, so this limits targets. Stock allows only 20, so 20
     # actors that hang would block all others.
     asyncTransportBase.MAX_PENDING_TRANSMITS = MAX_CONCURRENT_SEND_TARGETS
 

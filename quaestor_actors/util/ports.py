@@ -186,7 +186,7 @@ def describe_port_conflict(owner: str, key: str, host: str, port: int) -> str:
     """Return the message about a port that another process uses.
 
     Args:
-        owner: Of the port, as in `the API's`.
+        owner: Whose port it is, such as `the API's`.
         key: Its mapping in the configuration.
         host: The address or name on which the owner wants to listen.
         port: The port.

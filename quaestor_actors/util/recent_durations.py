@@ -44,6 +44,6 @@ class DurationsByTimeout:
         self._classes = defaultdict[int, RecentDurations](RecentDurations)
 
     def __getitem__(self, timeout_s: float) -> RecentDurations:
-        """Return those of the timeouts within a factor of two. An infinite one counts as the longest."""
+        """Return the durations of calls with this timeout, within a factor of two. Infinity counts as the longest."""
         # Not divided at whole powers of two, which are common timeouts, and would fall on either side by rounding.
         return self._classes[math.frexp(0.9 * min(timeout_s, 1e9))[1]]

@@ -32,4 +32,4 @@ SDK_REFUSALS = frozenset((SHUTDOWN_REFUSAL, OVERLOAD_REFUSAL, DEADLINE_REFUSAL))
 """The statuses by which the SDK's servers say that they have not begun a call."""
 
 REFUSAL_TRAILER = "quaestor-refused", "1"
-"""It comes with each of them, but not with one that a server has merely passed on from a call of its own."""
+"""The trailer that comes with each of `SDK_REFUSALS`, unless a server has only passed it on from a call of its own."""

@@ -113,9 +113,9 @@ def build_host_overview(
     """Build the entries that one host contributes to the cluster overview.
 
     Args:
-        observation: its last update.
+        observation: the host's last update.
         now: seconds since the epoch.
-        before: its last part. The entries of members that have not changed are taken from there.
+        before: the host's previous overview. The entries of members that have not changed are taken from there.
     """
     is_measured_alike = before is not None and before.seen.usage_measurement is observation.usage_measurement
     view = observation.view

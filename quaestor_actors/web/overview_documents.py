@@ -230,7 +230,7 @@ class TokenDocument(TypedDict):
     name: str
     permission: Annotated[str, Field(enum=ApiPermission)]
     agents: Sequence[str]
-    """None: the whole cluster."""
+    """The agents to which the token is limited; empty: the whole cluster."""
 
 
 class OverviewDocument(OverviewHeaderFields, OverviewDataSections, total=False):

@@ -1,6 +1,6 @@
 """The messages by which the root starts and configures the coordinator, and gets its status.
 
-The two actors also exchange classes of `core.hosts.coordination`. The root sends `RunningMembersChanged` and
+The two actors also exchange classes of `core.hosts.grants`. The root sends `RunningMembersChanged` and
 `HostLeaving`. The coordinator sends `FloatingMemberGrant`, `JobHistoriesReadFromEtcd` and `OneOffRunAnswersReceived`.
 """
 

@@ -388,7 +388,7 @@ class ConfigurationView(WireMessage):
     result: str
     """The outcome of the configuration, such as on trial or rolled back.
 
-    The values are those of `core.changes.history`.
+    The values are those of `core.states.ConfigurationOutcome`.
     """
     reason: str
     at: float

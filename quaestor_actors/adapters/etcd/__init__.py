@@ -1,1 +1,1 @@
-"""Implementations of the key-value store: an etcd client, and an in-memory store for use without etcd."""
+"""Access to etcd: the client that implements the key-value store, backups, and etcd's own files and program."""

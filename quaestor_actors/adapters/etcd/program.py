@@ -47,7 +47,7 @@ def select_and_record_etcd_program(
         log: the directory of the write-ahead log, if that is not in its usual place.
 
     Raises:
-        NoEtcdError: no etcd may open the data.
+        NoSuitableEtcdError: no etcd may open the data.
         OSError: the directory cannot be read or written.
     """
     # Also before a refusal, whose remedy is a file in it.
@@ -63,7 +63,7 @@ def select_etcd_program(data: EtcdDataDirectory, *, search_path: str, named: str
     """Return the etcd program that `select_and_record_etcd_program` would choose, without recording the choice.
 
     Raises:
-        NoEtcdError: no etcd may open the data.
+        NoSuitableEtcdError: no etcd may open the data.
     """
     if named is None:
         programs = list_etcd_programs(_extend_search_path(search_path, data))

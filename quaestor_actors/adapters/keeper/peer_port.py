@@ -88,7 +88,7 @@ class EtcdClusterView(NamedTuple):
 async def fetch_members(url: str, tls: EtcdPeerTlsFiles) -> EtcdClusterView | EtcdHostReport | MissingReportReason:
     """Fetch the cluster id and the member list from an etcd server's peer port.
 
-    If that host's etcd has not started yet, its keeper answers at the port, and the result is a `EtcdHostReport`. If
+    If that host's etcd has not started yet, its keeper answers at the port, and the result is an `EtcdHostReport`. If
     there is no usable answer, the result is the reason.
     """
     answer = await asyncio.to_thread(_get_json, url, MEMBERS_URL_PATH, tls)

@@ -79,7 +79,7 @@ def run_on_private_terminal(terminal: int, exec_program: Callable[[], NoReturn],
     _copy_window_size(terminal, master)
     is_interactive = os.isatty(0) and os.isatty(1) and _is_in_foreground(terminal)
     if is_interactive:
-        # Otherwise they may be those of a shell's prompt, or of a pager.
+        # Otherwise the terminal's attributes may be those of a shell's prompt, or of a pager.
         termios.tcsetattr(slave, termios.TCSANOW, termios.tcgetattr(terminal))
     to_leader, to_relay = socket.socketpair(type=socket.SOCK_SEQPACKET)
     if not os.fork():

@@ -79,7 +79,7 @@ class SystemdNotifier:
 
         Args:
             environ: the environment of the launcher.
-            pid: of the launcher; None: this process.
+            pid: the launcher's pid, or None for this process.
             monotonic_ns: CLOCK_MONOTONIC in nanoseconds.
         """
         self._monotonic_ns = monotonic_ns

@@ -125,7 +125,7 @@ def load_line_times(
     Args:
         log: the path of the log.
         file: the path of the log or of the rotated file.
-        status: of that file.
+        status: the `stat` result of `file`.
         names: the paths of the log and all its rotated files, whose offset indexes may have been left behind by a
             renaming.
         is_watched: whether a supervisor watches the log now.

@@ -247,8 +247,8 @@ def _read_blocks(path: Path, part: _FileRange, rotated: int | None, block_bytes:
     """Yield the blocks of a log file range with their offsets, even if the log is rotated meanwhile.
 
     Args:
-        path: of the log.
-        part: of the log or of a rotated file.
+        path: the path of the log.
+        part: the range to read, in the log or in a rotated file.
         rotated: the inode that the newest rotated file had at the beginning.
         block_bytes: the greatest length of a piece, in bytes.
     """

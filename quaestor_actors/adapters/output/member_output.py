@@ -243,7 +243,7 @@ class LogTailReader:
 
         Args:
             path: the file.
-            position: of another follower.
+            position: where another reader has stopped, or None to start after the last whole line.
             max_read_bytes: how many bytes one call reads at most of a file; the next calls read the rest.
             max_line_bytes: a longer line may be returned in parts. None: as `max_read_bytes`.
         """

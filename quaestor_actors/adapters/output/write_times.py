@@ -329,7 +329,7 @@ class WriteTimeRecorder:
         """Start the index of a log that is new or was emptied.
 
         Args:
-            inode: of the log.
+            inode: the inode of the log.
             is_moved: whether its previous content is certainly in the newest rotated file.
             is_known: whether the log was empty a moment ago.
             since: otherwise a time at which it was empty or before, in seconds since the boot.

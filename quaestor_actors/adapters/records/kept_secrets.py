@@ -59,8 +59,8 @@ def save_secrets(
     The secrets of other configurations are deleted, unless they are in `digests_to_keep`.
 
     Args:
-        configuration: with its secrets.
-        values: of the variables in its `envFile`s, without the harmless ones.
+        configuration: the configuration, with its secrets.
+        values: the values of the variables in its `envFile`s, without the harmless ones.
         directory: the cluster's runtime directory.
         digests_to_keep: the digests of other secrets that stay.
 
@@ -204,7 +204,7 @@ def fill_in_saved_secrets(
     If the saved secrets no longer exist, they stay empty, and the configuration's loader reads the current ones.
 
     Args:
-        configuration: without its secrets.
+        configuration: the configuration as the history stores it, without its secrets.
         directory: the cluster's runtime directory.
         persistent_directory: its persistent directory, for a launcher that has not copied the secrets from there yet.
     """

@@ -106,7 +106,7 @@ class ServiceResourceCache:
 class ClientCatalog:
     """One client's view of the xDS resources.
 
-    It implements the `ClientCatalog` of `core.xds.stream`.
+    It implements the `ResourceCatalog` of `core.xds.stream`.
     """
 
     def __init__(self, services: ServiceResourceCache, dialect: ClientDialect, host: str, *, is_new: bool) -> None:

@@ -90,7 +90,7 @@ class FullScreenDisplay:
 
         Args:
             stream: the terminal.
-            keyboard: whose keys are taken one by one while there is a frame.
+            keyboard: the keyboard, which reads single key presses while a frame is shown.
         """
         self._stream = stream
         self._keyboard = keyboard

@@ -25,8 +25,8 @@ def watch_listing(
 
     Args:
         fetch_listing: returns the list.
-        form: of the list; only the forms for people are drawn in place.
-        interval_s: from the end of one poll to the next.
+        form: the output format; only the human-readable ones are drawn in place.
+        interval_s: the seconds from the end of one poll to the next.
         screen: returns the current size and colours of the output.
 
     Raises:

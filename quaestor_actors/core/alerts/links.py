@@ -51,11 +51,11 @@ def format_view_address(
     """Return the part of the page's address behind `#` that shows a failure, or empty for the overview.
 
     Args:
-        kind: of the failure.
+        kind: the kind of the failure.
         host: where it is; empty on a single machine.
         agent: the agent or actor, if it concerns one.
         member: the member, if it concerns one.
-        number: of the job's run that has failed, or of the configuration if the history has it.
+        number: the number of the job's run that has failed, or of the configuration if the history has it.
     """
     query: dict[str, str | int | None]
     match kind:

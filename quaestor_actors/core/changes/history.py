@@ -132,7 +132,7 @@ class ConfigurationHistory:
     def is_in_force(self, configuration: Configuration) -> bool:
         """Return whether a configuration is in force or on trial.
 
-        None is while a failed change is paused, because the members then run different ones.
+        No configuration is in force while a failed change is paused, because the members then run different ones.
         """
         entry = self.entry_in_force
         if entry is None or entry.result is ConfigurationOutcome.PAUSED:

@@ -53,7 +53,7 @@ class RunningMember:
     """Whether the member listens on its fixed port, and a second process can do so, too."""
     socket_files: tuple[SocketFile, ...] = ()
     wanted_sockets: Mapping[str, str] = field(default_factory=dict)
-    """For each agent whose new settings name one of those sockets, its path."""
+    """For each agent whose new settings name one of `socket_files`, the path of that socket."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

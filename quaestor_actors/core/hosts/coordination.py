@@ -144,7 +144,7 @@ class CoordinationState:
     running_members: frozenset[Slot] | None = None
     """The floating members that have or are about to get a process on this host, or None if unknown."""
     applied_grant_number: int = 0
-    """The number of the last `FloatingMemberGrant` of floating members that the agents have applied.
+    """The number of the last `FloatingMemberGrant` that the agents have applied.
 
     `running_members` results from it.
     """

@@ -33,7 +33,7 @@ def parse_floating_member_names(members: Iterable[str], agents: AbstractSet[str]
 
 
 def find_grant_applied_by_all_agents(grant: int, agents: Iterable[str], applied_grants: Mapping[str, int]) -> int:
-    """Return the number of the last `Grant` of floating members that all agents have applied.
+    """Return the number of the last `FloatingMemberGrant` that all agents have applied.
 
     Args:
         grant: the number of the current grant.

@@ -162,7 +162,7 @@ class RunningMembersChanged:
 
     running_members: frozenset[Slot]
     applied_grant: int
-    """The number of the last `FloatingMemberGrant` of floating members that all agents of this host have applied."""
+    """The number of the last `FloatingMemberGrant` that all agents of this host have applied."""
     job_records: Mapping[Slot, StoredFloatingJobHistory] = field(default_factory=dict)
     """The records of this host's floating jobs, as they should be written to etcd."""
     steps: HostOneOffSteps = field(default_factory=HostOneOffSteps)

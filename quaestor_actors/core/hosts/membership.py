@@ -98,7 +98,7 @@ def record_host_online(
     Args:
         membership: the hosts before.
         admin_address: the address of its actor system.
-        capabilities: of that actor system.
+        capabilities: the capabilities of that actor system.
         now: monotonic seconds.
 
     Returns:

@@ -21,8 +21,8 @@ def suggest_names(unknown: str, members: Iterable[str], agents: Iterable[str] = 
 
     Args:
         unknown: a selector without a host, which names no member.
-        members: `Worker/2`.
-        agents: those that may have no members.
+        members: the names of the existing members, such as `Worker/2`.
+        agents: the names of the agents, including those without members.
     """
     known = list(members)
     kinds = list(dict.fromkeys((*agents, *(MemberName.parse(each).agent for each in known))))

@@ -35,7 +35,7 @@ def mark_schedule_handled_until_now(
     Args:
         periods: the periods so far.
         now: seconds since the epoch.
-        first_open: the first time of the job that was open; None: there was none.
+        first_open: the job's first scheduled time that was not handled yet, or None if there was none.
     """
     until = find_time_schedule_is_handled_until(periods, now)
     if until is None:

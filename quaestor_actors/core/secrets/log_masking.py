@@ -18,7 +18,7 @@ def mask_lines(
 
     Args:
         masker: has the secrets.
-        lines: without their line ends.
+        lines: the lines, without their line ends.
         may_be_cut_at_start: the first one may begin within a secret.
         may_be_cut_at_end: the last one may end within a secret.
     """

@@ -108,7 +108,7 @@ class RemoteLogFetcher:
             selectors: by host; others are not asked.
             count: the greatest number of lines of each member, or None for as many as its host sends.
             period: the time range of the lines.
-            positions: by host and member; of these members only the lines after the position.
+            positions: the read positions, by host and member. Only the lines after a member's position are returned.
         """
         if not self.has_other_hosts:
             return {}

@@ -158,7 +158,7 @@ class AllHostsOutputReader:
         Args:
             has_times: whether the lines need their times.
             is_following: whether `read_new_lines` shall continue after these lines.
-            max_line_bytes: in bytes; a longer one is returned in parts.
+            max_line_bytes: the length above which a line is returned in parts.
         """
         at_once = min(max_line_bytes, MAX_READ_BYTES)
         if self._filter is not None:

@@ -35,7 +35,7 @@ def build_unknown_member_error(
     Args:
         cluster: its name.
         unknown: the selectors.
-        hosts: of the cluster, by name; one with an empty name on one machine.
+        hosts: the cluster's hosts by name. A single machine is one host with an empty name.
         effect: what the command has done about it, such as `; nothing was done`.
     """
     noun = "member" if len(unknown) == 1 else "members"

@@ -19,7 +19,7 @@ def fetch_peers_listing(name: str | None) -> OutputListing[PeerRow]:
     """Fetch the listing that `quaestor peers` prints.
 
     Args:
-        name: of a group; None: all groups.
+        name: the name of a group, or None for all groups.
 
     Raises:
         NotRunningError: the peers daemon does not answer.

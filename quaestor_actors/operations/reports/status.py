@@ -44,7 +44,7 @@ def fetch_status_listing(
     Args:
         cluster: the running cluster.
         status: its status, or a part of that.
-        width: of the terminal, for the lines that compare canaries; None: they are as long as they need.
+        width: the terminal's width for the lines that compare canaries, or None for no limit.
     """
     listing = build_status_listing(status)
     compared, canary = _compare_canary_with_other_members(cluster, status, width)

@@ -22,7 +22,7 @@ def fetch_xds_listing(
     Args:
         cluster: the running cluster, or a balancer that runs alone.
         status: its status.
-        services: of the clients; none: all clients.
+        services: the services whose clients are listed, or empty for all clients.
 
     Raises:
         NotRunningError: the cluster has stopped, or does not answer.

@@ -62,9 +62,9 @@ def build_canary_cohorts(
     The members with the last good configuration come first.
 
     Args:
-        trees: by host; the only host of a cluster on one machine has an empty name.
-        events: since the canary began, by host, the oldest first.
-        loads: known to the balancer of each host, by host.
+        trees: the trees by host; the only host of a cluster on one machine has an empty name.
+        events: the events since the canary began, by host, the oldest first.
+        loads: the loads that each host's balancer knows, by host.
     """
     return [
         _build_cohort(tree, agent.agent, host, events.get(host, ()), loads.get(host, ()), is_canary=is_canary)

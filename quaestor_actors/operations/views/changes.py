@@ -31,7 +31,7 @@ def format_config_change_lines(
 
     Args:
         change: the last configuration; None: the cluster has no files.
-        agents: of the host.
+        agents: the host's agents.
         now: seconds since the epoch.
         config_errors: what is wrong with its files, if they have errors.
         is_elsewhere: it is another host, where the commands must be run.

@@ -121,7 +121,7 @@ def build_host_events_listing(
     Args:
         host_events: the oldest first.
         cluster: its name.
-        zone: of the times for people; None: of this machine.
+        zone: the time zone of the displayed times, or None for this machine's.
     """
 
     def build_events_document() -> EventsDocument:

@@ -213,10 +213,10 @@ def build_explain_listing(
     """Build the output of `quaestor explain`. The rows of the listing are the events.
 
     Args:
-        explanation: about the subject.
-        width: at which reasons continue on the next line; None: a reason is one line.
+        explanation: the data about the subject.
+        width: the width at which reasons are wrapped, or None to keep each on one line.
         is_wide: the events are a table with all columns, and nothing is cut.
-        zone: of the times for people; None: of this machine.
+        zone: the time zone of the displayed times, or None for this machine's.
     """
     page, width = explanation.build_page(), None if is_wide else width
     above = [page.title, *format_labelled_facts(page.facts, width)]

@@ -51,7 +51,7 @@ class Field:
             source: the attribute of the view, if it has another name than the field, or a function of the view and the
                 time. A path such as `tree.version` gives None if `tree` is None.
             convert: turns a value other than None into its JSON form.
-            keywords: of the JSON schema, such as `minimum`. `enum` and `examples` may be enumerations.
+            keywords: keywords of the JSON schema, such as `minimum`. `enum` and `examples` may be enumerations.
         """
         self.source, self.convert, self.keywords = source, convert, keywords
 

@@ -123,7 +123,7 @@ def build_history_listing(
         history: the history.
         cluster: its name.
         remarks: remarks beside the list.
-        zone: of the times for people; None: of this machine.
+        zone: the time zone of the displayed times, or None for this machine's.
     """
     rows = _build_rows(history, history.entries)
     return OutputListing(
@@ -148,10 +148,10 @@ def build_history_entry_listing(
     Args:
         history: the history.
         entry: one of its entries.
-        difference: of its files to those of the last good entry before it, line by line.
+        difference: the lines of the diff between its files and those of the last good entry before it.
         cluster: its name.
-        width: at which facts continue on the next line; None: a fact is one line.
-        zone: of the times for people; None: of this machine.
+        width: the width at which facts are wrapped, or None to keep each on one line.
+        zone: the time zone of the displayed times, or None for this machine's.
     """
     (row,) = rows = _build_rows(history, [entry])
     facts = [

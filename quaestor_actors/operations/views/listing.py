@@ -241,8 +241,8 @@ def render_listing(
 
     Args:
         listing: the list.
-        form: of the text.
-        width: of the terminal, in cells; None: nothing is cut.
+        form: the output format.
+        width: the terminal's width in cells, or None to cut nothing.
         has_colours: whether states have colours, in the forms for people.
         is_compact: JSON in one line, and YAML as one document of several.
     """

@@ -65,7 +65,7 @@ def describe_next_step(  # noqa: C901, PLR0911 - a table
         member_view: the member.
         agent: its agent.
         now: seconds since the epoch.
-        host: of the member, if the cluster has several hosts.
+        host: the member's host, if the cluster has several hosts.
         format_time: returns the words for a time; None: they say how soon it is.
     """
     format_time = format_time or (lambda at: _format_due_time(at - now))

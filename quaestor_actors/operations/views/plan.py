@@ -152,9 +152,9 @@ def build_plan_listing(
         plans: the changes, by host. The name is empty if the plan is only for this host.
         cluster: its name.
         file: the new configuration of a host without a name.
-        remarks: on the new configuration.
+        remarks: the remarks on the new configuration.
         unfinished_actions: actions for this host's configuration in force that are not finished.
-        width: of the terminal, in which long lines continue below; None: they stay one line.
+        width: the width at which long lines are wrapped, or None to leave them whole.
     """
     rows: list[PlanAction] = []
     summary: list[PlanAction] = []

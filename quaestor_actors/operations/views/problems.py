@@ -146,7 +146,7 @@ def format_problem_lines(problems: Sequence[MemberProblem], width: int | None) -
 
     Args:
         problems: all of them.
-        width: at which texts continue on the next line; None: nowhere.
+        width: the width at which texts are wrapped, or None to keep each on one line.
     """
     lines: list[str] = []
     for problem in problems[:MAX_DISPLAYED_PROBLEMS]:
@@ -171,7 +171,7 @@ def wrap_text(text: str, width: int | None, *, first: str = "") -> list[str]:
 
     Args:
         text: may have any characters.
-        width: of the terminal; None: one line.
+        width: the terminal's width, or None to keep the text on one line.
         first: the beginning of the first line; the others are indented as far.
     """
     text = escape_unprintable(text)

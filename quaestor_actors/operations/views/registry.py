@@ -140,7 +140,7 @@ def parse_stored_entry(
     Args:
         key_value: the key.
         owners: by lease.
-        lease: of the key, if it was asked for.
+        lease: the key's lease, if it was asked for.
     """
     location = location_key.parse_location_key(key_value.key)
     if location is None:
@@ -271,7 +271,7 @@ def build_registry_listing(
 
     Args:
         contents: the entries.
-        healths: of the services that were asked in time.
+        healths: the health of each service that was checked in time.
         extra_remarks: added to the list's own remarks.
     """
     remarks = [] if contents.entries else [f"{escape_unprintable(contents.source)}: nothing is registered"]

@@ -613,7 +613,7 @@ def describe_host_differences(hosts: Sequence[HostView]) -> tuple[str, ...]:
     Usually they do not differ, and the result is empty.
 
     Args:
-        hosts: of one cluster, in the order of the configuration.
+        hosts: the hosts of one cluster, in the order of the configuration.
     """
     trees = collect_current_trees(hosts)
     return (

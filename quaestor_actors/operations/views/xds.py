@@ -169,7 +169,7 @@ def build_xds_clients_listing(
     Args:
         rows: the clients.
         cluster: its name.
-        addresses: on which the balancers serve xDS.
+        addresses: the addresses on which the balancers serve xDS.
         now: seconds since the epoch.
         remarks: remarks beside the list.
     """

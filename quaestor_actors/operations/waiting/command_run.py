@@ -39,7 +39,7 @@ class CommandRun:
         """Call a function until it returns nothing to wait for.
 
         Raises:
-            TimedOutError: the command is not done `when` it should be.
+            TimedOutError: the deadline has passed. `when` follows "not done" in the message.
         """
         for _ in poll_until(self.deadline):
             if not (blocker := find_blocker()):

@@ -196,8 +196,8 @@ def check_goals(hosts: Iterable[HostView], goals: Sequence[MemberGoal]) -> list[
     All goals on a host that does not answer are open.
 
     Args:
-        hosts: with their current trees; the only host of a cluster on one machine has an empty name.
-        goals: on any of these hosts.
+        hosts: the hosts with their current trees; the only host of a cluster on one machine has an empty name.
+        goals: the goals, on any of these hosts.
     """
     found: list[GoalCheckResult] = []
     for host in hosts:
@@ -385,8 +385,8 @@ def find_blockers(hosts: Iterable[HostView], states: Sequence[GoalCheckResult], 
     A host that does not answer is listed once, in place of its members.
 
     Args:
-        hosts: with their current trees.
-        states: of all goals.
+        hosts: the hosts with their current trees.
+        states: the progress of all goals.
         now: seconds since the epoch.
     """
     found: list[WaitBlocker] = []

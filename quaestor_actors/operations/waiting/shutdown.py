@@ -175,7 +175,7 @@ class ClusterShutdown:
         The root actor is asked to stop everything, and then the actor system is killed.
 
         Returns:
-            Whether the root has not done so.
+            Whether the root has failed to stop everything.
         """
         actors, root, answered_at = self._watch_actor_system(), None, time.monotonic()
         while actors is not None and (root is None or not processes.wait(root, timeout_s=POLL_INTERVAL_S)):

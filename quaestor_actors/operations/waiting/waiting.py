@@ -52,7 +52,7 @@ def find_wait_blockers(
     """Return the members that have not reached the wanted state, and the hosts that do not answer.
 
     Args:
-        hosts: with their current trees; the only host of a cluster on one machine has an empty name.
+        hosts: the hosts with their current trees; the only host of a cluster on one machine has an empty name.
         selectors: `Worker/2` on all hosts, or `Worker/2@a3`; none: all members.
         outcome: `SERVING` or `STOPPED`.
         now: seconds since the epoch.

@@ -26,7 +26,7 @@ class OutputMasker:
 
         Args:
             directory: the cluster's runtime directory.
-            max_line_bytes: in bytes; a longer line comes in parts.
+            max_line_bytes: the length above which a line comes in parts.
             is_following: an unfinished line is held back. Otherwise the last line may be one.
         """
         self._runtime_directory = directory
