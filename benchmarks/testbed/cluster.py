@@ -18,7 +18,7 @@ from typing import Any
 
 import psutil
 
-from quaestor_actors.adapters.members.environment_tags import NO_MEMBER_TAG, read_rlimit_tag
+from quaestor_actors.adapters.members.membership import NO_MEMBER_TAG, read_rlimit_tag
 from testbed.command_line import quaestor
 from testbed.ports import free_port
 from testbed.processes import is_alive

@@ -19,8 +19,13 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.members import processes
-from quaestor_actors.adapters.members.cpu_waits import measure_longest_cpu_wait_s
-from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProcess, measure_own_busy_s, read_activity
+from quaestor_actors.adapters.members.processes import (
+    ProcessExit,
+    WatchedProcess,
+    measure_longest_cpu_wait_s,
+    measure_own_busy_s,
+    read_activity,
+)
 from quaestor_actors.adapters.output.own_output import make_stream_nonblocking
 from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.member.process_tags import MemberProcess

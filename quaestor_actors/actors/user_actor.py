@@ -20,7 +20,7 @@ from quaestor_actors.actors.messages.user_actor import (
     pack_message,
     unpack_message,
 )
-from quaestor_actors.adapters.members.actor_class import load_actor_class
+from quaestor_actors.adapters.actor_class import load_actor_class
 from quaestor_actors.core.hosts.finding import ActorUnavailableReason
 from quaestor_actors.errors import ActorClassError, MessageError
 from quaestor_actors.util.directory_names import choose_release_or_symlinked_dir

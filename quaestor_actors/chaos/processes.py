@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.proc_stat import list_pids
-from quaestor_actors.adapters.members.environment_tags import MEMBER_TAG_VARIABLE, read_session_leader
+from quaestor_actors.adapters.members.membership import MEMBER_TAG_VARIABLE, read_session_leader
 from quaestor_actors.chaos.plan import FaultTargetRole
 from quaestor_actors.core.member.process_tags import TaggedProcess, select_member_processes
 from quaestor_actors.core.member_name import MemberName

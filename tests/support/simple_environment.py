@@ -30,7 +30,7 @@ from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.machine.path_watch import PathWatch
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.adapters.members import fencing_watchdog, output_relay, start_prerequisites
-from quaestor_actors.adapters.members.floating_processes import FloatingMemberKiller
+from quaestor_actors.adapters.members.fencing_watchdog import FloatingMemberKiller
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
 from quaestor_actors.core.agent.launch import LaunchSpec

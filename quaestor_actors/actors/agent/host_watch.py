@@ -15,8 +15,7 @@ from itertools import chain
 from pathlib import Path
 
 from quaestor_actors.actors.carrier import CarriedActor, Carrier
-from quaestor_actors.adapters.members.member_groups import MemberCgroups
-from quaestor_actors.adapters.members.memory_kills import OomKillDetector
+from quaestor_actors.adapters.members.member_groups import MemberCgroups, OomKillDetector
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
 from quaestor_actors.core.process_id import ProcessId
@@ -114,9 +113,9 @@ class HostWatch:
             self._carrier.run_descriptor_handler(file.actor, file.on_change)
 
     def _poll(self) -> None:
-        self.memory_kills.refresh_kill_count()
+        self.memory_kills.refresh()
         for cgroups in self._cgroups.values():
-            cgroups.remove_empty_cgroups()
+            cgroups.remove_unused()
         for key, directory in list(self._directories.items()):
             before, directory.state = directory.state, _read_directory_state(*key)
             if not directory.state or directory.state[:2] != before[:2]:

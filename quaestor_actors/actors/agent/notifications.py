@@ -14,7 +14,7 @@ from math import inf
 
 from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.actors.agent.host_watch import Reaper
-from quaestor_actors.adapters.members import notify_socket, standby_connection
+from quaestor_actors.adapters.members import notify_standby
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.agent.state import ToMember
 from quaestor_actors.core.member import notifications
@@ -60,8 +60,8 @@ class Notifications:
 
     def open_socket(self, tag: str, watchdog_s: float) -> Mapping[str, str]:
         """Return the variables that name it to a process that is about to start, or raise `OSError`."""
-        name = notify_socket.build_socket_name(tag)
-        self._new_sockets[tag] = notify_socket.bind_notify_socket(name)
+        name = notify_standby.build_socket_name(tag)
+        self._new_sockets[tag] = notify_standby.bind_socket(name)
         variables = {"NOTIFY_SOCKET": f"@{name}"}
         if watchdog_s:
             variables["WATCHDOG_USEC"] = str(max(1, round(watchdog_s * notifications.MICROSECONDS_PER_S)))
@@ -122,7 +122,7 @@ class Notifications:
         are_settings_known = launch.fingerprint == member.fingerprint
         watchdog_s = launch.watchdog_s if are_settings_known else 0.0
         listener = self._listeners[tag] = _Listener(
-            name=notify_socket.build_socket_name(tag),
+            name=notify_standby.build_socket_name(tag),
             member_id=member.member_id,
             incarnation=member.incarnation,
             process=member.process,
@@ -149,7 +149,7 @@ class Notifications:
         """Handle one message, if there is any. It stays in the socket until the state is saved, in case of a crash."""
         if listener.bound is None:
             return False
-        read = partial(notify_socket.read_message, listener.bound, is_main_only=listener.is_main_only)
+        read = partial(notify_standby.read_message, listener.bound, is_main_only=listener.is_main_only)
         if (message := read(listener.process.pid, should_remove=False)) is None:
             return False
         if not message and listener.is_main_only:
@@ -218,9 +218,9 @@ class Notifications:
         if listener.bound is None:
             # This works only if the standby has died together with the previous supervisor.
             with suppress(OSError):
-                self._watch(listener, notify_socket.bind_notify_socket(listener.name))
+                self._watch(listener, notify_standby.bind_socket(listener.name))
         try:
-            listener.standby = standby_connection.connect_to_standby(
+            listener.standby = notify_standby.connect(
                 str(self._agent.state_path.parent), listener.process, listener.name, listener.bound, self._reap_later
             )
         except OSError as error:
@@ -239,10 +239,10 @@ class Notifications:
     def _update_standby(self, listener: _Listener) -> None:
         if listener.standby is not None:
             speaker = listener.process.pid if listener.is_main_only else None
-            standby_connection.update_standby(listener.standby, is_ready=listener.state.is_ready, only_speaker=speaker)
+            notify_standby.update(listener.standby, is_ready=listener.state.is_ready, only_speaker=speaker)
 
     def _on_standby_answer(self, listener: _Listener, connection: socket.socket) -> None:
-        bound, was_ready = standby_connection.receive_socket(connection)
+        bound, was_ready = notify_standby.receive_socket(connection)
         if bound is not None:
             self._watch(listener, bound)
             if was_ready and not listener.state.is_ready:

@@ -132,10 +132,10 @@ class Processes:
 
     def _find_cause(self, process: ProcessId, ending: ProcessExit) -> str:
         """Return the reason of an exit, with the limit of memory or CPU time that may have caused it."""
-        by_limit = self.cgroups.remove_cgroup_and_explain_oom(process.pid)
+        by_limit = self.cgroups.reap(process.pid)
         if by_limit is not None and not ending.normal:
             # The common counter has this kill, too, and must not explain the end of another member with it.
-            self._memory_kills.refresh_kill_count()
+            self._memory_kills.refresh()
             return by_limit
         if process in self._killed:
             return ending.reason
@@ -174,7 +174,7 @@ class Processes:
         return watched is not None
 
     def adopt_cgroup(self, pid: int) -> None:
-        self.cgroups.track_cgroup(pid, self.cgroups.find_cgroup(pid))
+        self.cgroups.track(pid, self.cgroups.find(pid))
 
     def track_new_logs(self) -> None:
         """This is as slow as a start, so call it only after all due members have been started."""
@@ -194,7 +194,7 @@ class Processes:
             return None
         self._agent.unwatch(former.pidfd)
         self._agent.get_shared_part(Reaper).reap_later(former)
-        self.cgroups.untrack_cgroup(former.process.pid)
+        self.cgroups.untrack(former.process.pid)
         self.adopt_cgroup(pid)
         self._announced = self._announced - {former.process} | {new.process}
         self._await_exit(member_id, self._incarnations[member_id], new)
@@ -223,7 +223,7 @@ class Processes:
             self._killed.discard(watched.process)
             self._agent.unwatch(watched.pidfd)
             self.logs.untrack(member_id)
-            self.cgroups.untrack_cgroup(watched.process.pid)
+            self.cgroups.untrack(watched.process.pid)
             self._system.forget(watched)
 
     def forget_removed(self) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from quaestor_actors.actors.agent.context import AgentContext
-from quaestor_actors.adapters.members.unix_sockets import read_settings_text
+from quaestor_actors.adapters.members.sockets import read_settings_text
 from quaestor_actors.core.agent.state import ToMember
 from quaestor_actors.core.member.socket_files import SocketFile, find_lost_socket, find_named_socket
 from quaestor_actors.core.member.state import (

@@ -122,7 +122,7 @@ class Starts:
         except SpawnError as error:
             return SpawnFailed(effect.incarnation, str(error))
         self._processes.watch(effect.member_id, effect.incarnation, watched)
-        self._processes.cgroups.track_cgroup(watched.process.pid, cgroup)
+        self._processes.cgroups.track(watched.process.pid, cgroup)
         self._ports.hold(port, watched.process, agent.rules.port_range)
         return ProcessSpawned(effect.incarnation, watched.process, port)
 
@@ -136,7 +136,7 @@ class Starts:
     def _create_cgroup(self, name: str, launch: LaunchSpec, tag: str) -> Path | None:
         limits = CgroupLimits.from_spec_values(launch.memory_limit_bytes, launch.cpu_limit)
         try:
-            return self._processes.cgroups.create_cgroup(limits, member=name, environment_tag=tag)
+            return self._processes.cgroups.create(limits, member=name, tag=tag)
         except OSError as error:
             self._agent.log.warning("%s runs without its limits: %s: %s", name, error.strerror, error.filename)
             return None

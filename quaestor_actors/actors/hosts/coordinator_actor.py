@@ -23,7 +23,7 @@ from quaestor_actors.actors.messages.view import CoordinationView, PlaceView
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.adapters.members import fencing_watchdog
-from quaestor_actors.adapters.members.floating_processes import FloatingMemberKiller
+from quaestor_actors.adapters.members.fencing_watchdog import FloatingMemberKiller
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.records.takeovers import may_reuse_lease_after_restart
 from quaestor_actors.adapters.records.term_file import LeaseTermFile, SavedLeaseTerm

@@ -10,10 +10,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.alerts.outcome import AlertNotSentError
 from quaestor_actors.adapters.machine import remote_disks
-from quaestor_actors.adapters.members.launching import (
-    remove_pwd_variables_that_may_hang,
-    remove_uninheritable_variables,
-)
+from quaestor_actors.adapters.members.launching import drop_risky_pwd, drop_uninherited
 from quaestor_actors.core.alerts.message import AlertMessage, to_receiver_json
 from quaestor_actors.util import system_calls
 
@@ -49,7 +46,7 @@ def run_alert_program(command: Sequence[str], message: AlertMessage) -> None:
                 stdout=subprocess.DEVNULL,
                 stderr=errors,
                 env={
-                    **remove_pwd_variables_that_may_hang(remove_uninheritable_variables(os.environ), directory),
+                    **drop_risky_pwd(drop_uninherited(os.environ), directory),
                     **variables,
                 },
                 cwd=directory,

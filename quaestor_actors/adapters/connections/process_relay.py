@@ -21,7 +21,7 @@ from types import TracebackType
 from typing import Self
 
 from quaestor_actors.adapters.machine.tcp_sockets import ListeningSocket, find_peer_inode, list_listening_sockets
-from quaestor_actors.adapters.members.open_sockets import find_open_sockets
+from quaestor_actors.adapters.members.sockets import find_open_sockets
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util.backoff import grow_delay
 

@@ -35,10 +35,7 @@ from quaestor_actors.adapters.connections.tcp import MAX_LINE_BYTES, describe_co
 from quaestor_actors.adapters.connections.tls import load_client_context
 from quaestor_actors.adapters.health.grpc_health import HealthReport, Key
 from quaestor_actors.adapters.machine import spawning
-from quaestor_actors.adapters.members.launching import (
-    remove_pwd_variables_that_may_hang,
-    remove_uninheritable_variables,
-)
+from quaestor_actors.adapters.members.launching import drop_risky_pwd, drop_uninherited
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.placeholders import fill_placeholders
@@ -419,7 +416,7 @@ class CommandProbe:
             stderr=subprocess.STDOUT,
             bufsize=0,
             env={
-                **remove_pwd_variables_that_may_hang(remove_uninheritable_variables(os.environ), directory),
+                **drop_risky_pwd(drop_uninherited(os.environ), directory),
                 **{name: replace_symlinks_with_targets(value, moved) for name, value in self._environment.items()},
             },
             cwd=directory,

@@ -1,6 +1,6 @@
-"""Builds the command that starts a cluster's etcd through `adapters.keeper.etcd_starter`.
+"""Builds the command that starts a cluster's etcd through `keeper.etcd_starter`, if quaestor derives its arguments.
 
-This applies to an etcd whose arguments quaestor derives.
+It is apart from that program, so that a supervisor need not load the keeper.
 """
 
 from __future__ import annotations
@@ -15,18 +15,13 @@ _START_OPTIONS_VARIABLE: Final = "QUAESTOR_ETCD_START"
 
 
 class EtcdUserAccount(NamedTuple):
-    """The user that etcd runs as."""
-
     uid: int
     gid: int
     groups: Sequence[int]
 
 
 class EtcdStartOptions(NamedTuple):
-    """The options for starting etcd, besides its command-line arguments.
-
-    All have defaults, because a launcher of an earlier quaestor version passes no options.
-    """
+    """All have defaults, because a launcher of an earlier version passes no options."""
 
     directory: str = ""
     """The cluster's runtime directory."""
@@ -34,7 +29,7 @@ class EtcdStartOptions(NamedTuple):
     is_program_found: bool = False
     """Whether quaestor chooses the etcd program at the start, because the configuration names none."""
     account: EtcdUserAccount | None = None
-    """The user that etcd runs as, or None for the cluster's user."""
+    """None for the cluster's user."""
     variables: Mapping[str, str] = {}
     """The environment variables that only etcd gets, not the Python process that starts it."""
 
@@ -42,7 +37,6 @@ class EtcdStartOptions(NamedTuple):
 def build_etcd_start_command(
     command: Sequence[str], environment: Mapping[str, str], options: EtcdStartOptions
 ) -> tuple[list[str], dict[str, str]]:
-    """Wrap etcd's command and environment in those of the Python program that prepares its start."""
     if options.account is not None:
         # Python would import from that user's home, with the rights of root.
         options = options._replace(variables={"HOME": environment["HOME"]})
@@ -52,6 +46,5 @@ def build_etcd_start_command(
 
 
 def pop_start_options(environment: MutableMapping[str, str]) -> EtcdStartOptions:
-    """Remove the variable with etcd's start options from an environment, and return the options."""
     found = EtcdStartOptions(**json.loads(environment.pop(_START_OPTIONS_VARIABLE, "{}")))
     return found if found.account is None else found._replace(account=EtcdUserAccount(*found.account))

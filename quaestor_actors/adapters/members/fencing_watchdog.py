@@ -1,4 +1,4 @@
-"""The fencing watchdog: a small process that kills a host's floating members when its coordinator cannot.
+"""Kills a host's floating members without their supervisors, if need be from a small process: the fencing watchdog.
 
 Usually the coordinator kills them itself. But all actors may be killed or hang while the members keep running, and
 other hosts are about to start the same members. So the watchdog belongs to no actor system and exchanges no messages.
@@ -17,48 +17,39 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Callable, Iterable
+from itertools import chain
 from pathlib import Path
 from typing import IO
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.machine.timer import Timer
-from quaestor_actors.adapters.members import processes
-from quaestor_actors.adapters.members.floating_processes import FloatingMemberKiller
-from quaestor_actors.adapters.members.launching import remove_uninheritable_variables
+from quaestor_actors.adapters.members import membership, processes
+from quaestor_actors.adapters.members.launching import drop_uninherited
 from quaestor_actors.adapters.members.processes import WatchedProcess
+from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.adapters.records.term_file import LeaseTermFile, SavedLeaseTerm
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.spec import Slot
 from quaestor_actors.util import running_code
 
 LOCK_FILE_NAME = "warden.lock"
-
-MEMBER_SCAN_INTERVAL_S = 0.25
-"""The seconds between two scans for floating members to kill, after the host's lease has ended.
-
-An agent that has not noticed the end may still start a member.
-"""
-
-KEEP_SCANNING_FOR_MEMBERS_S = 30.0
-"""The seconds for which the watchdog keeps scanning after it last found a floating member.
-
-It can stop then, because supervisors check the lease's expiry in its file before they start a member.
-"""
+SCAN_INTERVAL_S = 0.25
+"""After the lease's end. An agent that has not noticed it may still start a member."""
+KEEP_SCANNING_S = 30.0
+"""After the last member was found. That is enough, as supervisors check the lease's file before they start one."""
 
 
 def ensure_watchdog(directory: Path) -> WatchedProcess:
-    """Return the running fencing watchdog of a directory, starting one if there is none.
-
-    The watchdog outlives this process.
-
-    If two are started at once, one of them ends immediately.
-    """
-    if (found := _find_running_watchdog(directory)) is not None:
+    """Find a directory's watchdog, or start one that outlives this process. Of two that start at once, one ends."""
+    if (found := _find_watchdog(directory)) is not None:
         return found
     child = subprocess.Popen(
         [*running_code.build_module_command("quaestor_actors.adapters.warden"), str(directory)],
         stdin=subprocess.DEVNULL,
-        env=remove_uninheritable_variables(os.environ),
+        env=drop_uninherited(os.environ),
         start_new_session=True,
     )
     # The owner reaps it through its pidfd, not through `child`.
@@ -66,14 +57,11 @@ def ensure_watchdog(directory: Path) -> WatchedProcess:
     return processes.watch_child(child.pid)
 
 
-def _find_running_watchdog(directory: Path) -> WatchedProcess | None:
-    """Return the watchdog process that holds the directory's lock file, or None if there is none.
-
-    The pid in a file that is not locked may be of an earlier boot.
-    """
+def _find_watchdog(directory: Path) -> WatchedProcess | None:
+    """The pid in a file that is not locked may be of an earlier boot."""
     try:
         with (directory / LOCK_FILE_NAME).open("r+", encoding="ascii") as lock:
-            if not _is_locked_by_other(lock):
+            if _try_lock(lock):
                 return None
             pid, ticks = lock.read().split()
         return processes.watch(ProcessId(pid=int(pid), start_ticks=int(ticks)))
@@ -90,32 +78,26 @@ def main() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     with (directory / LOCK_FILE_NAME).open("a+", encoding="ascii") as lock:
-        if _is_locked_by_other(lock):
+        if not _try_lock(lock):
             return
         lock.truncate(0)
         # Whoever finds the pid relies on this watchdog, so it must know the term by then.
         term = LeaseTermFile(directory).load()
         lock.write(f"{os.getpid()} {read_start_ticks(os.getpid())}\n")
         lock.flush()
-        run_watchdog(directory, term)
+        _guard(directory, term)
 
 
-def _is_locked_by_other(lock: IO[str]) -> bool:
-    """Try to lock a file, and return whether another process already holds the lock."""
+def _try_lock(lock: IO[str]) -> bool:
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        return True
-    return False
+        return False
+    return True
 
 
-def run_watchdog(directory: Path, term: SavedLeaseTerm | None) -> None:
-    """Run the watchdog's loop, which kills this host's floating members when the host's lease expires.
-
-    The loop ends when the host has no floating agents any more, or when no member was found for
-    `KEEP_SCANNING_FOR_MEMBERS_S` after the expiry.
-    """
-    file, floating = LeaseTermFile(directory), FloatingMemberKiller(directory)
+def _guard(directory: Path, term: SavedLeaseTerm | None) -> None:
+    file, killer = LeaseTermFile(directory), FloatingMemberKiller(directory)
     timer = Timer(clock=time.CLOCK_BOOTTIME)
     last_found_at = read_boot_clock()
     while term is not None and term.agents:
@@ -124,19 +106,19 @@ def run_watchdog(directory: Path, term: SavedLeaseTerm | None) -> None:
             last_found_at = term.floating_members_must_stop_at
             timer.set(term.floating_members_must_stop_at)
         else:
-            if _kill_floating_members(floating, term):
+            if _kill_all(killer, term):
                 last_found_at = now
-            if now >= last_found_at + KEEP_SCANNING_FOR_MEMBERS_S:
+            if now >= last_found_at + KEEP_SCANNING_S:
                 break
-            timer.set(read_boot_clock() + MEMBER_SCAN_INTERVAL_S)
+            timer.set(read_boot_clock() + SCAN_INTERVAL_S)
         select.select([timer.fd], [], [])
         timer.clear()
         # If the file was removed with its directory, its last content still holds.
         term = file.load() or term
 
 
-def _kill_floating_members(floating: FloatingMemberKiller, term: SavedLeaseTerm) -> bool:
-    ended = floating.kill_members(term.agents, lambda _: True)
+def _kill_all(killer: FloatingMemberKiller, term: SavedLeaseTerm) -> bool:
+    ended = killer.kill_members(term.agents, lambda _: True)
     for process, slot in ended.items():
         logging.getLogger().warning(
             "%s/%d (pid %d) is killed: the host's lease was not kept alive, and another host may run it",
@@ -145,3 +127,49 @@ def _kill_floating_members(floating: FloatingMemberKiller, term: SavedLeaseTerm)
             process.pid,
         )
     return bool(ended)
+
+
+class FloatingMemberKiller:
+    """Searches both the state files in a cluster's directory and the tags, because each misses some processes.
+
+    The files lack those that have just been started, and a process may overwrite its environment tag.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+
+    def kill_members(self, agents: Iterable[str], must_stop: Callable[[Slot], bool]) -> dict[ProcessId, Slot]:
+        """Send SIGKILL to members and to all that they have started, and return the killed processes."""
+        agents, ended = set(agents), {}
+        # The state files come first: a scan of all processes of the machine takes longer.
+        recorded = (found for agent in agents for found in self._iter_recorded(agent))
+        for process, slot in chain(recorded, self._iter_tagged(agents), self._iter_orphans(agents)):
+            if must_stop(slot) and (watched := processes.watch(process)) is not None:
+                processes.signal_group(watched, signal.SIGKILL)
+                # Some of them do not lead a process group.
+                processes.kill(watched)
+                processes.forget(watched)
+                ended[process] = slot
+        return ended
+
+    def _iter_recorded(self, agent: str) -> Iterable[tuple[ProcessId, Slot]]:
+        for member in AgentStateFile(self._directory / f"{agent}.json").load().members.values():
+            # The cluster never ends a foreign process.
+            if member.process is not None and not member.foreign:
+                yield member.process, Slot(agent, MemberName.parse(member.member_id).number)
+
+    def _iter_tagged(self, agents: set[str]) -> Iterable[tuple[ProcessId, Slot]]:
+        for process, tag in membership.find_tagged_processes(f"{self._directory}/").items():
+            # FILE AGENT/NUMBER INCARNATION PORT, where names may hold spaces.
+            for agent in agents:
+                if tag.startswith(f"{agent}.json {agent}/"):
+                    number = tag.removeprefix(f"{agent}.json {agent}/").partition(" ")[0]
+                    yield process, Slot(agent, int(number))
+
+    def _iter_orphans(self, agents: set[str]) -> Iterable[tuple[ProcessId, Slot]]:
+        orphans = processes.list_orphans()
+        for agent in agents if orphans else ():
+            file = AgentStateFile(self._directory / f"{agent}.json")
+            for name in file.load().members:
+                slot = Slot(agent, MemberName.parse(name).number)
+                yield from ((each.process, slot) for each in orphans if each.belongs_to(f"{file.path} {name}"))

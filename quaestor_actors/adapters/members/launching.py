@@ -23,9 +23,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import fields, replace
 from pathlib import Path
 
-from quaestor_actors.adapters.machine import file_limit, spawning
-from quaestor_actors.adapters.members import member_groups
-from quaestor_actors.adapters.members.environment_tags import MEMBER_TAG_VARIABLE, set_rlimit_tag_for_child
+from quaestor_actors.adapters.machine import control_groups, file_limit, spawning
+from quaestor_actors.adapters.members.membership import MEMBER_TAG_VARIABLE, tag_next_child
 from quaestor_actors.adapters.output.output_file import open_output
 from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.environment import FENCING_TOKEN_VARIABLE, STORE_PASSWORD_VARIABLE
@@ -45,8 +44,7 @@ from quaestor_actors.util.interpreter import (
 from quaestor_actors.util.mounts import is_on_root_disk
 
 _UNINHERITED_VARIABLES = frozenset({STORE_PASSWORD_VARIABLE, MEMBER_TAG_VARIABLE})
-"""The launcher's variables that members do not inherit, such as the password for etcd."""
-_SPEC_FIELDS_THAT_NEED_NO_FORK = frozenset(
+_FIELDS_WITHOUT_FORK = frozenset(
     {
         *("agent_type", "executable", "arguments", "host_name", "port", "release", "links", "is_program_found"),
         *("environment", "secrets", "token", "number", "member_value", "has_notify_socket", "watchdog_s", "main_pid"),
@@ -55,43 +53,37 @@ _SPEC_FIELDS_THAT_NEED_NO_FORK = frozenset(
         *("user", "memory_limit_bytes", "cpu_limit"),
     }
 )
-"""The fields of `LaunchSpec` that need no fork. A start that sets any other field takes `_start_with_popen`."""
+"""A start that sets any other field of `LaunchSpec` takes `_fork`."""
 PIPE_DIRECTORY = Path("/proc/self/fd")
 """A log path in this directory names the pipe of an `output_relay.OutputRelay`."""
 _STDERR_FD = 2
-_SPAWN_POLL_INTERVAL_S = 0.01
+_POLL_INTERVAL_S = 0.01
 _MAX_GROUPS = 65_536
-"""The maximum number of groups that a user can have on Linux (NGROUPS_MAX)."""
+"""Of one user, on Linux (NGROUPS_MAX)."""
 _DEFAULT_SHELL = "/bin/sh"
-"""The shell that an empty field in the user database stands for; see passwd(5)."""
+"""What an empty field in the user database stands for; see passwd(5)."""
 
 
 def start_process(
-    spec: LaunchSpec, *, environment_tag: str, port: int | None, environment: Mapping[str, str], log_path: Path
+    spec: LaunchSpec, *, tag: str, port: int | None, environment: Mapping[str, str], log_path: Path
 ) -> int:
-    """Start a member in a session of its own, and return its pid.
-
-    Raises:
-        SpawnError: the process could not be started; nothing is left behind.
-    """
+    """Return the pid. `processes.spawn` has the contract."""
     if spec.working_directory is None and (directory := find_replaced_cwd()) is not None:
         # Another directory has taken the name of the one in which the cluster was launched.
         spec = replace(spec, working_directory=directory)
     file_limit.release_spare_descriptors()
     try:
-        spec = pin_paths_to_original_link_targets(spec)
+        spec = pin_links(spec)
         account = look_up_account(spec)
-        variables = build_environment(
-            spec, account, environment_tag=environment_tag, port=port, environment=environment
-        )
-        command = build_command_line(spec, port)
+        variables = build_environment(spec, account, tag=tag, port=port, environment=environment)
+        command = build_command(spec, port)
         if spec.agent_type == KEY_VALUE_STORE and has_generated_arguments(command[1:]):
-            command, variables = _wrap_etcd_start(command, variables, spec, account, environment_tag)
-            # The start changes the user itself.
+            command, variables = _wrap_etcd(command, variables, spec, account, tag)
+            # The wrapper changes the user itself.
             account = None
         log = _open_log(log_path)
         try:
-            return _start_prepared_process(spec, account, command, variables, log, environment_tag)
+            return _start(spec, account, command, variables, log, tag)
         finally:
             os.close(log)
     except UnresponsiveError as error:
@@ -107,66 +99,56 @@ def start_process(
         file_limit.take_spare_descriptors()
 
 
-def _wrap_etcd_start(
-    command: list[str], variables: dict[str, str], spec: LaunchSpec, account: UserAccount | None, environment_tag: str
-) -> tuple[list[str], dict[str, str]]:
-    from quaestor_actors.adapters.members import etcd_start  # noqa: PLC0415 - only where the cluster runs an etcd
+def _start(
+    spec: LaunchSpec, account: Account | None, command: list[str], variables: Mapping[str, str], log: int, tag: str
+) -> int:
+    """Return the pid, even if the process is slow to reach exec. A start that may block is made on another thread.
 
-    other = None if account is None or account.is_current_user else account
-    options = etcd_start.EtcdStartOptions(
-        directory=environment_tag.partition("/agents/")[0],
-        host_name=spec.host_name,
-        is_program_found=spec.is_program_found,
-        account=None if other is None else etcd_start.EtcdUserAccount(other.uid, other.gid, other.groups),
-    )
-    return etcd_start.build_etcd_start_command(command, variables, options)
-
-
-def pin_paths_to_original_link_targets(spec: LaunchSpec) -> LaunchSpec:
-    """Return a launch spec whose paths use the original targets of symlinks that have since changed.
-
-    Raises:
-        UnresponsiveError: a link does not answer.
+    If its directory or program does not answer, kill the process and raise `UnresponsiveError`.
     """
-    moved = find_retargeted_links(spec.links)
-    if not moved:
-        return spec
+    if bounded.has_hanging_calls():
+        # Each start on a dead mount would take a wait, and leave a process that even SIGKILL may not end.
+        require_responsive_paths(spec)
+    if _can_use_posix_spawn(spec, account):
+        # `subprocess.Popen` takes three times as long.
+        signals = prepare_spawning()
+        if loads_only_from_root_disk(command[0]):
+            with tag_next_child(tag, spec.main_pid), file_limit.use_original_file_limit():
+                return spawning.spawn_holding_gil(command, variables, output=log, default_signals=signals)
+        start = functools.partial(spawning.spawn, command, variables, output=log, default_signals=signals)
+    else:
+        start = functools.partial(_fork, spec, account, command, variables, log)
+    with tag_next_child(tag, spec.main_pid), file_limit.use_original_file_limit():
+        call = bounded.BackgroundCall(start)
+        call.wait(bounded.get_current_timeout_s())
+    while not call.wait(_POLL_INTERVAL_S):
+        for pid in spawning.list_children_before_exec(call.thread_id):
+            try:
+                require_responsive_paths(spec)
+            except UnresponsiveError:
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+                call.abandon_and_clean_up_result(lambda killed: os.waitpid(killed, 0))
+                raise
+            return call.get_result() if call.wait(0) else pid
+    return call.get_result()
+
+
+def _open_log(path: Path) -> int:
     try:
-        words = [replace_symlinks_with_targets(word, moved) for word in _split_arguments(spec.arguments)]
-    except ValueError:
-        # A quote is not closed. The start itself reports that.
-        return spec
-    return replace(
-        spec,
-        executable=None if spec.executable is None else replace_symlinks_with_targets(spec.executable, moved),
-        arguments=shlex.join(words),
-        environment=tuple((name, replace_symlinks_with_targets(value, moved)) for name, value in spec.environment),
-        working_directory=None
-        if spec.working_directory is None
-        else replace_symlinks_with_targets(spec.working_directory, moved),
-    )
+        return os.open(path, os.O_RDWR) if path.parent == PIPE_DIRECTORY else open_output(path)
+    except OSError as error:
+        raise SpawnError(
+            f"cannot write its output: {error.strerror}: {path}; "
+            "the directory must be writable, and the file must be neither a link nor a pipe without a reader"
+        ) from error
 
 
 # The command
 
 
-@functools.lru_cache(maxsize=256)
-def _split_arguments(arguments: str) -> tuple[str, ...]:
-    # Agents start the same line again and again, and splitting is slow next to the rest of a start.
-    return tuple(shlex.split(arguments))
-
-
-def build_command_line(spec: LaunchSpec, port: int | None) -> list[str]:
-    """Return the argument vector of a member.
-
-    The Python that runs this project also runs a `.py` file without the executable bit. The system runs everything
-    else, and honours `#!`.
-
-    Raises:
-        SpawnError: there is no executable.
-        ValueError: a quote in the arguments is not closed.
-        UnresponsiveError: the program does not answer.
-    """
+def build_command(spec: LaunchSpec, port: int | None) -> list[str]:
+    """This Python runs a `.py` file without the executable bit. The system runs all else, and honours `#!`."""
     if spec.executable is None:
         raise SpawnError(f"no executable; set executablePath of agent {spec.agent_type}")
     arguments = [spec.fill_placeholders(argument, port=port) for argument in _split_arguments(spec.arguments)]
@@ -175,68 +157,80 @@ def build_command_line(spec: LaunchSpec, port: int | None) -> list[str]:
     return [*([sys.executable] if interpreted else []), program, *arguments]
 
 
+@functools.lru_cache(maxsize=256)
+def _split_arguments(arguments: str) -> tuple[str, ...]:
+    # Agents start the same line again and again, and splitting is slow next to the rest of a start.
+    return tuple(shlex.split(arguments))
+
+
+def _wrap_etcd(
+    command: list[str], variables: dict[str, str], spec: LaunchSpec, account: Account | None, tag: str
+) -> tuple[list[str], dict[str, str]]:
+    from quaestor_actors.adapters.members import etcd_start  # noqa: PLC0415 - only where the cluster runs an etcd
+
+    other = None if account is None or account.is_current_user else account
+    options = etcd_start.EtcdStartOptions(
+        directory=tag.partition("/agents/")[0],
+        host_name=spec.host_name,
+        is_program_found=spec.is_program_found,
+        account=None if other is None else etcd_start.EtcdUserAccount(other.uid, other.gid, other.groups),
+    )
+    return etcd_start.build_etcd_start_command(command, variables, options)
+
+
+def pin_links(spec: LaunchSpec) -> LaunchSpec:
+    """Replace the symlinks that have since changed by their original targets. It may raise `UnresponsiveError`."""
+    moved = find_retargeted_links(spec.links)
+    if not moved:
+        return spec
+    try:
+        words = [replace_symlinks_with_targets(word, moved) for word in _split_arguments(spec.arguments)]
+    except ValueError:
+        # A quote is not closed. The start itself reports that.
+        return spec
+    program, directory = spec.executable, spec.working_directory
+    return replace(
+        spec,
+        executable=None if program is None else replace_symlinks_with_targets(program, moved),
+        arguments=shlex.join(words),
+        environment=tuple((name, replace_symlinks_with_targets(value, moved)) for name, value in spec.environment),
+        working_directory=None if directory is None else replace_symlinks_with_targets(directory, moved),
+    )
+
+
+def require_responsive_paths(spec: LaunchSpec) -> None:
+    """Raise `UnresponsiveError` if the directory, program or interpreter does not answer. They need not exist."""
+    if spec.working_directory is not None:
+        paths.require_responsive_file_system(spec.working_directory)
+    try:
+        if spec.executable is not None:
+            describe_missing_interpreter(spec.executable)
+    except UnresponsiveError:
+        raise
+    except OSError:
+        return
+
+
 # The environment
 
 
-def remove_uninheritable_variables(environment: Mapping[str, str]) -> Mapping[str, str]:
-    """Return an environment without the variables that the cluster's child processes must not inherit.
-
-    These are etcd's password, and the variables that identify a member: its environment tag and its tracing attributes.
-    The cluster has the latter if it was launched from within a member, such as Jupyter's terminal. With that tag, all
-    processes of the cluster would count as that member's, and a fencing watchdog would kill itself along with the
-    member.
-    """
-    kept = dict(strip_member_attributes(environment))
-    for name in _UNINHERITED_VARIABLES:
-        kept.pop(name, None)
-    return kept
-
-
-def remove_pwd_variables_that_may_hang(environment: Mapping[str, str], directory: str | None) -> Mapping[str, str]:
-    """Return an environment without `PWD` and `OLDPWD` if they name a file system that could hang.
-
-    A shell accesses both directories at its start, and would block on a dead mount that it does not even need.
-    `directory` is the new process's working directory. If it is None, the process inherits the current one, and `PWD`
-    is kept.
-    """
-    names = ("OLDPWD",) if directory is None else ("PWD", "OLDPWD")
-    hazards = [name for name in names if name in environment and not is_on_root_disk(environment[name])]
-    return {name: value for name, value in environment.items() if name not in hazards} if hazards else environment
-
-
 def build_environment(
-    spec: LaunchSpec,
-    account: UserAccount | None,
-    *,
-    environment_tag: str,
-    port: int | None,
-    environment: Mapping[str, str],
+    spec: LaunchSpec, account: Account | None, *, tag: str, port: int | None, environment: Mapping[str, str]
 ) -> dict[str, str]:
-    """Build the environment variables of a member's process.
-
-    Of two variables with the same name, the later one counts.
-    """
     variables = {
-        **_select_inherited_variables(spec, environment),
+        **_inherit(spec, environment),
         **({} if spec.token is None else {FENCING_TOKEN_VARIABLE: str(spec.token)}),
         **(account.login_variables if account else {}),
         **dict(spec.secrets),
         **{name: spec.fill_placeholders(value, port=port) for name, value in spec.environment},
-        MEMBER_TAG_VARIABLE: environment_tag,
+        MEMBER_TAG_VARIABLE: tag,
     }
-    variables |= build_telemetry_variables(variables, environment_tag, host=os.uname().nodename, instance=_draw_uuid())
+    variables |= build_telemetry_variables(variables, tag, host=os.uname().nodename, instance=_draw_uuid())
     return variables
 
 
-def _draw_uuid() -> str:
-    """Return a random UUID (RFC 9562, version 4), in a fraction of the time of `uuid.uuid4`."""
-    digits = os.urandom(16).hex()
-    variant = "89ab"[int(digits[16], 16) % 4]
-    return f"{digits[:8]}-{digits[8:12]}-4{digits[13:16]}-{variant}{digits[17:20]}-{digits[20:]}"
-
-
-def _select_inherited_variables(spec: LaunchSpec, environment: Mapping[str, str]) -> Mapping[str, str]:
-    kept = remove_pwd_variables_that_may_hang(remove_uninheritable_variables(environment), spec.working_directory)
+def _inherit(spec: LaunchSpec, environment: Mapping[str, str]) -> Mapping[str, str]:
+    kept = drop_risky_pwd(drop_uninherited(environment), spec.working_directory)
     if spec.agent_type != KEY_VALUE_STORE:
         return kept
     try:
@@ -246,13 +240,41 @@ def _select_inherited_variables(spec: LaunchSpec, environment: Mapping[str, str]
         return kept
 
 
+def drop_uninherited(environment: Mapping[str, str]) -> Mapping[str, str]:
+    """Leave out etcd's password, and what identifies a member: its tag and its tracing attributes.
+
+    The cluster has the latter if it was launched from within a member, such as Jupyter's terminal. With that tag, all
+    its processes would count as that member's, and a fencing watchdog would kill itself along with the member.
+    """
+    kept = dict(strip_member_attributes(environment))
+    for name in _UNINHERITED_VARIABLES:
+        kept.pop(name, None)
+    return kept
+
+
+def drop_risky_pwd(environment: Mapping[str, str], directory: str | None) -> Mapping[str, str]:
+    """Leave out `PWD` and `OLDPWD` if they name a file system that could hang.
+
+    A shell accesses both at its start, and would block on a dead mount that it does not even need. A process without a
+    working `directory` of its own keeps `PWD`.
+    """
+    names = ("OLDPWD",) if directory is None else ("PWD", "OLDPWD")
+    hazards = [name for name in names if name in environment and not is_on_root_disk(environment[name])]
+    return {name: value for name, value in environment.items() if name not in hazards} if hazards else environment
+
+
+def _draw_uuid() -> str:
+    """Return a random UUID (RFC 9562, version 4), in a fraction of the time of `uuid.uuid4`."""
+    digits = os.urandom(16).hex()
+    variant = "89ab"[int(digits[16], 16) % 4]
+    return f"{digits[:8]}-{digits[8:12]}-4{digits[13:16]}-{variant}{digits[17:20]}-{digits[20:]}"
+
+
 # The user
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class UserAccount:
-    """A user of this machine, with everything that a login session of that user would have."""
-
+class Account:
     name: str
     uid: int
     gid: int
@@ -263,7 +285,6 @@ class UserAccount:
 
     @property
     def is_current_user(self) -> bool:
-        """Whether this process already runs under this account."""
         return self.uid == os.geteuid()
 
     @property
@@ -272,8 +293,8 @@ class UserAccount:
         return {"HOME": self.home, "USER": self.name, "LOGNAME": self.name, "SHELL": self.shell}
 
 
-def look_up_account(spec: LaunchSpec) -> UserAccount | None:
-    """Return the user account that a member runs as, or None if its agent names no user.
+def look_up_account(spec: LaunchSpec) -> Account | None:
+    """Return None if the agent names no user.
 
     Every start looks it up anew, so a changed group membership counts from the next start on.
 
@@ -295,14 +316,14 @@ def look_up_account(spec: LaunchSpec) -> UserAccount | None:
     return account
 
 
-def _find_account(user: str) -> UserAccount | None:
+def _find_account(user: str) -> Account | None:
     if (entry := _find_user(user)) is None:
         return None
     # `os.getgrouplist` would hold the interpreter's lock while it waits.
     groups, count = (ctypes.c_uint32 * _MAX_GROUPS)(), ctypes.c_int(_MAX_GROUPS)
     getgrouplist = ctypes.CDLL(None).getgrouplist
     getgrouplist(os.fsencode(entry.pw_name), ctypes.c_uint32(entry.pw_gid), groups, ctypes.byref(count))
-    return UserAccount(
+    return Account(
         name=entry.pw_name,
         uid=entry.pw_uid,
         gid=entry.pw_gid,
@@ -330,106 +351,30 @@ def _find_user(user: str) -> pwd.struct_passwd | None:
         return None
 
 
-# The process
+# Starts by posix_spawn
 
 
-def _open_log(path: Path) -> int:
-    try:
-        return os.open(path, os.O_RDWR) if path.parent == PIPE_DIRECTORY else open_output(path)
-    except OSError as error:
-        raise SpawnError(
-            f"cannot write its output: {error.strerror}: {path}; "
-            "the directory must be writable, and the file must be neither a link nor a pipe without a reader"
-        ) from error
-
-
-def _can_use_posix_spawn(spec: LaunchSpec, account: UserAccount | None) -> bool:
-    """Return whether posix_spawn(3) can start a member, so that no fork is needed.
-
-    The start must keep the user, and set only fields that posix_spawn is known to apply.
-    """
+def _can_use_posix_spawn(spec: LaunchSpec, account: Account | None) -> bool:
     changes_user = account is not None and not account.is_current_user
     # posix_spawn searches no PATH. Only a stop command may name its program in that way.
     is_path = "/" in (spec.executable or "")
     spec_class: type = type(spec)
-    return is_path and not changes_user and _build_check_for_unset_fields(spec_class)(spec)
+    return is_path and not changes_user and _build_field_check(spec_class)(spec)
 
 
 @functools.cache
-def _build_check_for_unset_fields(kind: type) -> Callable[[LaunchSpec], bool]:
+def _build_field_check(spec_class: type) -> Callable[[LaunchSpec], bool]:
     """Return a quick function that tells whether all fields that need a fork are unset."""
-    others = [each for each in fields(kind) if each.name not in _SPEC_FIELDS_THAT_NEED_NO_FORK]
+    others = [each for each in fields(spec_class) if each.name not in _FIELDS_WITHOUT_FORK]
     get_values = operator.attrgetter(*(each.name for each in others))
     unset_values = [(None, (), each.default) for each in others]
     return lambda spec: all(map(operator.contains, unset_values, get_values(spec)))
 
 
-def _start_prepared_process(
-    spec: LaunchSpec,
-    account: UserAccount | None,
-    command: list[str],
-    environment: Mapping[str, str],
-    log: int,
-    environment_tag: str,
-) -> int:
-    """Start a process, and return its pid, even if it is slow to reach exec.
-
-    A start that may block is made on another thread.
-
-    Raises:
-        UnresponsiveError: its directory or program does not answer; the process is killed.
-    """
-    if bounded.has_hanging_calls():
-        # Each start on a dead mount would take a wait, and leave a process that even SIGKILL may not end.
-        require_responsive_paths(spec)
-    if _can_use_posix_spawn(spec, account):
-        # `subprocess.Popen` takes three times as long.
-        signals = prepare_process_for_spawning()
-        if loads_only_from_root_disk(command[0]):
-            with set_rlimit_tag_for_child(environment_tag, spec.main_pid), file_limit.use_original_file_limit():
-                return spawning.spawn_holding_gil(command, environment, output=log, default_signals=signals)
-        start = functools.partial(spawning.spawn, command, environment, output=log, default_signals=signals)
-    else:
-        start = functools.partial(_start_with_popen, spec, account, command, environment, log)
-    with set_rlimit_tag_for_child(environment_tag, spec.main_pid), file_limit.use_original_file_limit():
-        call = bounded.BackgroundCall(start)
-        call.wait(bounded.get_current_timeout_s())
-    while not call.wait(_SPAWN_POLL_INTERVAL_S):
-        for pid in spawning.list_children_before_exec(call.thread_id):
-            try:
-                require_responsive_paths(spec)
-            except UnresponsiveError:
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
-                call.abandon_and_clean_up_result(lambda killed: os.waitpid(killed, 0))
-                raise
-            return call.get_result() if call.wait(0) else pid
-    return call.get_result()
-
-
-def require_responsive_paths(spec: LaunchSpec) -> None:
-    """Check that the file systems of a member's directory, program and interpreter respond.
-
-    The paths need not exist.
-
-    Raises:
-        UnresponsiveError: one of them does not answer.
-    """
-    if spec.working_directory is not None:
-        paths.require_responsive_file_system(spec.working_directory)
-    try:
-        if spec.executable is not None:
-            describe_missing_interpreter(spec.executable)
-    except UnresponsiveError:
-        raise
-    except OSError:
-        return
-
-
 @functools.cache
-def prepare_process_for_spawning() -> tuple[int, ...]:
+def prepare_spawning() -> tuple[int, ...]:
     """Prepare this process once for starting members, and return the signals whose handling they reset."""
-    make_fds_non_inheritable()
+    hide_descriptors()
     # A pidfd tells the end of each member. Thespian's handler would connect to this process first, for each of them.
     if callable(signal.getsignal(signal.SIGCHLD)):
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
@@ -439,11 +384,8 @@ def prepare_process_for_spawning() -> tuple[int, ...]:
     return (signal.SIGPIPE, signal.SIGXFSZ, *handled)
 
 
-def make_fds_non_inheritable() -> None:
-    """Prevent members from inheriting the descriptors that this process has inherited.
-
-    Descriptors that Python opens are private from the start (PEP 446).
-    """
+def hide_descriptors() -> None:
+    """Keep members from inheriting what this process has inherited. What Python opens is private anyway (PEP 446)."""
     inherited = [int(entry.name) for entry in Path("/proc/self/fd").iterdir()]
     for descriptor in inherited:
         if descriptor <= _STDERR_FD:
@@ -456,18 +398,19 @@ def make_fds_non_inheritable() -> None:
                 raise
 
 
-def _start_with_popen(
-    spec: LaunchSpec, account: UserAccount | None, command: list[str], environment: Mapping[str, str], log: int
-) -> int:
-    """Start a process with a directory, a umask, a user or limits of its own."""
-    prepare = _build_preexec_function(spec, account)
+# Starts by fork
+
+
+def _fork(spec: LaunchSpec, account: Account | None, command: list[str], variables: Mapping[str, str], log: int) -> int:
+    has_limits = spec.rlimits or spec.control_group is not None
+    prepare = functools.partial(confine, spec, account) if has_limits else None
     switch = account if account is not None and not account.is_current_user and prepare is None else None
     child = subprocess.Popen(
         command,
         stdin=subprocess.DEVNULL,
         stdout=log,
         stderr=subprocess.STDOUT,
-        env=environment,
+        env=variables,
         start_new_session=True,
         cwd=spec.working_directory,
         umask=-1 if spec.umask is None else spec.umask,
@@ -482,24 +425,16 @@ def _start_with_popen(
     return child.pid
 
 
-def _build_preexec_function(spec: LaunchSpec, account: UserAccount | None) -> Callable[[], None] | None:
-    """Return the function that applies a member's limits between fork and exec; None if it has no limits.
+def confine(spec: LaunchSpec, account: Account | None) -> None:
+    """Give this process a member's control group, limits and user, between fork and exec.
 
     There is no other good moment to set limits. After the exec, the program may already have read them. Before the
     fork, they would also bind the supervisor, which could never raise a hard limit again.
 
-    The function switches to the member's user last, because only root may raise a hard limit, and only the cluster's
-    user may enter the control group.
+    The user comes last: only root may raise a hard limit, and only the cluster's user may enter the control group.
     """
-    if not spec.rlimits and spec.control_group is None:
-        return None
-    return functools.partial(apply_limits_and_switch_user, spec, account)
-
-
-def apply_limits_and_switch_user(spec: LaunchSpec, account: UserAccount | None) -> None:
-    """Give this process a member's control group, limits and user, just before it becomes another program."""
     if spec.control_group is not None:
-        member_groups.join_cgroup(Path(spec.control_group))
+        _join_cgroup(Path(spec.control_group))
     for name, value in spec.rlimits:
         resource.setrlimit(get_rlimit_constant(name), (value, value))
     if account is not None and not account.is_current_user:
@@ -508,8 +443,15 @@ def apply_limits_and_switch_user(spec: LaunchSpec, account: UserAccount | None) 
         os.setresuid(account.uid, account.uid, account.uid)
 
 
+def _join_cgroup(group: Path) -> None:
+    try:
+        control_groups.write_control_file(group / "cgroup.procs", "0")
+    except OSError as error:
+        # Standard error is already the member's log.
+        os.write(_STDERR_FD, os.fsencode(f"quaestor: this member runs without its limits: {error.strerror}: {group}\n"))
+
+
 def get_rlimit_constant(name: str) -> int:
-    """Return the number of a resource limit such as `nofile`."""
     number: int = getattr(resource, f"RLIMIT_{name.upper()}")
     return number
 
@@ -518,7 +460,7 @@ def get_rlimit_constant(name: str) -> int:
 
 
 def _explain_start_error(spec: LaunchSpec, error: OSError) -> str:
-    """Return why the system did not start a process; the cause comes first, and the remedy last."""
+    """The cause comes first, and the remedy last."""
     resources = {errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE}
     if error.filename in {None, spec.working_directory} and error.errno not in resources:
         return explain_preexec_error(spec, error.strerror or "")
@@ -529,7 +471,6 @@ def _explain_start_error(spec: LaunchSpec, error: OSError) -> str:
 
 
 def _explain_missing_loader(path: str) -> str:
-    """Explain why an existing program cannot be loaded: its interpreter or its loader is missing."""
     with contextlib.suppress(OSError):
         if missing := describe_missing_interpreter(path):
             return f"{missing}; {suggest_interpreter_remedy(missing)}"
@@ -537,10 +478,7 @@ def _explain_missing_loader(path: str) -> str:
 
 
 def explain_preexec_error(spec: LaunchSpec, system_error: str = "") -> str:
-    """Return a message that says why a new process failed before exec.
-
-    The cause is its directory, a limit, or the change of user. `system_error` is the system's text, if it is known.
-    """
+    """Blame the directory, a limit, or the change of user. `system_error` is the system's text, if it is known."""
     directory = spec.working_directory
     if directory is not None and not (os.path.isdir(directory) and os.access(directory, os.X_OK)):  # noqa: PTH112 - raises not
         return f"cannot enter the working directory {directory}; create it, or correct workingDirectory"

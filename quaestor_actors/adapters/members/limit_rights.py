@@ -1,7 +1,7 @@
 """Finds out what a launcher may do with cgroups on this machine, and which limits its members have.
 
 This module only reads. So the commands `check` and `doctor` can use it to inspect a launcher that runs in another
-cgroup than their own.
+cgroup than their own. `launcher` is its pid, and `agents_directory` is what the tags of its members name.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pathlib import Path
 import psutil
 
 from quaestor_actors.adapters.machine import control_groups, systemd
-from quaestor_actors.adapters.members import environment_tags, output_relay
+from quaestor_actors.adapters.members import membership, output_relay
 from quaestor_actors.adapters.members.member_groups import MemberCgroups
 from quaestor_actors.core.diagnosis import limit_rights
 from quaestor_actors.core.diagnosis.limit_rights import (
@@ -33,13 +33,7 @@ _SYSTEMD_RUN_DIRECTORY = Path("/run/systemd/system")
 """The directory that exists if systemd manages the machine; see sd_booted(3)."""
 
 
-def detect_launcher_cgroup_permissions(launcher: int, agents_directory: Path) -> LauncherCgroupPermissions:
-    """Return what this machine lets a launcher do with control groups.
-
-    Args:
-        launcher: its pid.
-        agents_directory: the directory that the environment tags of its members name.
-    """
+def detect_rights(launcher: int, agents_directory: Path) -> LauncherCgroupPermissions:
     in_v1, has_systemd = control_groups.list_v1_controllers(launcher), _SYSTEMD_RUN_DIRECTORY.is_dir()
     home, mount = control_groups.find_base_cgroup(launcher), control_groups.find_cgroup_mount(launcher)
     if home is None or mount is None:
@@ -78,30 +72,22 @@ def is_service_main_process(launcher: int) -> bool:
 
 
 def find_cluster_pids(launcher: int, agents_directory: Path) -> set[int]:
-    """Return the pids of the cluster's processes in the cgroup in which its launcher was started.
-
-    The arguments are those of `detect_launcher_cgroup_permissions`.
-    """
+    """Return the cluster's processes in the cgroup in which its launcher was started."""
     home = control_groups.find_base_cgroup(launcher)
     parents = {} if home is None else _read_parent_pids(home)
     if home is None or not parents or is_service_main_process(launcher):
         # Everything in a service descends from this launcher or from an earlier one.
         return set(parents)
-    members, readers = environment_tags.find_tagged_processes(f"{agents_directory}/"), output_relay.find_readers()
+    members, readers = membership.find_tagged_processes(f"{agents_directory}/"), output_relay.find_readers()
     marked = {each.pid for member in members for each in (member, output_relay.find_log_writer(member, readers))}
     moved = map(int, control_groups.read_control_file_words(home / LAUNCHER_CGROUP_NAME / "cgroup.procs"))
     # A process may have been started while its parent was moved.
     family = {**parents, **{pid: _read_parent_pid(pid) or 0 for pid in moved}}
-    return limit_rights.find_descendant_pids(family, {_find_detach_command_pid(launcher), launcher, *marked}) & set(
-        parents
-    )
+    return limit_rights.find_descendant_pids(family, {_find_detacher(launcher), launcher, *marked}) & set(parents)
 
 
-def _find_detach_command_pid(launcher: int) -> int:
-    """Return the pid of the `--detach` command that has forked a launcher and still waits for its start.
-
-    If there is no such command, return the launcher's own pid.
-    """
+def _find_detacher(launcher: int) -> int:
+    """Return the `--detach` command that has forked a launcher and still waits for its start, or else the launcher."""
     try:
         process = psutil.Process(launcher)
         parent = process.parent()
@@ -112,10 +98,8 @@ def _find_detach_command_pid(launcher: int) -> int:
 
 def _read_parent_pids(group: Path) -> Mapping[int, int]:
     # A process of another pid namespace is listed as 0.
-    found = {
-        pid: _read_parent_pid(pid) if pid else 0
-        for pid in map(int, control_groups.read_control_file_words(group / "cgroup.procs"))
-    }
+    pids = map(int, control_groups.read_control_file_words(group / "cgroup.procs"))
+    found = {pid: _read_parent_pid(pid) if pid else 0 for pid in pids}
     return {pid: parent for pid, parent in found.items() if parent is not None}
 
 
@@ -134,7 +118,7 @@ def _read_effective_uid(pid: int) -> int:
 
 
 def _describe_process(pid: int) -> str:
-    """Return the name and pid of a process for a message, or an empty string if it has ended."""
+    """Return "" if it has ended."""
     try:
         return f"{psutil.Process(pid).name()}, pid {pid}" if pid else "one outside this container"
     except psutil.Error:
@@ -151,10 +135,7 @@ def _can_user_write(uid: int, path: Path) -> bool:
 
 
 def _is_cgroup_delegated(home: Path) -> bool:
-    """Return whether systemd has delegated the management of a cgroup to its unit.
-
-    Root may write to every cgroup, so permissions do not tell.
-    """
+    """Root may write to every cgroup, so permissions do not tell whether systemd has left it to its unit."""
     if (unit := find_systemd_unit_of_cgroup(home)) is None:
         return False
     # systemd changes the owner of a system unit's group only to delegate it. That needs no bus.
@@ -162,14 +143,8 @@ def _is_cgroup_delegated(home: Path) -> bool:
 
 
 def _is_unit_delegated(unit: EnclosingSystemdUnit) -> bool:
-    command = [
-        "systemctl",
-        "--user" if unit.is_user_unit else "--system",
-        "show",
-        "--property=Delegate",
-        "--",
-        unit.name,
-    ]
+    manager = "--user" if unit.is_user_unit else "--system"
+    command = ["systemctl", manager, "show", "--property=Delegate", "--", unit.name]
     try:
         answer = subprocess.run(
             command, stdin=subprocess.DEVNULL, capture_output=True, timeout=SYSTEMCTL_TIMEOUT_S, check=False
@@ -183,13 +158,7 @@ def _is_unit_delegated(unit: EnclosingSystemdUnit) -> bool:
 def find_unenforceable_limits(
     spec: ClusterSpec, rights: LauncherCgroupPermissions, *, is_running: bool
 ) -> Iterator[UnenforcedLimit]:
-    """Yield the configured CPU and memory limits that a launcher with these rights cannot enforce.
-
-    Args:
-        spec: of its cluster.
-        rights: of the launcher; if none runs, of this process in its place.
-        is_running: a launcher runs.
-    """
+    """`rights` are those of the launcher if one `is_running`, and else those of this process in its place."""
     for agent, controller in limit_rights.list_configured_limits(spec):
         if (found := limit_rights.find_why_limit_cannot_be_enforced(rights, controller)) is not None:
             is_certain = is_running or limit_rights.find_machine_cgroup_problem(rights, controller) is not None
@@ -201,10 +170,8 @@ def find_unapplied_limits(
 ) -> Iterator[UnenforcedLimit]:
     """Yield the limits that new members would get, but that running members were started without."""
     groups = MemberCgroups(agents_directory)
-    members = {
-        each.pid: parse_agent_and_member(tag)
-        for each, tag in environment_tags.find_tagged_members(f"{agents_directory}/").items()
-    }
+    tags = membership.find_tagged(f"{agents_directory}/")
+    members = {each.pid: parse_agent_and_member(tag) for each, tag in tags.items()}
     for agent, controller in limit_rights.list_configured_limits(spec):
         own = {pid: name for pid, (of, name) in members.items() if of == agent.agent_type}
         without = sorted(

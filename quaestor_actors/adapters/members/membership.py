@@ -1,4 +1,7 @@
-"""Tells which processes a member has. Stops, usage, recycling, notifications and the search for orphans all ask here.
+"""Tells which processes a member has, by the tags that it gives them.
+
+Stops, usage, recycling, notifications and the search for orphans ask here, and so does a supervisor that has lost its
+state file.
 
 A process belongs to the member whose rlimit tag it has inherited, in whatever group or session. One that has lost the
 tag, as after `su`, belongs where its parent or the leader of its session does, or else where its environment tag says.
@@ -10,28 +13,38 @@ Any user can copy a tag. That only gets the copy stopped with the member. For an
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Iterable
-from contextlib import suppress
+import re
+import resource
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from pathlib import Path
 
 from quaestor_actors.adapters.machine import proc_stat
-from quaestor_actors.adapters.members.environment_tags import NO_MEMBER_TAG, read_environment_tag, read_rlimit_tag
 from quaestor_actors.core.member.process_tags import (
     MemberProcess,
+    TaggedProcess,
     compute_rlimit_tag,
     encodes_pid,
     is_rlimit_tag,
+    select_member_processes,
     strip_pid,
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util.process_stat import ProcessStat, read_stat
 
+MEMBER_TAG_VARIABLE = "QUAESTOR_MEMBER"
+"""Holds the environment tag, which names the agent's state file, the member, its incarnation and its port."""
+_RLIMIT_LOCKS = 10
+"""Holds the rlimit tag. It has had no effect since Linux 2.4.25 (getrlimit(2)), so no program changes it."""
+NO_MEMBER_TAG = 0
+"""The rlimit tag of a process that certainly belongs to no member."""
+_NO_RLIMIT_TAG = -1
+"""The rlimit tag of a process that has no such limit, or whose limits cannot be read."""
+_RLIMIT_TAG_PATTERN = re.compile(rb"^Max file locks +([0-9]+) ", re.MULTILINE)
 _SHARED_SERVICE_MODULES = frozenset(
     {b"quaestor_actors.peers", b"quaestor_actors.adapters.warden", b"quaestor_actors.adapters.members.notify_standby"}
 )
-"""The programs that a member may start for the whole machine, and that must outlive it.
-
-They inherit its rlimit tag, so they are recognised by their command.
-"""
+"""They must outlive the member that starts them. They inherit its rlimit tag, so their command tells them apart."""
 
 
 def find_processes(mains: Collection[int]) -> dict[int, list[int]]:
@@ -137,3 +150,124 @@ def _find_pipe(pid: int, descriptor: int) -> int:
     except OSError:
         return 0
     return int(inode[:-1]) if kind == "pipe" else 0
+
+
+# The rlimit tag
+
+
+def tag_next_child(tag: str, main_pid: int | None) -> AbstractContextManager[None]:
+    """Set a member's rlimit tag on this process during the block, so that the member inherits it.
+
+    Tagging the member after its start could be too late: it may start children at once, and this process may be killed
+    before it learns the member's pid. The tag depends on that pid, so it is computed for the next free pid, which the
+    member most likely gets. A process that belongs to a running member gets that member's `main_pid` instead.
+    """
+    # The last field is the latest pid, see proc_loadavg(5).
+    expected = main_pid or int(proc_stat.read_small_file("/proc/loadavg").split()[-1]) + 1
+    return pass_on_rlimit_tag(compute_rlimit_tag(expected, tag))
+
+
+@contextmanager
+def pass_on_rlimit_tag(rlimit_tag: int) -> Iterator[None]:
+    own = resource.getrlimit(_RLIMIT_LOCKS)
+    # A hard limit may forbid it. Then the oldest process with the environment tag counts as the member.
+    with suppress(ValueError):
+        resource.setrlimit(_RLIMIT_LOCKS, (rlimit_tag, own[1]))
+    try:
+        yield
+    finally:
+        resource.setrlimit(_RLIMIT_LOCKS, own)
+
+
+def set_rlimit_tag(pid: int, tag: str) -> None:
+    """Correct the guess of `tag_next_child`, now that the pid is known."""
+    # It may have ended, or run as another user. Then its environment tag cannot be read either.
+    with suppress(PermissionError, ProcessLookupError, ValueError):
+        _, highest = resource.prlimit(pid, _RLIMIT_LOCKS)
+        resource.prlimit(pid, _RLIMIT_LOCKS, (compute_rlimit_tag(pid, tag), highest))
+
+
+def read_rlimit_tag(pid: int) -> int:
+    try:
+        limit = resource.prlimit(pid, _RLIMIT_LOCKS)[0]
+    except ProcessLookupError:
+        return _NO_RLIMIT_TAG
+    except PermissionError:
+        # It has another group, as ssh-agent does, or this is root in a container.
+        return _read_rlimit_tag_from_file(pid)
+    return _NO_RLIMIT_TAG if limit == resource.RLIM_INFINITY else limit
+
+
+def _read_rlimit_tag_from_file(pid: int) -> int:
+    """Return the rlimit tag of a process that this user may end. Those of other processes do not matter."""
+    try:
+        os.kill(pid, 0)
+        found = _RLIMIT_TAG_PATTERN.search(proc_stat.read_whole_file(f"/proc/{pid}/limits"))
+    except (FileNotFoundError, PermissionError, ProcessLookupError):
+        return _NO_RLIMIT_TAG
+    return int(found[1]) if found else _NO_RLIMIT_TAG
+
+
+# The environment tag
+
+
+def find_tagged(prefix: str) -> dict[ProcessId, str]:
+    """Return the live members whose tag begins with a prefix, each with the tag's rest.
+
+    What they have started is left out, even if it leads a session of its own or has outlived them.
+    """
+    leaders = (read_session_leader(pid, tag) for pid, tag in _iter_tagged_pids(prefix))
+    found = select_member_processes(each for each in leaders if each is not None)
+    return {each.process: each.environment_tag.removeprefix(prefix) for each in found}
+
+
+def find_tagged_processes(prefix: str) -> dict[ProcessId, str]:
+    """Like `find_tagged`, but with the processes that members have started."""
+    found = {}
+    for pid, tag in _iter_tagged_pids(prefix):
+        if (ticks := proc_stat.read_start_ticks(pid)) is not None:
+            found[ProcessId(pid=pid, start_ticks=ticks)] = tag.removeprefix(prefix)
+    return found
+
+
+def is_tagged(process: ProcessId, prefix: str) -> bool:
+    """Return whether a process leads a session, and its tag begins with a prefix. It may have inherited the tag."""
+    try:
+        return read_environment_tag(process.pid, prefix) is not None and os.getsid(process.pid) == process.pid
+    except ProcessLookupError:
+        return False
+
+
+def _iter_tagged_pids(prefix: str) -> Iterator[tuple[int, str]]:
+    for pid in proc_stat.list_pids():
+        if (tag := read_environment_tag(pid, prefix)) is not None:
+            yield pid, tag
+
+
+def read_environment_tag(pid: int, prefix: str) -> str | None:
+    """Return the tag in a process's initial environment if it begins with the prefix.
+
+    This must be fast: hundreds of supervisors check every process of the machine when they start.
+    """
+    try:
+        variables = b"\0" + proc_stat.read_whole_file(f"/proc/{pid}/environ")
+    except (FileNotFoundError, PermissionError, ProcessLookupError):
+        return None
+    _, found, rest = variables.partition(os.fsencode(f"\0{MEMBER_TAG_VARIABLE}={prefix}"))
+    return prefix + os.fsdecode(rest.partition(b"\0")[0]) if found else None
+
+
+def read_session_leader(pid: int, tag: str) -> TaggedProcess | None:
+    """Return None unless the process lives and leads a session. It is then a member, or was started by one."""
+    try:
+        if os.getsid(pid) != pid or (ticks := proc_stat.read_start_ticks(pid)) is None:
+            return None
+        command = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+    except (FileNotFoundError, PermissionError, ProcessLookupError):
+        return None
+    return TaggedProcess(
+        process=ProcessId(pid=pid, start_ticks=ticks),
+        environment_tag=tag,
+        rlimit_tag=read_rlimit_tag(pid),
+        command=tuple(command),
+    )

@@ -1,4 +1,7 @@
-"""The standby: a small process that keeps the members' notify sockets open while they have no supervisor.
+"""The members' sockets for sd_notify(3), and the standby: a small process that keeps them open between supervisors.
+
+Each process has one socket. Its address is abstract, so members of any user can reach it, and it outlives the runtime
+directory. Every user of the machine can send to such a socket, so the sender of each message is checked.
 
 A program sends `READY=1` only once, and may stay connected for ever. So its socket must outlive the supervisor, and
 someone must read it, or the program would block. The standby belongs to no actor system, and ends with the last member.
@@ -13,18 +16,25 @@ protocol must not change.
 
 from __future__ import annotations
 
-import contextlib
+import errno
+import hashlib
+import os
+import re
 import selectors
 import socket
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
-from quaestor_actors.adapters.machine import watched_process
-from quaestor_actors.adapters.members.notify_socket import read_message
+from quaestor_actors.adapters.machine import proc_stat, watched_process
+from quaestor_actors.adapters.members.membership import is_kin, is_shared_service
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.util.peer_credentials import is_peer_this_user
+from quaestor_actors.util.peer_credentials import CREDENTIALS, is_peer_this_user
 
+_PROGRAM = "quaestor_actors.adapters.members.notify_standby"
+MAX_MESSAGE_BYTES = 4096
+"""The size of the longest message that systemd takes."""
 MAX_REQUEST_BYTES = 256
 READY_PACKET = b"ready"
 MAIN_PACKET_PREFIX = b"main "
@@ -33,9 +43,147 @@ _KEPT_NAMES = frozenset(
 )
 
 
-class _HeldSocket:
-    """The standby's copy of the socket of one process."""
+# The socket
 
+
+def build_socket_name(tag: str) -> str:
+    """Return the name of the abstract socket that belongs to a tag, without the leading NUL or `@`."""
+    return f"quaestor/notify/{hashlib.sha256(os.fsencode(tag)).hexdigest()[:32]}"
+
+
+def bind_socket(name: str) -> socket.socket:
+    """Raise `OSError` if another process has it."""
+    bound = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+    try:
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
+        bound.bind(f"\0{name}")
+    except OSError:
+        bound.close()
+        raise
+    return bound
+
+
+def read_message(bound: socket.socket, main_pid: int, *, is_main_only: bool, should_remove: bool) -> str | None:
+    """Return the oldest message, "" if it is not the member's, or None if there is none.
+
+    There is room for the credentials alone, so the kernel closes any descriptors that come with a message. That is the
+    answer for which `systemd-notify` waits.
+    """
+    flags = socket.MSG_DONTWAIT | (0 if should_remove else socket.MSG_PEEK)
+    try:
+        data, controls, _, _ = bound.recvmsg(MAX_MESSAGE_BYTES, socket.CMSG_LEN(CREDENTIALS.size), flags)
+    except BlockingIOError:
+        return None
+    senders = (CREDENTIALS.unpack(content) for _, kind, content in controls if kind == socket.SCM_CREDENTIALS)
+    may_speak = _is_main_or_standby if is_main_only else _may_speak_for_member
+    is_trusted = any(may_speak(pid, uid, main_pid) for pid, uid, _ in senders)
+    # C code that sends `sizeof(text)` bytes ends with a NUL.
+    return data.removesuffix(b"\0").decode(errors="replace") if is_trusted else ""
+
+
+def _is_main_or_standby(pid: int, uid: int, main_pid: int) -> bool:
+    return pid == main_pid or (uid == os.geteuid() and is_shared_service(pid))
+
+
+def _may_speak_for_member(pid: int, uid: int, main_pid: int) -> bool:
+    """Return whether a sender is root, the cluster's user, the member's user, or one of the member's processes.
+
+    A sender with another user must still run when its message is read, because nothing is known of it afterwards.
+    """
+    if uid in {0, os.geteuid()}:
+        return True
+    try:
+        uids = re.search(rb"^Uid:(.*)", proc_stat.read_whole_file(f"/proc/{main_pid}/status"), re.MULTILINE)
+        return (uids is not None and b"%d" % uid in uids[1].split()) or is_kin(pid, main_pid)
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
+        return False
+
+
+# The supervisor's side
+
+
+def connect(
+    directory: str, process: ProcessId, name: str, bound: socket.socket | None, on_started: Callable[[int], None]
+) -> socket.socket:
+    """Tell the standby that this process reads a member's socket for as long as the returned connection lasts.
+
+    Each `directory` of state files has one standby. If none runs, it is started as a child, and `on_started` gets its
+    pid. Without `bound`, this asks for the socket, and `receive_socket` takes the answer.
+
+    Raises:
+        OSError: the standby cannot be started or reached.
+    """
+    address = f"\0{build_socket_name(directory)}"
+    connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_NONBLOCK)
+    try:
+        if connection.connect_ex(address) == errno.ECONNREFUSED:
+            on_started(_start_standby(address, connection))
+        _require_own_user(connection)
+        request = f"{process.pid} {process.start_ticks} {name}".encode()
+        socket.send_fds(connection, [request], [] if bound is None else [bound.fileno()])
+    except OSError:
+        connection.close()
+        raise
+    return connection
+
+
+def _require_own_user(connection: socket.socket) -> None:
+    connection.getpeername()
+    if not is_peer_this_user(connection):
+        raise PermissionError(errno.EPERM, "another user has its socket")
+
+
+def _start_standby(address: str, first_connection: socket.socket) -> int:
+    """Start the standby with a socket that listens already, so that nobody waits for its start."""
+    # A supervisor has loaded these already, and the standby stays small without them.
+    import subprocess  # noqa: PLC0415
+
+    from quaestor_actors.adapters.members.launching import drop_uninherited  # noqa: PLC0415
+    from quaestor_actors.util import running_code  # noqa: PLC0415
+
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
+        listener.bind(address)
+        listener.listen(socket.SOMAXCONN)
+        first_connection.connect(address)
+        child = subprocess.Popen(
+            [*running_code.build_module_command(_PROGRAM), str(listener.fileno())],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            env=drop_uninherited(os.environ),
+            pass_fds=[listener.fileno()],
+            start_new_session=True,
+        )
+    # The caller reaps it through its pidfd, not through `child`.
+    child.returncode = 0
+    return child.pid
+
+
+def update(connection: socket.socket, *, is_ready: bool, only_speaker: int | None) -> None:
+    """Tell the standby what it must know of a process. If the standby has ended, the connection reports that next."""
+    with suppress(BrokenPipeError, ConnectionResetError):
+        if is_ready:
+            connection.send(READY_PACKET)
+        if only_speaker is not None:
+            connection.send(b"%s%d" % (MAIN_PACKET_PREFIX, only_speaker))
+
+
+def receive_socket(connection: socket.socket) -> tuple[socket.socket | None, bool]:
+    """Return the socket that the standby has sent, or None if it has hung up, and whether the process was ready."""
+    try:
+        answer, descriptors, _, _ = socket.recv_fds(connection, MAX_REQUEST_BYTES, 1)
+    except ConnectionResetError:
+        return None, False
+    if not descriptors:
+        return None, False
+    received = socket.socket(fileno=descriptors[0])
+    received.set_inheritable(False)
+    return received, answer == READY_PACKET
+
+
+# The standby's side
+
+
+class _HeldSocket:
     def __init__(self, bound: socket.socket, watched: watched_process.WatchedProcess) -> None:
         self.bound = bound
         self.watched = watched
@@ -61,18 +209,16 @@ class _HeldSocket:
             pass
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender:
             for name, line in list(self.missed_lines.items()):
-                with contextlib.suppress(BlockingIOError):
+                with suppress(BlockingIOError):
                     sender.sendto(line.encode(), self.bound.getsockname())
                     del self.missed_lines[name]
 
 
 class _Standby:
-    """Holds the sockets, and reads those that have no supervisor."""
-
     def __init__(self, listener: socket.socket) -> None:
         self._listener = listener
         self._selector = selectors.DefaultSelector()
-        self._sockets_by_name: dict[str, _HeldSocket] = {}
+        self._sockets: dict[str, _HeldSocket] = {}
 
     def run(self) -> None:
         """Serve until there is neither a socket nor a connection."""
@@ -96,7 +242,7 @@ class _Standby:
         self._selector.unregister(connection)
         request, descriptors, _, _ = socket.recv_fds(connection, MAX_REQUEST_BYTES, 1)
         offered = socket.socket(fileno=descriptors[0]) if descriptors else None
-        held = self._find_or_hold_socket(request.decode(), offered) if request else None
+        held = self._find_or_hold(request.decode(), offered) if request else None
         if held is None:
             connection.close()
             return
@@ -106,18 +252,18 @@ class _Standby:
         held.put_missed_lines_back()
         if offered is None:
             # If that supervisor has died, too, its connection reports it next.
-            with contextlib.suppress(BrokenPipeError, ConnectionResetError):
+            with suppress(BrokenPipeError, ConnectionResetError):
                 socket.send_fds(connection, [READY_PACKET if held.is_ready else b"starting"], [held.bound.fileno()])
 
-    def _find_or_hold_socket(self, request: str, offered: socket.socket | None) -> _HeldSocket | None:
+    def _find_or_hold(self, request: str, offered: socket.socket | None) -> _HeldSocket | None:
         pid, ticks, name = request.split(" ", 2)
         if offered is None:
-            return self._sockets_by_name.get(name)
+            return self._sockets.get(name)
         process = ProcessId(pid=int(pid), start_ticks=int(ticks))
-        if name in self._sockets_by_name or (watched := watched_process.open_pidfd(process)) is None:
+        if name in self._sockets or (watched := watched_process.open_pidfd(process)) is None:
             offered.close()
-            return self._sockets_by_name.get(name)
-        held = self._sockets_by_name[name] = _HeldSocket(offered, watched)
+            return self._sockets.get(name)
+        held = self._sockets[name] = _HeldSocket(offered, watched)
         self._watch(watched.pidfd, partial(self._release, name))
         self._watch(held.bound, held.read)
         return held
@@ -130,7 +276,7 @@ class _Standby:
             held.supervisor = None
 
     def _read_from_supervisor(self, held: _HeldSocket, connection: socket.socket) -> None:
-        with contextlib.suppress(ConnectionResetError):
+        with suppress(ConnectionResetError):
             if packet := connection.recv(MAX_REQUEST_BYTES):
                 held.is_ready |= packet == READY_PACKET
                 if packet.startswith(MAIN_PACKET_PREFIX):
@@ -140,7 +286,7 @@ class _Standby:
         self._watch(held.bound, held.read)
 
     def _release(self, name: str) -> None:
-        held = self._sockets_by_name.pop(name)
+        held = self._sockets.pop(name)
         self._unwatch_reader(held)
         self._selector.unregister(held.watched.pidfd)
         watched_process.close_pidfd(held.watched)

@@ -14,7 +14,7 @@ from quaestor_actors.adapters.machine import private_terminal
 from quaestor_actors.adapters.machine.inheritance import apply_inherited_rlimits
 from quaestor_actors.adapters.machine.systemd import NOTIFY_VARIABLES
 from quaestor_actors.adapters.members import launching
-from quaestor_actors.adapters.members.environment_tags import MEMBER_TAG_VARIABLE
+from quaestor_actors.adapters.members.membership import MEMBER_TAG_VARIABLE
 from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.environment import FENCING_TOKEN_VARIABLE
 from quaestor_actors.errors import SpawnError
@@ -42,29 +42,23 @@ def exec_command(
 ) -> NoReturn:
     """Run a command with a member's user, directory, umask, limits and variables, and end as it ends.
 
-    If it cannot be started, print why, and exit with 126 or 127, as shells do.
-
-    Args:
-        spec: the member's settings.
-        words: the program, which is searched in the member's PATH, and its arguments.
-        port: stands for `{Port}`.
-        environment: the variables that the member inherits.
-        rlimits: the limits that it inherits.
+    The program is searched in the member's PATH. If it cannot be started, print why, and exit with 126 or 127, as
+    shells do. `environment` and `rlimits` are what the member inherits, and `port` stands for `{Port}`.
     """
     command = [spec.fill_placeholders(word, port=port) for word in words]
     inherited = {name: value for name, value in environment.items() if name not in _TERMINAL_VARIABLES}
     inherited |= {name: value for name, value in os.environ.items() if name in _TERMINAL_VARIABLES}
     try:
         # The agent's own program need not exist.
-        spec = replace(launching.pin_paths_to_original_link_targets(spec), executable=None)
+        spec = replace(launching.pin_links(spec), executable=None)
         launching.require_responsive_paths(spec)
         account = launching.look_up_account(spec)
-        built = launching.build_environment(spec, account, environment_tag="", port=port, environment=inherited)
+        built = launching.build_environment(spec, account, tag="", port=port, environment=inherited)
         variables = {name: value for name, value in built.items() if name not in _MEMBER_VARIABLES}
         start = partial(_exec_program, spec, account, command, variables, rlimits)
         if account is not None and not account.is_current_user:
             # Root's shell may have left descriptors open, also for its terminal.
-            launching.make_fds_non_inheritable()
+            launching.hide_descriptors()
             if (terminal := private_terminal.open_terminal()) is not None:
                 private_terminal.run_on_private_terminal(terminal, start, owner=account.uid)
     except (SpawnError, UnresponsiveError) as error:
@@ -76,7 +70,7 @@ def exec_command(
 
 def _exec_program(
     spec: LaunchSpec,
-    account: launching.UserAccount | None,
+    account: launching.Account | None,
     command: list[str],
     variables: Mapping[str, str],
     rlimits: Sequence[tuple[int, int, int]],
@@ -88,7 +82,7 @@ def _exec_program(
             os.umask(spec.umask)
         own = {launching.get_rlimit_constant(name) for name, _ in spec.rlimits}
         apply_inherited_rlimits(each for each in rlimits if each[0] not in own)
-        launching.apply_limits_and_switch_user(spec, account)
+        launching.confine(spec, account)
     except (OSError, ValueError):
         _fail(command, launching.explain_preexec_error(spec))
     # Python ignores these for itself.

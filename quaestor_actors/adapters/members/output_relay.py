@@ -21,8 +21,8 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine import proc_stat, spawning
 from quaestor_actors.adapters.members import processes
-from quaestor_actors.adapters.members.environment_tags import NO_MEMBER_TAG, pass_on_rlimit_tag, read_rlimit_tag
-from quaestor_actors.adapters.members.launching import PIPE_DIRECTORY, prepare_process_for_spawning
+from quaestor_actors.adapters.members.launching import PIPE_DIRECTORY, prepare_spawning
+from quaestor_actors.adapters.members.membership import NO_MEMBER_TAG, pass_on_rlimit_tag, read_rlimit_tag
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.output.output_file import open_output
 from quaestor_actors.core.process_id import ProcessId
@@ -62,16 +62,12 @@ class OutputRelay:
         """The path by which this process opens the pipe."""
 
     def start_reader(self) -> WatchedProcess:
-        """Start the reader, which appends to the file that is at the log's path now.
-
-        Raises:
-            OSError: the log cannot be opened, or the reader cannot be started.
-        """
+        """It appends to the file that is at the log's path now. A failure raises `OSError`."""
         with ExitStack() as stack:
             stack.callback(os.close, log := open_output(self._log))
             stack.enter_context(pass_on_rlimit_tag(NO_MEMBER_TAG))
             command = [_find_program("sh"), "-c", _SCRIPT, _find_program("cat")]
-            signals = prepare_process_for_spawning()
+            signals = prepare_spawning()
             source = str(self.path)
             pid = spawning.spawn_holding_gil(command, _VARIABLES, source=source, output=log, default_signals=signals)
         self.reader = processes.watch_child(pid)

@@ -2,6 +2,8 @@
 
 A process is identified by its pid and start time, so a reused pid is never mistaken for it. The end of a process makes
 its pidfd readable; nothing is polled.
+
+This module is the real `actors.environment.ProcessOperations`, and documents that contract.
 """
 
 from __future__ import annotations
@@ -13,15 +15,13 @@ import resource
 import select
 import signal
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.adapters.machine import proc_stat, watched_process
-from quaestor_actors.adapters.machine.tcp_sockets import list_listening_sockets
-from quaestor_actors.adapters.members import environment_tags, membership, unix_sockets
+from quaestor_actors.adapters.members import membership, sockets
 from quaestor_actors.adapters.members.launching import start_process
-from quaestor_actors.adapters.members.open_sockets import find_open_sockets
 from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.member.process_tags import encodes_pid
 from quaestor_actors.core.process_id import ProcessId
@@ -32,21 +32,20 @@ from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.process_stat import TICKS_PER_S, read_stat
 from quaestor_actors.util.signal_names import format_signal_name
 
-MEMBER_TAG_VARIABLE = environment_tags.MEMBER_TAG_VARIABLE
-find_tagged_processes = environment_tags.find_tagged_processes
+# The parts of the contract that other modules implement
 is_kin = membership.is_kin
 list_member_processes = membership.list_member_processes
 list_orphans = membership.list_orphans
-find_tagged = environment_tags.find_tagged_members
-is_tagged = environment_tags.is_tagged_session_leader
-find_socket_files = unix_sockets.find_socket_files
+find_tagged = membership.find_tagged
+is_tagged = membership.is_tagged
+find_socket_files = sockets.find_socket_files
+listens_on = sockets.listens_on
 list_children = proc_stat.list_children
 start_ticks = proc_stat.read_start_ticks
 WatchedProcess = watched_process.WatchedProcess
 forget = watched_process.close_pidfd
 
 UNKNOWN_EXIT_REASON = "ended; exit status unknown, as an earlier supervisor had started it"
-"""The exit reason of a process whose exit status is unknown, because it had another parent."""
 _KILOBYTE = 1024
 _PAGE_BYTES = os.sysconf("SC_PAGESIZE")
 
@@ -56,21 +55,18 @@ class ProcessExit:
     """How a process ended."""
 
     reason: str
-    """The reason of the exit, as text for people."""
+    """For people."""
     normal: bool
-    """Whether the process exited with code 0.
-
-    It is False if the code is unknown because the process is not a child of this one.
-    """
+    """It is known to have exited with code 0. Only a parent learns the code."""
     peak_bytes: int | None = None
     """The peak resident memory of the process or one of its children, or None if it is unknown."""
     cpu_s: float | None = None
     """The CPU time that the kernel has counted against the process's limit, if a signal has ended it."""
     code: int | None = None
-    """The exit code of the process, or None if it is unknown.
+    """None if it is unknown. After a signal, it is 128 plus the signal's number, as in a shell."""
 
-    If a signal has ended the process, it is 128 plus the number of the signal, as in a shell.
-    """
+
+# Starting and watching
 
 
 def spawn(
@@ -92,9 +88,9 @@ def spawn(
     Raises:
         SpawnError: the process could not be started; nothing is left behind.
     """
-    pid = start_process(spec, environment_tag=member, port=port, environment=environment, log_path=log_path)
+    pid = start_process(spec, tag=member, port=port, environment=environment, log_path=log_path)
     if spec.main_pid is None:
-        environment_tags.set_rlimit_tag(pid, member)
+        membership.set_rlimit_tag(pid, member)
     return watch_child(pid)
 
 
@@ -104,7 +100,7 @@ def watch(process: ProcessId) -> WatchedProcess | None:
     if watched is None or (stat := read_stat(process.pid)) is None or stat.group == process.pid:
         return watched
     # After `MAINPID`, the main process may be in the group of the first one. Any other group may be the cluster's own.
-    is_members_group = encodes_pid(environment_tags.read_rlimit_tag(process.pid), stat.group)
+    is_members_group = encodes_pid(membership.read_rlimit_tag(process.pid), stat.group)
     return replace(watched, other_group=stat.group) if is_members_group else watched
 
 
@@ -132,14 +128,11 @@ def wait(watched: WatchedProcess, *, timeout_s: float) -> bool:
     return bool(poll.poll(timeout_s * 1000))
 
 
+# Ending
+
+
 def kill(watched: WatchedProcess, number: int = signal.SIGKILL) -> None:
-    """Send a signal to one process, but not to its process group.
-
-    Nothing happens if the process has already ended.
-
-    Raises:
-        PermissionError: it belongs to another user.
-    """
+    """Signal one process, unless it has ended, but not its group. That of another user raises `PermissionError`."""
     with contextlib.suppress(ProcessLookupError):
         system_calls.pidfd_send_signal(watched.pidfd, number)
 
@@ -188,17 +181,11 @@ def reap(watched: WatchedProcess, *, ends_group: bool = True) -> ProcessExit:
         forget(watched)
     if pid == 0:
         return ProcessExit(reason="ended", normal=False)
-    if (code := os.waitstatus_to_exitcode(status)) >= 0:
-        return ProcessExit(
-            reason=f"exited with code {code}", normal=code == 0, peak_bytes=_compute_peak_bytes(usage), code=code
-        )
-    return ProcessExit(
-        reason=f"killed by {format_signal_name(-code)}",
-        normal=False,
-        peak_bytes=_compute_peak_bytes(usage),
-        cpu_s=cpu_s,
-        code=128 - code,
-    )
+    code, peak_bytes = os.waitstatus_to_exitcode(status), _compute_peak_bytes(usage)
+    if code >= 0:
+        return ProcessExit(reason=f"exited with code {code}", normal=code == 0, peak_bytes=peak_bytes, code=code)
+    reason = f"killed by {format_signal_name(-code)}"
+    return ProcessExit(reason=reason, normal=False, peak_bytes=peak_bytes, cpu_s=cpu_s, code=128 - code)
 
 
 def _read_counted_cpu_s(pid: int) -> float | None:
@@ -213,6 +200,18 @@ def _read_counted_cpu_s(pid: int) -> float | None:
         return None
 
 
+def _compute_peak_bytes(usage: resource.struct_rusage) -> int | None:
+    """Return the peak memory of a child process, or None if it is not above this process's own peak.
+
+    The kernel also counts the memory that the child shared with this process before it became another program.
+    """
+    own = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    return usage.ru_maxrss * _KILOBYTE if usage.ru_maxrss > own else None
+
+
+# Inspecting
+
+
 def has_process_group(pid: int) -> bool:
     """Return whether any process is left in the group that a process has led."""
     try:
@@ -225,20 +224,8 @@ def has_process_group(pid: int) -> bool:
     return True
 
 
-def _compute_peak_bytes(usage: resource.struct_rusage) -> int | None:
-    """Return the peak memory of a child process, or None if it is not above this process's own peak.
-
-    The kernel also counts the memory that the child shared with this process before it became another program.
-    """
-    own = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-    return usage.ru_maxrss * _KILOBYTE if usage.ru_maxrss > own else None
-
-
 def rss_bytes(pid: int) -> int | None:
-    """Return the resident memory of a process in bytes, or None for a zombie or a missing process.
-
-    The kernel counts it only roughly.
-    """
+    """Return the resident memory, which the kernel counts only roughly. A zombie or a missing process has None."""
     try:
         resident = int(proc_stat.read_small_file(f"/proc/{pid}/statm").split()[1])
     except (FileNotFoundError, ProcessLookupError):
@@ -251,19 +238,8 @@ def is_stopped(pid: int) -> bool:
     return (stat := read_stat(pid)) is not None and stat.state == "T"
 
 
-def listens_on(process: ProcessId, port: int) -> bool:
-    """Return whether a process, or one that it has started, listens on a port.
-
-    The result is False if this user cannot see that.
-    """
-    try:
-        return bool(find_open_sockets(process, {each.inode for each in list_listening_sockets(port)}))
-    except OSError:
-        return False
-
-
 def read_activity(process: ProcessId) -> ProcessActivity | None:
-    """Return a process's CPU time and whether it is running or blocked, or None if it has ended."""
+    """Return None if the process has ended."""
     if (stat := read_stat(process.pid)) is None or stat.start_ticks != process.start_ticks:
         return None
     return ProcessActivity(
@@ -277,3 +253,21 @@ def read_activity(process: ProcessId) -> ProcessActivity | None:
 def measure_own_busy_s() -> float:
     """Return the seconds this process has run or waited for a CPU, as `ProcessActivity` counts them."""
     return time.process_time() + proc_stat.read_time_waiting_for_cpu_s("/proc/self")
+
+
+def measure_longest_cpu_wait_s(main_pid: int) -> float:
+    """Return the longest time that any thread of a member has waited for a CPU, or 0 if /proc has no `schedstat`.
+
+    On a busy machine that is most of the time that a start takes. All its processes count, because the member may be a
+    shell that waits for the program.
+    """
+    return max(map(proc_stat.read_time_waiting_for_cpu_s, _iter_threads(main_pid)), default=0.0)
+
+
+def _iter_threads(main_pid: int) -> Iterator[str]:
+    for pid in membership.find_processes([main_pid]).get(main_pid, ()):
+        try:
+            yield from (f"/proc/{pid}/task/{thread}" for thread in os.listdir(f"/proc/{pid}/task"))  # noqa: PTH208 - three times as fast
+        except (FileNotFoundError, ProcessLookupError):
+            # It has just ended.
+            continue

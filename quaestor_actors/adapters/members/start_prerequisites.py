@@ -11,11 +11,7 @@ import contextlib
 import stat
 from dataclasses import replace
 
-from quaestor_actors.adapters.members.launching import (
-    look_up_account,
-    pin_paths_to_original_link_targets,
-    require_responsive_paths,
-)
+from quaestor_actors.adapters.members.launching import look_up_account, pin_links, require_responsive_paths
 from quaestor_actors.core.agent.launch import LaunchSpec, build_launch_spec
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.errors import SpawnError
@@ -25,29 +21,26 @@ from quaestor_actors.util.interpreter import describe_missing_interpreter
 
 
 def locate_executable(spec: AgentSpec) -> AgentSpec:
-    """Search again for an agent's program, and return the agent's spec with the path that was found.
-
-    This is for a program that was still missing when the configuration was read.
-    """
-    found = next((place for place in spec.places if _is_program_usable(place)), spec.executable)
+    """Search again for a program that was missing when the configuration was read."""
+    found = next((place for place in spec.places if _is_usable(place)), spec.executable)
     return spec if found == spec.executable else replace(spec, executable=found)
 
 
-def _is_program_usable(program: str) -> bool:
+def _is_usable(program: str) -> bool:
     with contextlib.suppress(UnresponsiveError):
         return not _find_program_error(program)
     return False
 
 
 def describe_missing_prerequisite(spec: AgentSpec) -> str:
-    """Describe what is missing for now to start an agent's members, or return an empty string."""
+    """Return "" if nothing is missing."""
     if not spec.members or spec.executable is None:
         return ""
     try:
         if spec.missing_env_file is not None:
             paths.require_responsive_file_system(spec.missing_env_file)
             return f"there is no envFile {spec.missing_env_file}"
-        launch = pin_paths_to_original_link_targets(build_launch_spec(spec, next(iter(spec.members.values()))))
+        launch = pin_links(build_launch_spec(spec, next(iter(spec.members.values()))))
         require_responsive_paths(launch)
         return (
             _find_program_error(launch.executable or "")

@@ -12,7 +12,7 @@ from itertools import filterfalse
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
-from quaestor_actors.adapters.members.environment_tags import find_tagged_members
+from quaestor_actors.adapters.members.membership import find_tagged
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.member.state import to_member_id
 from quaestor_actors.core.process_id import ProcessId
@@ -23,12 +23,9 @@ def find_members_below(
 ) -> dict[ProcessId, str]:
     """Return the live members whose state files are below a directory, each with the rest of its environment tag.
 
-    Args:
-        directory: the directory with which their tags begin.
-        state_files: the pattern of the state files in it.
-        skip: tells which state files need not be read.
+    `state_files` is their pattern, and `skip` tells which of them need not be read.
     """
-    found = find_tagged_members(f"{directory}/")
+    found = find_tagged(f"{directory}/")
     for file in filterfalse(skip, _list_own_files(directory, state_files)):
         for member in AgentStateFile(file).load().all_processes:
             process = None if member.foreign else member.process

@@ -9,20 +9,18 @@ from quaestor_actors.adapters.members.membership import find_processes
 from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.process_stat import TICKS_PER_S, ProcessStat, read_stat
 
-MIN_MEASUREMENT_PERIOD_S = 0.3
-"""The shortest period to measure. Below it, the kernel's ticks of 10 ms make CPU time too coarse."""
+MIN_PERIOD_S = 0.3
+"""Below it, the kernel's ticks of 10 ms make CPU time too coarse."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Usage:
-    """What the processes of one member use together."""
-
     memory_bytes: int
     """The resident memory. What processes share counts for each of them."""
     cpu_s: float = 0.0
-    """The CPU time, also of processes that have ended. It never decreases."""
+    """Also of processes that have ended. It never decreases."""
     cpu_percent: float | None = None
-    """The CPU use since the last measurement in percent of one CPU, or None at the first measurement."""
+    """Of one CPU, since the last measurement. None at the first."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,10 +31,9 @@ class _Sample:
 
 
 class UsageMeter:
-    """Measures members, and compares each measurement with the one before."""
+    """Compares each measurement with the one before. `clock` returns the seconds since the boot."""
 
     def __init__(self, *, clock: Callable[[], float] = read_boot_clock) -> None:
-        """Begin without a measurement. `clock` returns the seconds since the boot."""
         self._clock = clock
         self._measured_at: float | None = None
         self._samples: dict[int, _Sample] = {}
@@ -45,7 +42,7 @@ class UsageMeter:
         """Return the usage of the members with these main processes, without those that have ended."""
         now = self._clock()
         period_s = None if self._measured_at is None else now - self._measured_at
-        is_early = period_s is not None and period_s < MIN_MEASUREMENT_PERIOD_S
+        is_early = period_s is not None and period_s < MIN_PERIOD_S
         samples = {
             pid: self._take_sample(self._samples.get(pid), stats, now, None if is_early else period_s)
             for pid, found in find_processes(set(pids)).items()

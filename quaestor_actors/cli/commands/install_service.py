@@ -15,7 +15,7 @@ from pathlib import Path
 
 import click
 
-from quaestor_actors.adapters.members.limit_rights import detect_launcher_cgroup_permissions
+from quaestor_actors.adapters.members.limit_rights import detect_rights
 from quaestor_actors.adapters.records.runtime_directory import (
     find_home_directory,
     find_runtime_base_directory,
@@ -130,9 +130,7 @@ def _describe_unenforceable_limits(spec: ClusterSpec) -> Iterator[str]:
     No setting of the unit can make these limits work.
     """
     if wanted := list(list_configured_limits(spec)):
-        rights = detect_launcher_cgroup_permissions(
-            os.getpid(), find_runtime_base_directory(os.environ) / spec.name / "agents"
-        )
+        rights = detect_rights(os.getpid(), find_runtime_base_directory(os.environ) / spec.name / "agents")
         for agent, controller in wanted:
             if (found := find_machine_cgroup_problem(rights, controller)) is not None:
                 yield str(build_limit_warning(agent, controller, found, if_started_here=False))

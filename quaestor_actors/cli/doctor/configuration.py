@@ -14,7 +14,7 @@ from pathlib import Path
 import psutil
 
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
-from quaestor_actors.adapters.members import limit_rights, processes
+from quaestor_actors.adapters.members import limit_rights, membership
 from quaestor_actors.adapters.records import alert_file, runtime_directory
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.cli.doctor.etcd import check_etcd_endpoints
@@ -105,7 +105,7 @@ def _check_resource_limits(spec: ClusterSpec, directory: Path) -> Iterator[Findi
     if not any(agent.has_limits for agent in spec.agents):
         return
     launcher, agents = runtime_directory.find_launcher_pid(directory), directory / "agents"
-    rights = limit_rights.detect_launcher_cgroup_permissions(launcher or os.getpid(), agents)
+    rights = limit_rights.detect_rights(launcher or os.getpid(), agents)
     hindered = limit_rights.find_unenforceable_limits(spec, rights, is_running=launcher is not None)
     for each in (*hindered, *limit_rights.find_unapplied_limits(spec, rights, agents)):
         yield Finding(
@@ -125,7 +125,7 @@ def _check_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
         wanted.append((f"the actors of {endpoint.name}", address, port))
     # Servers such as nginx and redis overwrite their environment, and with it the tag.
     ports_by_pid = _find_ports_of_running_members(directory)
-    own = {*ports_by_pid, *(process.pid for process in processes.find_tagged_processes(f"{directory}/"))}
+    own = {*ports_by_pid, *(process.pid for process in membership.find_tagged_processes(f"{directory}/"))}
     if (admin := runtime_directory.find_running_actor_system(directory)) is not None:
         own.add(admin.pid)
     pids_by_port = {port: (pid,) for pid, port in ports_by_pid.items()}

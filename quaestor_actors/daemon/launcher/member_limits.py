@@ -68,7 +68,7 @@ class LauncherCgroupPreparer:
         # Most clusters have no limits.
         from quaestor_actors.adapters.members import limit_rights  # noqa: PLC0415
 
-        rights = limit_rights.detect_launcher_cgroup_permissions(os.getpid(), self._agents_directory)
+        rights = limit_rights.detect_rights(os.getpid(), self._agents_directory)
         yield from map(str, limit_rights.find_unenforceable_limits(spec, rights, is_running=True))
         possible = [
             each for each in list_configured_limits(spec) if find_why_limit_cannot_be_enforced(rights, each[1]) is None
@@ -97,7 +97,7 @@ class LauncherCgroupPreparer:
         self._enabled_controllers.update(controllers)
         groups = MemberCgroups(self._agents_directory)
         if not self._has_prepared_once:
-            groups.remove_empty_cgroups()
+            groups.remove_unused()
         existing = list(groups.iter_cgroups())
         for group, limits in existing:
             # Its member may end at this moment.
@@ -126,7 +126,7 @@ class LauncherCgroupPreparer:
         from quaestor_actors.adapters.members.limit_rights import is_service_main_process  # noqa: PLC0415
 
         groups = MemberCgroups(self._agents_directory)
-        groups.remove_empty_cgroups()
+        groups.remove_unused()
         if not is_service_main_process(os.getpid()):
             return
         try:

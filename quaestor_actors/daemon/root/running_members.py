@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.adapters.members.launching import look_up_account
-from quaestor_actors.adapters.members.unix_sockets import read_settings_text
+from quaestor_actors.adapters.members.sockets import read_settings_text
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.changes.interim import index_agents_by_type_name
 from quaestor_actors.core.changes.planning import RunningMember

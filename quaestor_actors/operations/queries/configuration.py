@@ -315,14 +315,11 @@ def _with_limit_warnings(reading: ConfigurationReadResult, launcher: int | None)
     """
     if not any(agent.has_limits for agent in reading.spec.agents):
         return reading
-    from quaestor_actors.adapters.members.limit_rights import (
-        detect_launcher_cgroup_permissions,
-        find_unenforceable_limits,
-    )
+    from quaestor_actors.adapters.members.limit_rights import detect_rights, find_unenforceable_limits
     from quaestor_actors.adapters.records.runtime_directory import find_runtime_base_directory
 
     # The command is the parent of this process.
-    rights = detect_launcher_cgroup_permissions(
+    rights = detect_rights(
         launcher or os.getppid(), find_runtime_base_directory(os.environ) / reading.spec.name / "agents"
     )
     warnings = map(str, find_unenforceable_limits(reading.spec, rights, is_running=launcher is not None))

@@ -12,7 +12,7 @@ from testbed.cluster import Cluster
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
-from quaestor_actors.adapters.members.environment_tags import find_tagged_processes
+from quaestor_actors.adapters.members.membership import find_tagged_processes
 
 SERVER = """#!/usr/bin/env python3
 import subprocess, time

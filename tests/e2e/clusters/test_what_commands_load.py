@@ -42,7 +42,7 @@ def test__status__loads_neither_grpc_nor_the_machines(shared: Cluster) -> None:
     assert {"quaestor_actors.core.tree.child_actors", "quaestor_actors.core.spec"} & ours == set()
     assert {"quaestor_actors.actors.messages.launcher", "quaestor_actors.cli.terminal.watch_mode"} & ours == set()
     # No cluster has left members, so nobody looks at every process of the machine.
-    assert "quaestor_actors.adapters.members.environment_tags" not in ours
+    assert "quaestor_actors.adapters.members.membership" not in ours
 
 
 def test__status_that_the_launcher_runs__loads_next_to_nothing_itself(shared: Cluster) -> None:

@@ -8,7 +8,7 @@ import sys
 
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.members.cpu_waits import measure_longest_cpu_wait_s
+from quaestor_actors.adapters.members.processes import measure_longest_cpu_wait_s
 
 
 def test__two_processes_share_a_processor__each_has_waited_for_it() -> None:

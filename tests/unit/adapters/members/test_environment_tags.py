@@ -11,8 +11,8 @@ import pytest
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
-from quaestor_actors.adapters.members import processes
-from quaestor_actors.adapters.members.launching import remove_uninheritable_variables
+from quaestor_actors.adapters.members import membership, processes
+from quaestor_actors.adapters.members.launching import drop_uninherited
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.spec import AgentSpec
@@ -69,7 +69,7 @@ def house(tmp_path: Path) -> Iterator[House]:
 def test__child_in_a_session_of_its_own__is_not_the_member(house: House, script: str) -> None:
     watched, child = house.start(script)
     wait_until(lambda: house.found() == [watched.process.pid], what="the member alone")
-    assert child in {each.pid for each in processes.find_tagged_processes(f"{house.folder} ")}
+    assert child in {each.pid for each in membership.find_tagged_processes(f"{house.folder} ")}
 
 
 @pytest.mark.parametrize("script", [AT_ONCE, DAEMON])
@@ -83,7 +83,7 @@ def test__child_that_has_outlived_the_member__is_not_the_member(house: House, sc
 
 
 def test__cluster_that_a_member_has_launched__does_not_inherit_the_mark() -> None:
-    assert remove_uninheritable_variables({processes.MEMBER_TAG_VARIABLE: "m", "TERM": "dumb"}) == {"TERM": "dumb"}
+    assert drop_uninherited({membership.MEMBER_TAG_VARIABLE: "m", "TERM": "dumb"}) == {"TERM": "dumb"}
 
 
 @pytest.mark.parametrize("incarnations", [(1, 2), (1, 1)])

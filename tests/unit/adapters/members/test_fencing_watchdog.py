@@ -15,8 +15,8 @@ from testbed.waiting import wait_until
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.members import fencing_watchdog, processes
-from quaestor_actors.adapters.members.environment_tags import MEMBER_TAG_VARIABLE
-from quaestor_actors.adapters.members.floating_processes import FloatingMemberKiller
+from quaestor_actors.adapters.members.fencing_watchdog import FloatingMemberKiller
+from quaestor_actors.adapters.members.membership import MEMBER_TAG_VARIABLE, find_tagged_processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.adapters.records.term_file import LeaseTermFile, SavedLeaseTerm
@@ -124,10 +124,10 @@ def test__processes_that_a_member_has_started__are_killed_with_it(place: Place) 
     assert leader.stdout is not None
     leader.stdout.readline()
     # For a moment after its start, a process has no environment.
-    wait_until(lambda: len(processes.find_tagged_processes(f"{place.directory}/")) == 2, WAIT_S, "both to be there")
+    wait_until(lambda: len(find_tagged_processes(f"{place.directory}/")) == 2, WAIT_S, "both to be there")
     ended = FloatingMemberKiller(place.directory).kill_members(["Cron"], lambda _: True)
     assert len(ended) == 2
-    wait_until(lambda: not processes.find_tagged_processes(f"{place.directory}/"), WAIT_S, "both to end")
+    wait_until(lambda: not find_tagged_processes(f"{place.directory}/"), WAIT_S, "both to end")
 
 
 def test__end_of_the_term__kills_all_floating_members_and_none_earlier(place: Place) -> None:

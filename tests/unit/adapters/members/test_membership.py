@@ -14,8 +14,7 @@ import pytest
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.members import processes
-from quaestor_actors.adapters.members.environment_tags import read_rlimit_tag
-from quaestor_actors.adapters.members.membership import find_processes
+from quaestor_actors.adapters.members.membership import find_processes, read_rlimit_tag
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.spec import AgentSpec
 

@@ -151,9 +151,9 @@ def test__python_file_without_x_bit__is_run_by_this_python(tmp_path: Path) -> No
     script = tmp_path / "service.py"
     script.write_text("")
     spec = AgentSpec(agent_type="Worker", executable=str(script), arguments="a 'b c'")
-    assert launching.build_command_line(build_launch_spec(spec, 1), 1) == [sys.executable, str(script), "a", "b c"]
+    assert launching.build_command(build_launch_spec(spec, 1), 1) == [sys.executable, str(script), "a", "b c"]
     script.chmod(0o700)
-    assert launching.build_command_line(build_launch_spec(spec, 1), 1)[0] == str(script)
+    assert launching.build_command(build_launch_spec(spec, 1), 1)[0] == str(script)
 
 
 def test__file_that_nobody_may_execute__is_named_with_the_reason(tmp_path: Path) -> None:
@@ -285,7 +285,7 @@ def test__signal_group__takes_any_signal(nursery: Nursery) -> None:
 def test__spawn__inherits_no_descriptor_of_ours(nursery: Nursery) -> None:
     reader, writer = os.pipe()
     os.set_inheritable(writer, True)  # noqa: FBT003 - positional only
-    launching.prepare_process_for_spawning.cache_clear()
+    launching.prepare_spawning.cache_clear()
     nursery.spawn("exec sleep 1000")
     os.close(writer)
     assert select.select([reader], [], [], 10)[0], "nobody else has the other end"

@@ -20,7 +20,7 @@ from testbed.waiting import wait_until
 from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.adapters.machine.boot_clock import read_boot_id
 from quaestor_actors.adapters.members import fencing_watchdog, processes
-from quaestor_actors.adapters.members.floating_processes import FloatingMemberKiller
+from quaestor_actors.adapters.members.fencing_watchdog import FloatingMemberKiller
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.agent.state import AgentState

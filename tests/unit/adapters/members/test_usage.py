@@ -15,7 +15,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.members.usage import (
-    MIN_MEASUREMENT_PERIOD_S,
+    MIN_PERIOD_S,
     UsageMeter,
 )
 
@@ -85,9 +85,9 @@ def test__short_periods__keep_the_last_figure() -> None:
     meter = UsageMeter(clock=clock)
     with running(BUSY) as busy:
         meter.measure([busy])
-        clock.now += MIN_MEASUREMENT_PERIOD_S / 2
+        clock.now += MIN_PERIOD_S / 2
         assert meter.measure([busy])[busy].cpu_percent is None
-        clock.now += MIN_MEASUREMENT_PERIOD_S
+        clock.now += MIN_PERIOD_S
         assert meter.measure([busy])[busy].cpu_percent is not None
 
 

@@ -266,8 +266,8 @@ def test__start_below_a_path_that_does_not_answer__makes_no_process(tmp_path):
 
 def test__shell__inherits_no_directory_on_another_disk_that_it_does_not_need(monkeypatch):
     monkeypatch.setattr(launching, "is_on_root_disk", lambda path: path == "/srv")
-    assert launching.remove_pwd_variables_that_may_hang({"PWD": "/mnt", "OLDPWD": "/srv"}, "/") == {"OLDPWD": "/srv"}
-    assert launching.remove_pwd_variables_that_may_hang({"PWD": "/mnt", "OLDPWD": "/mnt"}, None) == {"PWD": "/mnt"}
+    assert launching.drop_risky_pwd({"PWD": "/mnt", "OLDPWD": "/srv"}, "/") == {"OLDPWD": "/srv"}
+    assert launching.drop_risky_pwd({"PWD": "/mnt", "OLDPWD": "/mnt"}, None) == {"PWD": "/mnt"}
 
 
 def test__unwritten_history__reaches_the_next_launcher(tmp_path):

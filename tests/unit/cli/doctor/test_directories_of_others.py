@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.adapters.members import environment_tags as member_marks  # noqa: F401 - another user may not be able to import it
+from quaestor_actors.adapters.members import membership  # noqa: F401 - another user may not be able to import it
 from quaestor_actors.cli.doctor.clusters import check_clusters
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.transport.running_clusters import find_cluster
