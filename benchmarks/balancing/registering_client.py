@@ -27,7 +27,7 @@ from balancing.children import answer, questions
 from balancing.deployed_balancer import HOST_NAME
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.registry.location_key import LOCATION_KEY_PREFIX, build_location_key
+from quaestor_actors.core.registry.store_keys import LOCATION_KEY_PREFIX, build_location_key
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import MAX_OPERATIONS, Put
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest

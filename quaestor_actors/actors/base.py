@@ -21,7 +21,7 @@ import traceback
 from collections.abc import Callable, Hashable, Iterator
 from dataclasses import replace
 from itertools import count
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Generic, TypeVar
 
 from thespian.actors import Actor, ActorAddress, ActorExitRequest, PoisonMessage, ThespianWatch, WatchMessage
 
@@ -39,6 +39,7 @@ from quaestor_actors.actors.messages.supervision import (
     SetLogLevel,
 )
 from quaestor_actors.adapters.machine.descriptors import DescriptorSet
+from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.util.data_classes import dataclass
 
@@ -48,6 +49,7 @@ _MAX_STALE_WAKEUPS = 64
 """With more outdated entries, and one for each current one, the heap is rebuilt."""
 
 Callback = Callable[[], object]
+ItemT = TypeVar("ItemT")
 
 
 class TreeActor:
@@ -207,11 +209,11 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
 
     def send(self, target: ActorAddress | CarriedActorAddress, message: Any) -> None:
         if isinstance(target, CarriedActorAddress):
-            self.queue_message_for_batch(target, message)
+            self.send_batched(target, message)
         else:
             super().send(target, message)
 
-    def queue_message_for_batch(self, target: ActorAddress | CarriedActorAddress, message: Any) -> None:
+    def send_batched(self, target: ActorAddress | CarriedActorAddress, message: Any) -> None:
         """Send a message after the current handler, with all others for the same process.
 
         A carrier and its parent exchange hundreds at once, and each transmission is costly.
@@ -264,6 +266,25 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
         for callback in self._wakeups.pop_due(self.env.clock()):
             callback()
         self._arm_wakeup_timer()
+
+
+class Mailbox(Generic[ItemT]):
+    """Passes what any thread may `post` to a handler on the actor's own thread.
+
+    A posted exception is raised, so a thread's crash ends the actor.
+    """
+
+    def __init__(self, owner: TreeActor, handler: Callable[[ItemT], None]) -> None:
+        self._handler = handler
+        self._queue: PollableQueue[ItemT | BaseException] = owner.env.create_adapter(PollableQueue)
+        self.post = self._queue.post
+        owner.watch(self._queue.fd, self._drain)
+
+    def _drain(self) -> None:
+        for item in self._queue.drain():
+            if isinstance(item, BaseException):
+                raise item
+            self._handler(item)
 
 
 @dataclass(frozen=True, slots=True)

@@ -79,7 +79,7 @@ class Carrier(ProcessActor):
         except Exception as error:
             reason = actor.describe_exception(error)
             actor.log.exception("crashed: %s", reason)
-            self.queue_message_for_batch(self.parent, ActorCrashed(identity=actor.identity, reason=reason))
+            self.send_batched(self.parent, ActorCrashed(identity=actor.identity, reason=reason))
             self.discard(actor)
 
     def discard(self, actor: CarriedActor) -> None:
@@ -92,7 +92,7 @@ class Carrier(ProcessActor):
         except Exception:
             # The other actors keep running, and the next incarnation does not need what this one still holds.
             actor.log.exception("could not give everything back")
-        self.queue_message_for_batch(self.parent, CarriedActorEnded(identity=actor.identity))
+        self.send_batched(self.parent, CarriedActorEnded(identity=actor.identity))
 
     def run_descriptor_handler(self, actor: CarriedActor, handler: Callable[[], None]) -> None:
         self._woken[actor] = None
@@ -109,8 +109,8 @@ class Carrier(ProcessActor):
             actor = self._ended.pop()
             actor.__dict__ = {"identity": actor.identity}
 
-    def cache_result_during_message(self, key: Hashable, compute: Callable[[], Any]) -> Any:
-        """Share a result among all actors. A scan of the machine for each of hundreds would take seconds."""
+    def cached(self, key: Hashable, compute: Callable[[], Any]) -> Any:
+        """Share a result among all actors during this message. A scan for each of hundreds would take seconds."""
         if key not in self._results:
             self._results[key] = compute()
         return self._results[key]
@@ -135,7 +135,7 @@ class CarriedActor(TreeActor):
         self.begin(identity, carrier.parent)
 
     def send(self, target: ActorAddress | CarriedActorAddress, message: Any) -> None:
-        self._carrier.queue_message_for_batch(target, message)
+        self._carrier.send_batched(target, message)
 
     def flush_messages(self) -> None:
         self._carrier.flush_messages()
@@ -170,8 +170,8 @@ class CarriedActor(TreeActor):
         if (release := self._releases.pop(key, None)) is not None:
             release()
 
-    def cache_result_during_message(self, key: Hashable, compute: Callable[[], Any]) -> Any:
-        return self._carrier.cache_result_during_message(key, compute)
+    def cached(self, key: Hashable, compute: Callable[[], Any]) -> Any:
+        return self._carrier.cached(key, compute)
 
     def get_shared_part(self, factory: Callable[[Carrier], PartT]) -> PartT:
         return self._carrier.get_shared_part(factory)

@@ -192,7 +192,7 @@ class ChildActors:
                 create = self._create_in_carrier if plan.spec.carrier else self._create_process
                 create(plan, effect.incarnation)
             case child_actors.StopChild():
-                stop = StopActor(force=effect.force, is_removed_for_good=effect.is_removed_from_config)
+                stop = StopActor(force=effect.force, is_removed_for_good=effect.is_removed)
                 self._owner.send(self._addresses[effect.name], stop)
             case child_actors.PingChild():
                 self._owner.send(self._addresses[effect.name], LivenessCheck())
@@ -233,13 +233,13 @@ class ChildActors:
         self._addresses[name] = CarriedActorAddress(carrier_address=carrier, name=name)
         first_message = plan.first_message(incarnation)
         create = CreateCarriedActor(identity=identity, actor_class=plan.actor_class, first_message=first_message)
-        self._owner.queue_message_for_batch(carrier, create)
+        self._owner.send_batched(carrier, create)
 
     def _kill(self, name: str, incarnation: int) -> None:
         if isinstance(address := self._addresses.get(name), CarriedActorAddress):
             self._owner.log.warning("actor %s has to end at once: %s", name, self.state.children[name].reason)
             discard = DiscardCarriedActor(name=name, incarnation=incarnation)
-            self._owner.queue_message_for_batch(address.carrier_address, discard)
+            self._owner.send_batched(address.carrier_address, discard)
         elif watched := self._processes.get(name):
             self._owner.log.warning("actor %s (pid %d) missed its deadline: killed", name, watched.process.pid)
             self._owner.env.processes.kill(watched)

@@ -38,7 +38,7 @@ class EventRecorder:
     def record(self, kind: EventKind, subject: str, after: str, reason: str, *, before: str | None = None) -> None:
         self.write([Event(at=self.now, kind=kind, subject=subject, before=before, after=after, reason=reason)])
 
-    def write_member_event(self, member: str, label: str, reason: str, *, pid: int | None = None) -> None:
+    def record_member(self, member: str, label: str, reason: str, *, pid: int | None = None) -> None:
         """Record something that has happened to a member, and that is no change of its state."""
         kind = EventKind.MEMBER
         self.write([Event(at=self.now, kind=kind, subject=member, before=None, after=label, reason=reason, pid=pid)])

@@ -22,7 +22,7 @@ from operator import attrgetter
 
 from quaestor_actors.client.host_calls import HostCallTable, OtherClients
 from quaestor_actors.client.service_location import ServiceLocation
-from quaestor_actors.core.balancing.ejection import FAILED_CALLS_TO_IGNORE_REPORTED_LOAD, pick_member_by_share
+from quaestor_actors.core.balancing.ejection import FAILING_STREAK, pick_member_by_share
 from quaestor_actors.rpc.service_discovery_pb2 import CallCountsMsg, MemberMsg, PollServiceResponse
 
 MAX_COMPARED_MEMBERS = 32
@@ -104,7 +104,7 @@ class Member:
 
     @property
     def fixed_share(self) -> float | None:
-        is_failing = self.failures_in_a_row >= FAILED_CALLS_TO_IGNORE_REPORTED_LOAD
+        is_failing = self.failures_in_a_row >= FAILING_STREAK
         return SHARE_WHEN_FAILING if self.share is None and is_failing else self.share
 
     def record_lag(self, lag: float) -> None:

@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.mailbox import Mailbox
+from quaestor_actors.actors.base import Mailbox, ProcessActor
 from quaestor_actors.actors.messages.api import StartApi
 from quaestor_actors.actors.messages.hosts import ConfigureHosts
 from quaestor_actors.actors.messages.supervision import StopActor

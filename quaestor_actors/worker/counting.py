@@ -13,8 +13,8 @@ import grpc
 from quaestor_actors.rpc import load_reporting_pb2, process_admin_pb2
 from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSAL_TRAILER, SERVER_ERROR_CODES
 from quaestor_actors.worker.load import ServiceLoad
-from quaestor_actors.worker.own_threads import OnPool, pool_of
 from quaestor_actors.worker.reporter import ORCA_SERVICE_NAME, OrcaTrailer
+from quaestor_actors.worker.threads import OnPool, pool_of
 
 UNCOUNTED_PACKAGES = ("grpc.health.", "grpc.reflection.", "grpc.channelz.")
 UNCOUNTED_SERVICES = frozenset(

@@ -24,7 +24,7 @@ from quaestor_actors.rpc import load_reporting_pb2_grpc, orca_pb2
 from quaestor_actors.rpc.load_reporting_pb2 import LoadReportRequest, LoadReportResponse
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.meters import MIN_MACHINE_INTERVAL_S
-from quaestor_actors.worker.own_threads import assign_thread_pools
+from quaestor_actors.worker.threads import assign_thread_pools
 
 MAX_QUOTED_LENGTH = 100
 """For a name in an error. If a status exceeded the client's size limit, the client would get a different error."""

@@ -32,9 +32,9 @@ from quaestor_actors.worker.counting import (
     with_function,
 )
 from quaestor_actors.worker.load import ServiceLoad
-from quaestor_actors.worker.own_threads import RequestExecutor, RequestPool, assign_thread_pools, pool_of
 from quaestor_actors.worker.reporter import MAX_LOAD_WATCHERS, LoadReporter, OrcaStreamHandler, build_orca_service
 from quaestor_actors.worker.shared_port import GrpcServerOptions
+from quaestor_actors.worker.threads import RequestExecutor, RequestPool, assign_thread_pools, pool_of
 
 DEFAULT_REQUEST_THREADS = 16
 CONTROL_THREADS = 2

@@ -29,7 +29,7 @@ from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.registry.location_key import LeaseOwner
+from quaestor_actors.core.registry.store_keys import LeaseOwner
 from quaestor_actors.core.states import HealthCheckStatus
 from quaestor_actors.core.xds.clients import Rejection, XdsClient
 from quaestor_actors.operations.views.events import HostEvent, build_host_events_listing

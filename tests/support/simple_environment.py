@@ -46,8 +46,8 @@ from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery, LocationCallCounts, ServiceAddress
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.registry.location_key import LeaseOwner
 from quaestor_actors.core.registry.registrar import Event
+from quaestor_actors.core.registry.store_keys import LeaseOwner
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, Slot
 from quaestor_actors.core.store import Store
 from quaestor_actors.core.store_requests import StoreRequest

@@ -343,8 +343,10 @@ class SimpleSystem:
                 for each in actor.carried_actors.values():
                     if isinstance(each, AgentSupervisor) and hasattr(each, "processes"):
                         self.processes.disown(f"{each.state_path} ")
-            case RegistryActor() | CoordinatorActor() if hasattr(actor, "_link"):
-                actor._link.stop()
+            case RegistryActor() if hasattr(actor, "_store"):
+                actor._store.stop()
+            case CoordinatorActor() if hasattr(actor, "_store_thread"):
+                actor._store_thread.stop()
             case ProberActor() if hasattr(actor, "_idleness_watch"):
                 for probes in actor._health_watches.values():
                     self.world.probes.remove(probes)  # type: ignore[arg-type]  # the outside has made a fake one

@@ -21,7 +21,7 @@ class AgentContext(CarriedActor):
 
     def set_up(self, message: StartAgent) -> None:
         self.state_path, self.log_directory = message.state_path, message.log_directory
-        self.environment = self.cache_result_during_message("environment", lambda: dict(message.environment))
+        self.environment = self.cached("environment", lambda: dict(message.environment))
         """The variables that members inherit."""
         self.specs = Specifications(message.plan, self.state_path.parent.parent)
         self.events = EventRecorder(self, self.log_directory / f"{self.plan.spec.agent_type}.events")

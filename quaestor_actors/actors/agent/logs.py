@@ -201,7 +201,7 @@ class Logs:
             return False
         if problem is not None:
             self._reset_offsets(member_id)
-            self._agent.events.write_member_event(member_id, problem.label, problem.reason)
+            self._agent.events.record_member(member_id, problem.label, problem.reason)
         return True
 
     def _reset_offsets(self, name: str) -> None:
@@ -274,7 +274,7 @@ class _Relays:
     def adopt(self, name: str, log: Path, process: ProcessId) -> None:
         if name not in self._relays:
             create = self._agent.env.create_adapter
-            readers = self._agent.cache_result_during_message("readers", partial(create, output_relay.find_readers))
+            readers = self._agent.cached("readers", partial(create, output_relay.find_readers))
             self._add(name, create(output_relay.adopt_relay, log, process, readers))
 
     def get_path(self, name: str, log: Path) -> Path:
@@ -291,7 +291,7 @@ class _Relays:
 
     def wait_until_written(self, name: str) -> None:
         if name in self._relays:
-            began = self._agent.cache_result_during_message("last output", time.monotonic)
+            began = self._agent.cached("last output", time.monotonic)
             self._relays[name].wait_until_written(began + LAST_OUTPUT_TIMEOUT_S)
 
     def close(self, name: str) -> None:

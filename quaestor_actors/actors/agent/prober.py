@@ -41,7 +41,7 @@ from quaestor_actors.adapters.connections.server_connection import Credentials
 from quaestor_actors.adapters.connections.tls import load_channel_credentials
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
 from quaestor_actors.adapters.health.idleness import IDLE_DETAIL, IdlenessPoller, IdlenessTarget, count_running_requests
-from quaestor_actors.adapters.health.plain_probes import NonGrpcProbeTarget, PlainProbes
+from quaestor_actors.adapters.health.plain_probes import PlainProbes, PlainTarget
 from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.records.counter_file import MetricCounterFile, remove_counter_files_of_agent
 from quaestor_actors.core.location import join_address
@@ -284,9 +284,9 @@ def _build_credentials(plan: ProbePlan) -> Credentials | None:
     return partial(load_channel_credentials, **asdict(plan.tls)) if plan.use_tls else None
 
 
-def _build_plain_target(request: WatchMember) -> NonGrpcProbeTarget:
+def _build_plain_target(request: WatchMember) -> PlainTarget:
     plan = request.plan
-    return NonGrpcProbeTarget(
+    return PlainTarget(
         probe_spec=plan.probe,
         host_name=plan.host_name,
         port=request.port,

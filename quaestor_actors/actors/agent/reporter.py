@@ -82,7 +82,7 @@ class Reporter:
     def _affects_all(self, summary: AgentChanged, objections: Mapping[str, str]) -> bool:
         """A member's status also shows some of its agent's, such as the trial, or why starts are held back."""
         new, old = summary.report, (self._summary or summary).report
-        if old.change != new.change and (old.members_affected_by_change or new.members_affected_by_change):
+        if old.change != new.change and (old.affected or new.affected):
             return True
         return (old.is_one_off, self._gate_reason, self._objections) != (new.is_one_off, self._gate.reason, objections)
 

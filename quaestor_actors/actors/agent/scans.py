@@ -44,7 +44,7 @@ class ProcessScan:
 
     def _get_scans(self) -> list[Mapping[int, list[MemberProcess]]]:
         """Return the scan of the current message, if there is one, in a list."""
-        scans: list[Mapping[int, list[MemberProcess]]] = self._carrier.cache_result_during_message(self, list)
+        scans: list[Mapping[int, list[MemberProcess]]] = self._carrier.cached(self, list)
         return scans
 
 

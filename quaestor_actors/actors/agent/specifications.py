@@ -14,9 +14,16 @@ from quaestor_actors.actors.messages.agent import AgentPlan
 from quaestor_actors.actors.messages.prober import ProbePlan, build_probe_plan
 from quaestor_actors.adapters.members import start_prerequisites
 from quaestor_actors.adapters.records import kept_secrets
-from quaestor_actors.core.agent import earlier_specs, one_off
+from quaestor_actors.core.agent import one_off
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
-from quaestor_actors.core.agent.rules import build_registrations, build_spec_changed_event, forbids_successor
+from quaestor_actors.core.agent.rules import (
+    EarlierSpecs,
+    build_registrations,
+    build_spec_changed_event,
+    choose_running_spec,
+    forbids_successor,
+    remember_specs,
+)
 from quaestor_actors.core.agent.state import AgentSpecChanged, AgentState
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Member, MemberRules, to_member_id
@@ -28,7 +35,7 @@ from quaestor_actors.core.spec import AgentSpec
 class Specifications:
     def __init__(self, plan: AgentPlan, runtime_directory: Path) -> None:
         self.runtime_directory = runtime_directory
-        self._earlier: earlier_specs.EarlierSpecs = {}
+        self._earlier: EarlierSpecs = {}
         self._without_successor: set[str] = set()
         """The fingerprints of the members whose own settings allow none."""
         self._secrets: frozenset[str] = frozenset()
@@ -48,7 +55,7 @@ class Specifications:
 
     def remember(self, members: Mapping[str, Member], spec: AgentSpec) -> None:
         """Note the members that run with `spec`, before that is replaced."""
-        self._earlier = earlier_specs.remember(self._earlier, members, spec)
+        self._earlier = remember_specs(self._earlier, members, spec)
         names = (name for name, (_, each) in self._earlier.items() if forbids_successor(each))
         self._without_successor = {members[name].fingerprint for name in names}
 
@@ -88,10 +95,10 @@ class Specifications:
         """Return the settings with which a process is checked, registered and stopped."""
         name, previous = to_member_id(member.member_id), self.plan.previous_spec
         if previous is not None and member.fingerprint != self._new.get(name):
-            return earlier_specs.choose(member, previous, self._last_good, self._earlier)
+            return choose_running_spec(member, previous, self._last_good, self._earlier)
         if previous is not None and state.trial.keeps_old_health_check and member.member_id == name:
             return previous
-        return earlier_specs.choose(member, self.plan.spec, self._new, self._earlier)
+        return choose_running_spec(member, self.plan.spec, self._new, self._earlier)
 
     def choose_probe(self, member: Member, state: AgentState) -> ProbePlan:
         spec = self.choose_running(member, state)

@@ -235,7 +235,7 @@ class Stops:
 
     def _fall_back_on_signal(self, stop: _Stop, failure: str) -> None:
         reason = f"{self._agent.specs.mask_secrets(failure)}; it gets {stop.spec.stop.signal} instead"
-        self._agent.events.write_member_event(stop.cleanup.member, "stop command failed", reason, pid=stop.main.pid)
+        self._agent.events.record_member(stop.cleanup.member, "stop command failed", reason, pid=stop.main.pid)
         if stop.watched is not None:
             self._send_signal(stop, stop.watched)
 
@@ -348,7 +348,7 @@ class Orphans:
 
     def _kill(self, cleanup: _Cleanup, due: Sequence[MemberProcess]) -> None:
         reason = f"SIGKILL for {orphans.name_processes(due)}, which had not ended"
-        self._agent.events.write_member_event(cleanup.member, "killed", reason)
+        self._agent.events.record_member(cleanup.member, "killed", reason)
         for each in due:
             cleanup.killed.add(each.process)
             try:

@@ -130,7 +130,7 @@ class BalancerActor(ProcessActor):
                 objections=tuple(islice(objections, len(request.questions))),
                 counted=tuple(islice(counts, len(request.watched))),
             )
-            self.queue_message_for_batch(sender, reply)
+            self.send_batched(sender, reply)
 
     def _list_loads(self, request: LoadsRequest) -> tuple[LoadView, ...]:
         addresses = frozenset(request.addresses)

@@ -15,8 +15,7 @@ from typing import Any
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.mailbox import Mailbox
+from quaestor_actors.actors.base import Mailbox, ProcessActor
 from quaestor_actors.actors.messages.coordinator import ConfigureCoordinator, CoordinationReported, StartCoordinator
 from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.messages.view import CoordinationView, PlaceView

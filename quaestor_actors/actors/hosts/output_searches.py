@@ -7,9 +7,8 @@ from pathlib import Path
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.actors.base import Mailbox, TreeActor
 from quaestor_actors.actors.hosts.record_replies import answer_selection_request
-from quaestor_actors.actors.mailbox import Mailbox
 from quaestor_actors.actors.messages.records import OutputReply, OutputRequest
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.core.member.log_search import MAX_CONCURRENT_SEARCHES

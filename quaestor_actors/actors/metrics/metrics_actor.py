@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.mailbox import Mailbox
+from quaestor_actors.actors.base import Mailbox, ProcessActor
 from quaestor_actors.actors.messages.hosts import HostsReply, HostsRequest
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.metrics import StartMetrics

@@ -13,7 +13,7 @@ from typing import Any
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.mailbox import Mailbox
+from quaestor_actors.actors.base import Mailbox
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
 from quaestor_actors.actors.messages.view import RegistryView
 from quaestor_actors.actors.registry.registry_actor import RegistryActor
@@ -23,7 +23,7 @@ from quaestor_actors.adapters.records.takeovers import may_reuse_lease_after_res
 from quaestor_actors.core.etcd.space import DatabaseSpace, describe_space_warning
 from quaestor_actors.core.location import Location, Registration, join_address
 from quaestor_actors.core.registry import registrar
-from quaestor_actors.core.registry.location_key import LOCATION_KEY_PREFIX, LeaseOwner
+from quaestor_actors.core.registry.store_keys import LOCATION_KEY_PREFIX, LeaseOwner
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
 from quaestor_actors.core.store_requests import ClockAdvanced, compute_lease_renewal_interval_s

@@ -10,8 +10,7 @@ from typing import Any
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.mailbox import Mailbox
+from quaestor_actors.actors.base import Mailbox, ProcessActor
 from quaestor_actors.actors.messages.keeper import EtcdUnavailabilityReported, RestartEtcd, StartKeeper
 from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.adapters.connections.event_loop import LoopThread

@@ -37,7 +37,7 @@ from quaestor_actors.adapters.etcd.stubs import etcdrpc, kv_pb2
 from quaestor_actors.core.diagnosis.versions import check_etcd_version, describe_etcd_data_loss_risk
 from quaestor_actors.core.etcd import known_bugs
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.registry import location_key
+from quaestor_actors.core.registry import store_keys
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import (
     MAX_OPERATIONS,
@@ -114,7 +114,7 @@ class EtcdStore:
         log: logging.Logger,
         response_timeout_s: float = RESPONSE_TIMEOUT_S,
         keep_alive_timeout_s: float | None = None,
-        readable_key: str = location_key.LOCATION_KEY_PREFIX,
+        readable_key: str = store_keys.LOCATION_KEY_PREFIX,
     ) -> None:
         """Store the settings, without connecting to etcd before the first call.
 

@@ -13,7 +13,7 @@ from typing import Any, Protocol, assert_never
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.core import follower
-from quaestor_actors.core.registry.location_key import LeaseOwner, build_owner_key
+from quaestor_actors.core.registry.store_keys import LeaseOwner, build_owner_key
 from quaestor_actors.core.store import (
     CompactedError,
     Delete,

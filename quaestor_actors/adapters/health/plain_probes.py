@@ -51,7 +51,7 @@ from quaestor_actors.util.signal_names import format_signal_name
 
 MAX_CONCURRENT_CHECKS = 32
 """Others wait, and their timeouts start after the wait."""
-MAX_CONCURRENCY_PERMIT_HOLD_S = 1.0
+MAX_PERMIT_S = 1.0
 """Then a check no longer counts. Otherwise the hung members of one agent would delay the checks of all."""
 STARTUP_DELAYS_S = (0.02, 1.0)
 """The first and the longest delay until a target serves. It doubles each time, up to the target's interval."""
@@ -86,7 +86,7 @@ Check = Callable[[], Awaitable[CheckResult]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class NonGrpcProbeTarget:
+class PlainTarget:
     probe_spec: ProbeSpec
     """Its own interval and timeout are ignored."""
     host_name: str
@@ -158,10 +158,10 @@ class PlainProbes(TargetTasks[Key]):
         self._on_report, self._on_check = on_report, on_check
         self._permits = asyncio.Semaphore(MAX_CONCURRENT_CHECKS)
 
-    def add(self, key: Key, target: NonGrpcProbeTarget) -> None:
+    def add(self, key: Key, target: PlainTarget) -> None:
         self._replace_task(key, self._probe(key, target))
 
-    async def _probe(self, key: Key, target: NonGrpcProbeTarget) -> None:
+    async def _probe(self, key: Key, target: PlainTarget) -> None:
         if target.process is None:
             await self._report_changes(key, target, _build_check(target))
             return
@@ -169,7 +169,7 @@ class PlainProbes(TargetTasks[Key]):
             check = _build_check(replace(target, port=relay.port))
             await self._report_changes(key, target, partial(_check_through, relay, target, check))
 
-    async def _report_changes(self, key: Key, target: NonGrpcProbeTarget, check: Check) -> None:
+    async def _report_changes(self, key: Key, target: PlainTarget, check: Check) -> None:
         last: CheckResult | None = None
 
         def report(result: CheckResult) -> None:
@@ -190,7 +190,7 @@ class PlainProbes(TargetTasks[Key]):
                 has_permit = False
                 self._permits.release()
 
-        timer = asyncio.get_running_loop().call_later(MAX_CONCURRENCY_PERMIT_HOLD_S, release)
+        timer = asyncio.get_running_loop().call_later(MAX_PERMIT_S, release)
         try:
             return await check()
         finally:
@@ -201,7 +201,7 @@ class PlainProbes(TargetTasks[Key]):
 
 
 async def check_periodically(
-    target: NonGrpcProbeTarget, check: Check, on_result: Callable[[CheckResult], None], phase: float
+    target: PlainTarget, check: Check, on_result: Callable[[CheckResult], None], phase: float
 ) -> None:
     """Check often until the target first serves. Then wait for the fraction `phase` of its interval, and keep that."""
     delay_s, longest_s = COMMAND_STARTUP_DELAYS_S if target.probe_spec.kind is ProbeKind.EXEC else STARTUP_DELAYS_S
@@ -223,7 +223,7 @@ def _choose_phase(key: Hashable) -> float:
     return zlib.crc32(repr(key).encode()) / 2**32
 
 
-def _build_check(target: NonGrpcProbeTarget) -> Check:
+def _build_check(target: PlainTarget) -> Check:
     if target.probe_spec.kind is ProbeKind.EXEC:
         return partial(CommandProbe(target).run_check, timeout_s=target.timeout_s)
     # The target has ensured that there is a port.
@@ -233,7 +233,7 @@ def _build_check(target: NonGrpcProbeTarget) -> Check:
     return partial(_check_http, target, port)
 
 
-async def _check_through(relay: ProcessRelay, target: NonGrpcProbeTarget, check: Check) -> CheckResult:
+async def _check_through(relay: ProcessRelay, target: PlainTarget, check: Check) -> CheckResult:
     """Check one of several processes on a port, to which the relay forwards the connection."""
     if (obstacle := await relay.explain_unreachable()) is not None:
         return _unreachable(target.host_name, target.port or 0, obstacle)
@@ -262,7 +262,7 @@ def _unreachable(host_name: str, port: int, cause: str) -> CheckResult:
     return CheckResult(health=Health.UNREACHABLE, detail=f"{cause} (connection to {join_address(host_name, port)})")
 
 
-async def _check_http(target: NonGrpcProbeTarget, port: int) -> CheckResult:
+async def _check_http(target: PlainTarget, port: int) -> CheckResult:
     host_name, path, timeout_s = target.host_name, target.probe_spec.path, target.timeout_s
     try:
         # Read each time, because the files may change.
@@ -341,7 +341,7 @@ class CommandProbe:
     The command is split like in a shell, but runs without one. It inherits the environment, without the secrets.
     """
 
-    def __init__(self, target: NonGrpcProbeTarget) -> None:
+    def __init__(self, target: PlainTarget) -> None:
         self._target, self._command = target, target.probe_spec.command
         self._environment = {name: self._fill(text) for name, text in target.environment.items()}
         self._run: _Run | None = None

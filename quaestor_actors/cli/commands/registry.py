@@ -16,7 +16,7 @@ from quaestor_actors.cli.server_options import parse_address
 from quaestor_actors.cli.terminal.output_options import OutputFormatType, OutputOptions, add_output_options
 from quaestor_actors.cli.terminal.watch_mode import print_with_time
 from quaestor_actors.core.location import ClientTls, Location
-from quaestor_actors.core.registry import location_key
+from quaestor_actors.core.registry import store_keys
 from quaestor_actors.core.spec import ClusterSpec, StoreSpec
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError
 from quaestor_actors.operations.queries.configuration import ConfigurationReader, read_cluster_or_balancer_config
@@ -260,7 +260,7 @@ def _explain_impossible_removal(cluster: RunningCluster) -> str:
 
 def _parse_removal_target(what: tuple[str, ...], *, scope: str | None, use_tls: bool | None) -> RegistryEntryToRemove:
     match what:
-        case (key,) if key.startswith(location_key.LOCATION_KEY_PREFIX):
+        case (key,) if key.startswith(store_keys.LOCATION_KEY_PREFIX):
             if scope is not None or use_tls is not None:
                 raise click.UsageError("a key needs no --scope, --tls or --no-tls")
             return build_removal_target_for_key(key)
@@ -268,7 +268,7 @@ def _parse_removal_target(what: tuple[str, ...], *, scope: str | None, use_tls: 
             return build_removal_target_for_location(_parse_location(service, address, scope or ""), use_tls=use_tls)
         case _:
             raise click.UsageError(
-                f"name SERVICE and HOST:PORT, or a key that begins with {location_key.LOCATION_KEY_PREFIX}"
+                f"name SERVICE and HOST:PORT, or a key that begins with {store_keys.LOCATION_KEY_PREFIX}"
             )
 
 

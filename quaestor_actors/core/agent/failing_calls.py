@@ -23,12 +23,12 @@ from typing import Annotated, NamedTuple
 
 from quaestor_actors.core.agent.trial import Trial
 from quaestor_actors.core.balancing.ejection import (
-    EJECTION_ERROR_RATE_MARGIN,
-    FIRST_EJECTION_DURATION_S,
+    AFFINITY_MARGIN,
+    ERROR_MARGIN,
+    FIRST_EJECTION_S,
     MIN_FAILURES_TO_EJECT,
-    SESSION_AFFINITY_EJECTION_MARGIN,
     CallCounts,
-    has_clearly_higher_error_rate,
+    is_clearly_worse,
 )
 from quaestor_actors.core.member.state import Member, to_member_id
 from quaestor_actors.core.offer_question import (
@@ -46,7 +46,7 @@ REPORT_DELAY_S = 1.0
 """The longest time from the end of a call until a balancer learns of it."""
 SUSPECT_EVIDENCE = 4.0
 """Pure chance reaches this in about one of 400 comparisons."""
-SUSPECT_SILENCE_S = FIRST_EJECTION_DURATION_S + 2 * REPORT_DELAY_S
+SUSPECT_SILENCE_S = FIRST_EJECTION_S + 2 * REPORT_DELAY_S
 """Then a suspect without further calls is judged by those that it has had. An ejected one gets its probation first."""
 MAX_SUSPECT_WAIT_S = 10.0
 MIN_CALLS = 20
@@ -226,7 +226,7 @@ def _wait_for_calls(monitor: CallMonitor, new: list[MonitoredLocation], now: flo
 def _needs_more_calls(comparison: _Comparison) -> bool:
     new, old = comparison.new, comparison.old
     is_starved = new.ended < MIN_FAILURES_TO_EJECT and old.ended >= 2 * MIN_CALLS
-    return is_starved or (old.ended > 0 and _fails_more(new, old, EJECTION_ERROR_RATE_MARGIN))
+    return is_starved or (old.ended > 0 and _fails_more(new, old, ERROR_MARGIN))
 
 
 def _sum(calls: Iterable[CallCounts]) -> CallCounts:
@@ -262,7 +262,7 @@ def _add_old_calls(monitor: CallMonitor, service: str, old: list[_Sample], poll:
     monitor.former_calls = {**monitor.former_calls, service: former}
     monitor.recent_old = {**monitor.recent_old, service: recent}
     has_affinity = any(each.has_affinity for each in counts)
-    margin = SESSION_AFFINITY_EJECTION_MARGIN if has_affinity else EJECTION_ERROR_RATE_MARGIN
+    margin = AFFINITY_MARGIN if has_affinity else ERROR_MARGIN
     return _Baseline(calls, _sum(each for _, each in recent), former, margin)
 
 
@@ -292,7 +292,7 @@ def _scale(calls: CallCounts, part: float) -> CallCounts:
 
 
 def _fails_more(new: CallCounts, old: CallCounts, margin: float) -> bool:
-    return has_clearly_higher_error_rate(new, old, evidence=0.0, margin=margin)
+    return is_clearly_worse(new, old, evidence=0.0, margin=margin)
 
 
 def _is_suspect(comparison: _Comparison, baseline: _Baseline) -> bool:
@@ -300,14 +300,14 @@ def _is_suspect(comparison: _Comparison, baseline: _Baseline) -> bool:
     if not _fails_more(new, baseline.recent, baseline.margin):
         # The old version may have begun to fail a moment ago.
         return False
-    has_evidence = has_clearly_higher_error_rate(new, old, evidence=SUSPECT_EVIDENCE, margin=baseline.margin)
+    has_evidence = is_clearly_worse(new, old, evidence=SUSPECT_EVIDENCE, margin=baseline.margin)
     return comparison.is_ejected or (has_evidence and new.failed_calls >= MIN_FAILURES_TO_EJECT)
 
 
 def _explain_failure(comparison: _Comparison, baseline: _Baseline, service: str, now: float) -> str:
     new, old = comparison.new, max(comparison.old, baseline.former)
     since, later = comparison.suspected_since, comparison.later
-    if since is None or not has_clearly_higher_error_rate(new, old, margin=baseline.margin):
+    if since is None or not is_clearly_worse(new, old, margin=baseline.margin):
         return ""
     keeps_failing = _fails_more(later, old, baseline.margin) if later.ended else now >= since + SUSPECT_SILENCE_S
     failed = f"its new process failed {new.failed_calls} of {new.ended} calls of {service}"

@@ -44,7 +44,8 @@ class AgentReport:
     """Its name and its reason."""
     missing_prerequisite: str = ""
     """What the machine lacks, so that members cannot start."""
-    members_affected_by_change: int = 0
+    affected: int = 0
+    """The number of members that the change affects."""
     changed: int = 0
     """How many of those already run with the change."""
     settles_at: float | None = None
@@ -123,7 +124,7 @@ def _report_progress(state: AgentState, *, is_one_off: bool) -> AgentReport:
         finished=one_off.find_finished_stage(trial) if is_one_off else _find_finished_stage(state),
         canary_count=trial.max_members,
         has_processes=any(state.select_processes(_has_or_awaits_process)),
-        members_affected_by_change=trial.changed_count,
+        affected=trial.changed_count,
         changed=0 if trial.last_good is None else sum(map(trial.tries, state.members.values())),
         settles_at=None if is_one_off else state.settles_at,
         is_one_off=is_one_off,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
@@ -9,7 +11,7 @@ from quaestor_actors.core.agent.one_off import DEFAULT_ONE_OFF_TIMEOUT_S
 from quaestor_actors.core.agent.state import AgentSpecChanged
 from quaestor_actors.core.etcd.agent import is_multi_host_etcd
 from quaestor_actors.core.location import Location, Registration
-from quaestor_actors.core.member.state import MemberRules
+from quaestor_actors.core.member.state import Member, MemberRules, to_member_id
 from quaestor_actors.core.placeholders import MAIN_PID_VARIABLE, PID_PLACEHOLDER, PORT_PLACEHOLDER, has_placeholder
 from quaestor_actors.core.port_numbers import parse_port_range
 from quaestor_actors.core.probe import ProbeKind
@@ -122,3 +124,38 @@ def build_spec_changed_event(agent: AgentSpec, *, scaled_by: str = "") -> AgentS
     if scaled_by:
         reasons.update(added_reason=f"added by {scaled_by}", removed_reason=f"removed by {scaled_by}")
     return AgentSpecChanged(compute_launch_fingerprints(agent), ports=ports, **reasons)
+
+
+# The settings of a process that is older than a change
+
+EarlierSpecs = Mapping[str, tuple[int, AgentSpec]]
+"""Each member's incarnation, and the newest settings that would have started that process in the same way."""
+
+
+def remember_specs(earlier: EarlierSpecs, members: Mapping[str, Member], before: AgentSpec) -> EarlierSpecs:
+    """Call this just before a change replaces the settings `before`."""
+    current = compute_launch_fingerprints(before)
+    found = {}
+    for name, member in members.items():
+        if member.process is None:
+            continue
+        if member.fingerprint == current.get(name):
+            found[name] = (member.incarnation, before)
+        elif name in earlier and earlier[name][0] == member.incarnation:
+            found[name] = earlier[name]
+    return found
+
+
+def choose_running_spec(
+    member: Member, spec: AgentSpec, configured: Mapping[str, str], earlier: EarlierSpecs
+) -> AgentSpec:
+    """Return the settings with which to check and register a member. `configured` has the fingerprints of `spec`.
+
+    After a change, an old process still uses its old host name, certificate, services and kind of health check. With
+    the new settings, a healthy member would appear to have failed.
+    """
+    name = to_member_id(member.member_id)
+    incarnation, started = earlier.get(name, (0, spec))
+    if member.fingerprint == configured.get(name) or incarnation != member.incarnation:
+        return spec
+    return replace(started, exclude_from_registry=spec.exclude_from_registry)

@@ -19,10 +19,10 @@ from quaestor_actors.util.backoff import grow_delay
 from quaestor_actors.util.data_classes import dataclass
 
 MIN_FAILURES_TO_EJECT = 3
-EJECTION_ERROR_RATE_MARGIN = 0.05
+ERROR_MARGIN = 0.05
 ODDS_RATIO = 2.0
 """A member's odds of an error must exceed its siblings' by this factor, and its error rate theirs by the margin."""
-SESSION_AFFINITY_EJECTION_MARGIN = 0.75
+AFFINITY_MARGIN = 0.75
 """The margin if sessions stick to members, as a fraction of the siblings' success rate.
 
 All calls of one broken session fail at the same member, even a healthy one. A broken member fails nearly all its calls.
@@ -37,9 +37,9 @@ MAX_WINDOW_CALLS = 1_000
 MAX_WINDOW_S = 60.0
 """Keeps old failures from ejecting a member."""
 
-FIRST_EJECTION_DURATION_S = 3.0
+FIRST_EJECTION_S = 3.0
 """It doubles with each ejection in a row."""
-MAX_EJECTION_DURATION_S = 30.0
+MAX_EJECTION_S = 30.0
 MAX_IDLE_S = 60.0
 """After so long without a call to the service, all its members get their full shares again."""
 MIN_SAMPLE_CALLS = 20
@@ -52,8 +52,8 @@ PROBATION_GROWTH = 3
 """Each call multiplies the member's share by this."""
 PROBATION_CALLS = 50
 
-FAILED_CALLS_TO_IGNORE_REPORTED_LOAD = 2
-"""In a row. The member's load may then be low only because its calls fail quickly."""
+FAILING_STREAK = 2
+"""After so many failed calls in a row, a member's load is ignored: it may be low only because calls fail quickly."""
 ERROR_RATE_HALF_LIFE_S = 10.0
 MIN_CALLS_FOR_ERROR_RATE = 0.02
 """After their decay."""
@@ -144,11 +144,11 @@ class EjectionTracker(Generic[K]):
     """Judges the members of one service, each from its first call on. Times are monotonic seconds."""
 
     def __init__(self) -> None:
-        self.margin = EJECTION_ERROR_RATE_MARGIN
+        self.margin = ERROR_MARGIN
         self.reduced_shares: dict[K, float] = {}
         """From 0 (no calls) to below 1. A change replaces the dictionary."""
         self.failing: frozenset[K] = frozenset()
-        """The members that have reached `FAILED_CALLS_TO_IGNORE_REPORTED_LOAD`."""
+        """The members that have reached `FAILING_STREAK`."""
         self._members: dict[K, _Member] = {}
         self._windows: dict[K, _Window] = {}
         self._penalties: dict[K, _Penalty] = {}
@@ -242,7 +242,7 @@ class EjectionTracker(Generic[K]):
         member.recently_ended += ended
         member.recently_failed += failed
         member.failures_in_a_row = member.failures_in_a_row + failed if failed == ended else 0
-        if (member.failures_in_a_row >= FAILED_CALLS_TO_IGNORE_REPORTED_LOAD) != (key in self.failing):
+        if (member.failures_in_a_row >= FAILING_STREAK) != (key in self.failing):
             self.failing ^= {key}
 
     def _decay(self, now: float) -> None:
@@ -266,10 +266,10 @@ class EjectionTracker(Generic[K]):
         may_eject = own.failed_calls >= MIN_FAILURES_TO_EJECT
         if now >= window.began_at + MAX_WINDOW_S:
             del self._windows[key]
-        elif may_eject and has_clearly_higher_error_rate(own, compared, evidence=window.evidence, margin=self.margin):
+        elif may_eject and is_clearly_worse(own, compared, evidence=window.evidence, margin=self.margin):
             del self._windows[key]
             ejection = Ejection(since=now, member_calls=own, sibling_calls=siblings)
-            self._eject(key, ejection, siblings, FIRST_EJECTION_DURATION_S, now)
+            self._eject(key, ejection, siblings, FIRST_EJECTION_S, now)
         elif may_end and (not _is_worse(own, siblings, self.margin) or own.ended >= MAX_WINDOW_CALLS):
             del self._windows[key]
 
@@ -277,11 +277,11 @@ class EjectionTracker(Generic[K]):
         penalty = self._penalties[key]
         own = penalty.probation_calls or _NO_CALLS
         siblings = self._pool.subtract(penalty.pool_at_sample).add(penalty.sample)
-        if has_clearly_higher_error_rate(own, siblings, evidence=EVIDENCE_ON_PROBATION, margin=self.margin):
+        if is_clearly_worse(own, siblings, evidence=EVIDENCE_ON_PROBATION, margin=self.margin):
             last = penalty.ejection
             member_calls, sibling_calls = last.member_calls.add(own), last.sibling_calls.add(siblings)
             ejection = Ejection(since=last.since, member_calls=member_calls, sibling_calls=sibling_calls)
-            self._eject(key, ejection, siblings, grow_delay(penalty.duration_s, max_s=MAX_EJECTION_DURATION_S), now)
+            self._eject(key, ejection, siblings, grow_delay(penalty.duration_s, max_s=MAX_EJECTION_S), now)
             return
         if key in self.reduced_shares:
             # Its failures before the probation no longer describe it.
@@ -322,8 +322,8 @@ class EjectionTracker(Generic[K]):
             self.reduced_shares = {other: each for other, each in self.reduced_shares.items() if other != key}
 
 
-def has_clearly_higher_error_rate(
-    own: CallCounts, others: CallCounts, *, evidence: float = EVIDENCE, margin: float = EJECTION_ERROR_RATE_MARGIN
+def is_clearly_worse(
+    own: CallCounts, others: CallCounts, *, evidence: float = EVIDENCE, margin: float = ERROR_MARGIN
 ) -> bool:
     if not _is_worse(own, others, margin):
         return False
@@ -334,7 +334,7 @@ def _is_worse(own: CallCounts, others: CallCounts, margin: float) -> bool:
     own_successes, other_successes = own.ended - own.failed_calls, others.ended - others.failed_calls
     if own.failed_calls * other_successes < ODDS_RATIO * others.failed_calls * own_successes:
         return False
-    return own.error_rate >= others.error_rate + max(EJECTION_ERROR_RATE_MARGIN, margin * (1 - others.error_rate))
+    return own.error_rate >= others.error_rate + max(ERROR_MARGIN, margin * (1 - others.error_rate))
 
 
 def _log_likelihood(calls: CallCounts) -> float:

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from operator import attrgetter
 
-from quaestor_actors.core.balancing.ejection import FAILED_CALLS_TO_IGNORE_REPORTED_LOAD
+from quaestor_actors.core.balancing.ejection import FAILING_STREAK
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.util.recent_durations import DurationsByTimeout, RecentDurations
 
@@ -146,7 +146,7 @@ class CallQueue:
             return
         member.answered_at = now
         member.failures_in_a_row = member.failures_in_a_row + 1 if outcome is Outcome.FAILED else 0
-        if member.failures_in_a_row >= FAILED_CALLS_TO_IGNORE_REPORTED_LOAD:
+        if member.failures_in_a_row >= FAILING_STREAK:
             # A member that fails at once is always free, and would fail the whole backlog before it is ejected.
             member.rests_until = call.held_since + self._estimate_duration_s(now)
 

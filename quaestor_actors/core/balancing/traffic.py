@@ -18,8 +18,8 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from quaestor_actors.core.balancing.ejection import (
+    AFFINITY_MARGIN,
     ERROR_RATE_HALF_LIFE_S,
-    SESSION_AFFINITY_EJECTION_MARGIN,
     CallCounts,
     EjectionTracker,
     MemberErrorStats,
@@ -112,7 +112,7 @@ class TrafficTracker:
         if (service := self._services.get(key)) is None:
             service = self._services[key] = _Service(key, self._find_spec(key))
             if service.spec.affinity_key is not None:
-                service.ejections.margin = SESSION_AFFINITY_EJECTION_MARGIN
+                service.ejections.margin = AFFINITY_MARGIN
         if (member := service.members.get(location)) is None:
             service.members[location] = _Member(registration, is_usable, since=now)
             if is_new and service.spec.slow_start_s:

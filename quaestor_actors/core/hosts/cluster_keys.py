@@ -19,7 +19,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from quaestor_actors.core.registry.location_key import escape_key_part, unescape_key_part
+from quaestor_actors.core.registry.store_keys import escape_key_part, unescape_key_part
 from quaestor_actors.core.revision_offset import parse_revision_offset
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import Condition, HasRevision, KeyValue

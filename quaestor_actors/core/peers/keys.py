@@ -6,7 +6,7 @@ from enum import StrEnum
 from sys import intern
 from typing import NamedTuple
 
-from quaestor_actors.core.registry.location_key import escape_key_part, unescape_key_part
+from quaestor_actors.core.registry.store_keys import escape_key_part, unescape_key_part
 from quaestor_actors.core.store import KeyValue
 
 GROUP_KEYS_PREFIX = "quaestor/peers/"

@@ -8,7 +8,7 @@ from quaestor_actors.core.location import Location
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.group import GroupState, StoredMember, encode_end_reason
 from quaestor_actors.core.peers.session_state import LocalMember, PeersSession, SessionSettings
-from quaestor_actors.core.registry import location_key
+from quaestor_actors.core.registry import store_keys
 from quaestor_actors.core.store import NO_LEASE, Condition, Delete, HasRevision, KeyValue, Operation, Put
 
 MAX_CANDIDATES_MOVED_PER_WRITE = 50
@@ -95,8 +95,7 @@ def _plan_key_writes(
         wanted = local.peer_record.registered_services
         added = (each for each in dict.fromkeys(wanted) if each not in known)
         operations += (
-            Put(key=location_key.build_location_key(each), value=each.service_name, lease=lease.number)
-            for each in added
+            Put(key=store_keys.build_location_key(each), value=each.service_name, lease=lease.number) for each in added
         )
         outdated = tuple(each for each in known if each not in wanted)
         operations += _plan_location_deletes(state, local, outdated, now, rules)
@@ -186,7 +185,7 @@ def _plan_location_deletes(
         for number in state.connections_by_name_or_location.get(each, ())
         if is_serving(state.local_members[number])
     }
-    return [Delete(key=location_key.build_location_key(each)) for each in services if each not in held]
+    return [Delete(key=store_keys.build_location_key(each)) for each in services if each not in held]
 
 
 def _is_location_being_removed(state: PeersSession, local: LocalMember, now: float, rules: SessionSettings) -> bool:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.registry import location_key
+from quaestor_actors.core.registry import store_keys
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ class PeerRecord:
 
 def encode_peer(peer: PeerRecord) -> str:
     """Return a member's record as the JSON text that is stored under its etcd key."""
-    services = [location_key.build_location_key(each) for each in peer.services]
+    services = [store_keys.build_location_key(each) for each in peer.services]
     own: dict[str, Json] = {
         "votes": peer.is_in_election,
         "boot": peer.boot,
@@ -129,7 +129,7 @@ def decode_peer(identifier: str, text: str) -> PeerRecord:
         services=tuple(
             location
             for key in read_field("drained" if "drained" in document else "services", list, [])
-            if isinstance(key, str) and (location := location_key.parse_location_key(key)) is not None
+            if isinstance(key, str) and (location := store_keys.parse_location_key(key)) is not None
         ),
         daemon_address=read_field("link", str, ""),
         cluster=read_field("cluster", str, "") if "cluster" in document else None,

@@ -21,7 +21,7 @@ from quaestor_actors.core.follower import GrantedLease, KeyWatcherState, KeyWatc
 from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, ClientTls, Location, Registration, split_address
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery
 from quaestor_actors.core.registry.local_registry import FIRST_SNAPSHOT_TIMEOUT_S
-from quaestor_actors.core.registry.location_key import build_location_key, parse_location_key
+from quaestor_actors.core.registry.store_keys import build_location_key, parse_location_key
 from quaestor_actors.core.sharded_map import copy_with
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, KeyValue, Listing, WatchBatch

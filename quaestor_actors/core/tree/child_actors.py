@@ -96,7 +96,8 @@ class ChildActor:
     created_at: float | None = None
     """None once it is ready."""
 
-    consecutive_failures: int = 0
+    failures: int = 0
+    """In a row."""
     restart_times: tuple[float, ...] = ()
     """Only with an intensity of its own."""
     crashed_at: float | None = None
@@ -339,18 +340,18 @@ class _Transition:
     def back_off(self, child: ChildActor, reason: str) -> None:
         """Create the actor again after a delay, which is 0 for its first failure."""
         self.forgive_if_stable(child)
-        child.consecutive_failures += 1
+        child.failures += 1
         if not child.has_finished:
             child.crashed_at, child.last_failure = self.now, reason
-        if delay_s := self.state.backoff.delay_s(child.consecutive_failures):
-            waiting = f"{reason}; failure {child.consecutive_failures} in a row, next try after {delay_s:g} s"
+        if delay_s := self.state.backoff.delay_s(child.failures):
+            waiting = f"{reason}; failure {child.failures} in a row, next try after {delay_s:g} s"
             self.enter(child, ActorState.BACKING_OFF, waiting, delay_s)
         else:
             self.create(child, f"{reason}; restarted")
 
     def forgive_if_stable(self, child: ChildActor) -> None:
         if child.state is ActorState.RUNNING and self.now - child.since >= self.state.backoff.stable_s:
-            child.consecutive_failures = 0
+            child.failures = 0
 
     # Pings and deadlines
 
@@ -448,7 +449,7 @@ class _Transition:
         self.enter(child, ActorState.STOPPING, reason, child.spec.stop_deadline_s + margin_s)
         child.extension, child.owes_answer = None, False
         force = self.state.is_stop_forced
-        self.effects.append(StopChild(name=child.spec.name, force=force, is_removed_from_config=is_removed))
+        self.effects.append(StopChild(name=child.spec.name, force=force, is_removed=is_removed))
 
     def on_stopped(self, child: ChildActor) -> None:
         deadline = self.now + EXIT_DEADLINE_S
@@ -524,7 +525,7 @@ class _Transition:
             return
         child = draft(known)
         if child.state in FINAL_STATES:
-            child.restart_times, child.consecutive_failures = (), 0
+            child.restart_times, child.failures = (), 0
         if child.state in STATES_WITHOUT_PROCESS:
             self.create(child, reason)
         else:
@@ -762,8 +763,8 @@ class StopChild:
 
     name: str
     force: bool = False
-    is_removed_from_config: bool = False
-    """It then also stops the members that are configured to outlive the cluster."""
+    is_removed: bool = False
+    """It is no longer configured, so it also stops the members that would outlive the cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -90,13 +90,13 @@ class RestartAgent:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StopWholeCluster:
+class StopCluster:
     reason: str
     is_failure: bool
     """The launcher's exit code reports it."""
 
 
-Effect = SendDependencies | RestartAgent | StopWholeCluster
+Effect = SendDependencies | RestartAgent | StopCluster
 
 
 def create_cluster_agents(spec: ClusterSpec) -> ClusterAgents:
@@ -160,7 +160,7 @@ class _Transition:
 
     def stop(self, reason: str, *, is_failure: bool) -> None:
         self.cluster.is_stopping = True
-        self.effects.append(StopWholeCluster(reason=reason, is_failure=is_failure))
+        self.effects.append(StopCluster(reason=reason, is_failure=is_failure))
 
     def update_dependencies(self, names: Iterable[str]) -> None:
         """Update the `Dependencies` of these agents, and of all others that this affects."""

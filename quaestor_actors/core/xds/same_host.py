@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Container, Mapping
 from functools import reduce
 
-from quaestor_actors.core.balancing.ejection import EJECTION_ERROR_RATE_MARGIN, MIN_FAILURES_TO_EJECT, CallCounts
+from quaestor_actors.core.balancing.ejection import ERROR_MARGIN, MIN_FAILURES_TO_EJECT, CallCounts
 from quaestor_actors.core.location import Location, is_loopback
 from quaestor_actors.core.xds.localities import XdsEndpoint
 from quaestor_actors.util.data_classes import dataclass
@@ -49,7 +49,7 @@ def find_failing_members(members: Collection[XdsEndpoint], calls: Mapping[Locati
         member.location
         for member in members
         if (own := calls[member.location]).failed_calls >= MIN_FAILURES_TO_EJECT
-        and own.error_rate >= total.subtract(by_host[member.host]).error_rate + EJECTION_ERROR_RATE_MARGIN
+        and own.error_rate >= total.subtract(by_host[member.host]).error_rate + ERROR_MARGIN
     }
 
 

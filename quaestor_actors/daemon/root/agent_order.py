@@ -33,7 +33,7 @@ def decide(root: RootContext, event: cluster_agents.Event) -> None:
                     root.children.replace(name, reason)
                 else:
                     root.children.send(format_supervisor_name(agent), AgentRestartRequested(reason=reason))
-            case cluster_agents.StopWholeCluster(reason=reason):
+            case cluster_agents.StopCluster(reason=reason):
                 root.log.warning("the cluster stops: %s", reason)
                 root.launcher.send(ClusterEnding(reason=reason, has_failed=effect.is_failure))
                 stop_cluster(root, reason, force=False, has_failed=effect.is_failure)

@@ -143,7 +143,7 @@ class OfferInquiries(_Inquiries[OffersReply]):
             if name == HOSTS:
                 message = ForwardedRequest(request=message, reply_to=root.myAddress)
             # Hundreds of supervisors may ask at once. One by one, their requests would time out in the queue.
-            root.queue_message_for_batch(running[name], message)
+            root.send_batched(running[name], message)
 
     def _list_leaving_addresses(self, service: str) -> tuple[str, ...]:
         """Return those that the change on trial will remove when it commits."""

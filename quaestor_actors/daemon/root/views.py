@@ -147,7 +147,7 @@ class ActorAndAgentViews:
             to_replace=report.to_replace,
             aborted=report.rollout_abort_reason,
             rolling_restarts=report.rolling_restart_count,
-            affected=report.members_affected_by_change,
+            affected=report.affected,
             changed=report.changed,
             is_one_off=report.is_one_off,
             strategy=spec.restart.strategy.value,

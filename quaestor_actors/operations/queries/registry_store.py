@@ -12,8 +12,8 @@ from typing import TypeVar
 
 from quaestor_actors.core.environment import STORE_PASSWORD_VARIABLE, STORE_USER_VARIABLE
 from quaestor_actors.core.location import Location, join_address
-from quaestor_actors.core.registry import location_key
-from quaestor_actors.core.registry.location_key import OWNER_KEY_PREFIX, LeaseOwner, decode_owner, parse_owner_key
+from quaestor_actors.core.registry import store_keys
+from quaestor_actors.core.registry.store_keys import OWNER_KEY_PREFIX, LeaseOwner, decode_owner, parse_owner_key
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import (
     NO_LEASE,
@@ -105,7 +105,7 @@ async def _query_etcd_with_retries(
 
 async def read_registry_contents(store: Store) -> RegistryContents:
     """Return all entries of the registry in an etcd store, with their owners and leases."""
-    listing = await store.range(location_key.LOCATION_KEY_PREFIX)
+    listing = await store.range(store_keys.LOCATION_KEY_PREFIX)
     owners, leases = await asyncio.gather(read_lease_owners(store), _read_leases(store, listing))
     entries = []
     for stored in listing.entries:
@@ -156,7 +156,7 @@ def _to_remaining_lease_time(state: LeaseState | None) -> RemainingLease | None:
 
 
 def _list_non_location_keys(listing: Listing) -> tuple[str, ...]:
-    return tuple(stored.key for stored in listing.entries if location_key.parse_location_key(stored.key) is None)
+    return tuple(stored.key for stored in listing.entries if store_keys.parse_location_key(stored.key) is None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -185,11 +185,11 @@ def build_removal_target_for_location(location: Location, *, use_tls: bool | Non
     plain, secure = replace(location, use_tls=False), replace(location, use_tls=True)
     if use_tls is None:
         return RegistryEntryToRemove(
-            keys=(location_key.build_location_key(plain), location_key.build_location_key(secure)),
+            keys=(store_keys.build_location_key(plain), store_keys.build_location_key(secure)),
             name=format_location(plain),
         )
     chosen = secure if use_tls else plain
-    return RegistryEntryToRemove(keys=(location_key.build_location_key(chosen),), name=format_location(chosen))
+    return RegistryEntryToRemove(keys=(store_keys.build_location_key(chosen),), name=format_location(chosen))
 
 
 async def find_entries_to_remove(store: Store, target: RegistryEntryToRemove) -> tuple[KeyValue, ...]:

@@ -9,8 +9,7 @@ from typing import Any, NoReturn
 
 from quaestor_actors.adapters.etcd.store_thread import StoreRequestExecutor, receive_event
 from quaestor_actors.core import follower
-from quaestor_actors.core.registry import location_key
-from quaestor_actors.core.registry.location_key import LeaseOwner
+from quaestor_actors.core.registry.store_keys import LOCATION_KEY_PREFIX, LeaseOwner
 from quaestor_actors.core.store import (
     NO_LEASE,
     Deleted,
@@ -72,7 +71,7 @@ class EtcdRegistryWatcher:
         """
         events, self._owners_by_lease_id = self._watch_event_queue, owners
         performer = StoreRequestExecutor(
-            [self._store], prefix=location_key.LOCATION_KEY_PREFIX, owner=None, on_event=events.put_nowait
+            [self._store], prefix=LOCATION_KEY_PREFIX, owner=None, on_event=events.put_nowait
         )
         state, now = follower.KeyWatcherState(), asyncio.get_running_loop().time
         listing = Listing(revision=0, entries=())

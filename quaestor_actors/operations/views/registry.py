@@ -13,8 +13,7 @@ from typing import Annotated, TypedDict
 
 from quaestor_actors.actors.messages.view import RegistrationView
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.registry import location_key
-from quaestor_actors.core.registry.location_key import LeaseOwner
+from quaestor_actors.core.registry.store_keys import LeaseOwner, build_location_key, parse_location_key
 from quaestor_actors.core.store import NO_LEASE, KeyValue
 from quaestor_actors.operations.views.common_fields import SchemaVersionField
 from quaestor_actors.operations.views.fields import (
@@ -78,7 +77,7 @@ class RegistryEntry:
     @property
     def key(self) -> str:
         """The key under which the location is stored in etcd."""
-        return location_key.build_location_key(self.location)
+        return build_location_key(self.location)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -142,7 +141,7 @@ def parse_stored_entry(
         owners: by lease.
         lease: the key's lease, if it was asked for.
     """
-    location = location_key.parse_location_key(key_value.key)
+    location = parse_location_key(key_value.key)
     if location is None:
         return None
     owner, record = find_lease_owner(key_value.lease, owners)

@@ -21,9 +21,9 @@ from queue import Empty, SimpleQueue
 
 from quaestor_actors.adapters.balancing.balancer import BalancerBecameReady, BalancerServer, Notice
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
-from quaestor_actors.core.registry import location_key, registrar
-from quaestor_actors.core.registry.location_key import LeaseOwner
+from quaestor_actors.core.registry import registrar
 from quaestor_actors.core.registry.registrar import Event, LogWarning, NotifySubscribers, RegistrarSettings
+from quaestor_actors.core.registry.store_keys import LOCATION_KEY_PREFIX, LeaseOwner
 from quaestor_actors.core.spec import BalancerSpec, StoreSpec
 from quaestor_actors.core.store import NO_LEASE, Store
 from quaestor_actors.core.store_requests import ClockAdvanced, compute_lease_renewal_interval_s
@@ -46,7 +46,7 @@ def registrar_role(pipe: Connection, stores: Sequence[Store] = ()) -> None:
     events: SimpleQueue[Event | BaseException | None] = SimpleQueue()
     link = StoreThread(
         stores or [_etcd(start)],
-        prefix=location_key.LOCATION_KEY_PREFIX,
+        prefix=LOCATION_KEY_PREFIX,
         owner=LeaseOwner(cluster="site", host=socket.gethostname(), pid=os.getpid()),
         on_event=events.put,
         on_crash=events.put,

@@ -156,7 +156,7 @@ def part_of(member: Member, answers: Sequence[str]) -> float:
 def test__member_that_fails_alone__is_ejected_until_it_has_recovered(
     world: World, run: Callable[[], Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ejection, "MAX_EJECTION_DURATION_S", 2.0)
+    monkeypatch.setattr(ejection, "MAX_EJECTION_S", 2.0)
     bad, *good = members = world.start_members(3, run)
     world.start_balancer()
     world.register(members)

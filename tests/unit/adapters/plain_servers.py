@@ -23,7 +23,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.health.grpc_health import HealthReport
-from quaestor_actors.adapters.health.plain_probes import NonGrpcProbeTarget, PlainProbes
+from quaestor_actors.adapters.health.plain_probes import PlainProbes, PlainTarget
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 
@@ -170,25 +170,25 @@ class AnswerServer:
             client.recv(1)
 
 
-def tcp(port: int, **keys: Any) -> NonGrpcProbeTarget:
-    """Return a target for the TCP probe; `keys` are fields of NonGrpcProbeTarget."""
+def tcp(port: int, **keys: Any) -> PlainTarget:
+    """Return a target for the TCP probe; `keys` are fields of PlainTarget."""
     return plain_target(ProbeSpec(kind=ProbeKind.TCP), port=port, **keys)
 
 
-def http(port: int, path: str = "/", **keys: Any) -> NonGrpcProbeTarget:
+def http(port: int, path: str = "/", **keys: Any) -> PlainTarget:
     """Return a target for the HTTP probe."""
     return plain_target(ProbeSpec(kind=ProbeKind.HTTP, path=path), port=port, **keys)
 
 
-def command(line: str, **keys: Any) -> NonGrpcProbeTarget:
+def command(line: str, **keys: Any) -> PlainTarget:
     """Return a target for the command probe."""
     return plain_target(ProbeSpec(kind=ProbeKind.EXEC, command=line), **keys)
 
 
-def plain_target(spec: ProbeSpec, **keys: Any) -> NonGrpcProbeTarget:
+def plain_target(spec: ProbeSpec, **keys: Any) -> PlainTarget:
     """Return a target on this machine, with a long timeout. After it has served, it is not checked again."""
     defaults = {"host_name": "localhost", "interval_s": NEVER_S, "timeout_s": PATIENT_S}
-    return NonGrpcProbeTarget(probe_spec=spec, **{**defaults, **keys})
+    return PlainTarget(probe_spec=spec, **{**defaults, **keys})
 
 
 class Probing:
@@ -200,7 +200,7 @@ class Probing:
         self.loop.start()
         self.probes: PlainProbes[str] = PlainProbes(loop=self.loop, on_report=on_report or self.heard)
 
-    def add(self, target: NonGrpcProbeTarget, key: str = "one") -> None:
+    def add(self, target: PlainTarget, key: str = "one") -> None:
         """Start checking a target."""
         self.loop.post(lambda: self.probes.add(key, target))
 

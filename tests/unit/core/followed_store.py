@@ -17,7 +17,7 @@ from quaestor_actors.cluster.state_copy import LocalStateCopy
 from quaestor_actors.core.hosts import cluster_keys, coordination
 from quaestor_actors.core.peers import keys, session
 from quaestor_actors.core.peers.session_state import PeersSession, SessionSettings
-from quaestor_actors.core.registry import location_key, registrar
+from quaestor_actors.core.registry import registrar, store_keys
 from quaestor_actors.core.registry.registrar import AllAnnounced, RegistrarSettings
 from quaestor_actors.core.store import Listing, StoreError, StoreUnavailableError, WatchBatch
 from quaestor_actors.core.store_requests import ClockAdvanced, StoreRequest
@@ -178,7 +178,7 @@ class Machine(Subject):
 
 
 class Registry(Machine):
-    prefix, decide, rules = location_key.LOCATION_KEY_PREFIX, registrar.decide, RegistrarSettings()
+    prefix, decide, rules = store_keys.LOCATION_KEY_PREFIX, registrar.decide, RegistrarSettings()
 
     def __init__(self, store: FaultyStore) -> None:
         super().__init__(store, registrar.create_registrar(now=now()))

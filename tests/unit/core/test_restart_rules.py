@@ -143,7 +143,7 @@ def test__given_up__later_events_change_nothing() -> None:
 def test__given_up__replaced__starts_without_earlier_failures() -> None:
     story = Story(with_rule(intensity=Intensity(limit=0, period_s=60))).crashes()
     assert story.tell(ReplaceChild(name="T", reason="anew")).effects == (CreateChild(name="T", incarnation=2),)
-    assert (story.child.restart_times, story.child.consecutive_failures, story.child.reason) == ((), 0, "anew")
+    assert (story.child.restart_times, story.child.failures, story.child.reason) == ((), 0, "anew")
     assert story.works_again().crashes().child.state is ActorState.FAILED
 
 

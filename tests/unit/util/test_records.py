@@ -33,7 +33,7 @@ from quaestor_actors.core.hosts.step_record import RecordedOneOffRun
 from quaestor_actors.core.job.record import DueRun, JobHistory, JobRun
 from quaestor_actors.core.member.state import Member
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.registry.location_key import LeaseOwner
+from quaestor_actors.core.registry.store_keys import LeaseOwner
 from quaestor_actors.core.restart import Takeovers
 from quaestor_actors.core.spec import Floating
 from quaestor_actors.util import records

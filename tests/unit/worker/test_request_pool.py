@@ -6,8 +6,7 @@ import sys
 import threading
 from queue import SimpleQueue
 
-from quaestor_actors.worker import own_threads
-from quaestor_actors.worker.own_threads import RequestPool
+from quaestor_actors.worker.threads import RequestPool
 
 DEADLINE_S = 10
 
@@ -31,7 +30,7 @@ def test__more_calls_than_threads__all_threads_work_and_the_others_wait_in_order
 
 
 def test__call_comes_while_the_thread_leaves__is_run(monkeypatch) -> None:
-    monkeypatch.setattr(own_threads, "IDLE_THREAD_TIMEOUT_S", 0.0)
+    monkeypatch.setattr("quaestor_actors.worker.threads.IDLE_THREAD_TIMEOUT_S", 0.0)
     pool, done = RequestPool(1), SimpleQueue[int]()
     for number in range(200):
         pool.submit(done.put, number)

@@ -30,7 +30,7 @@ def outputs(tmp_path: Path) -> Logs:
         get_shared_part=lambda _: SimpleNamespace(follow_directory=lambda *_: None),
         call_at=lambda *_: None,
         log_directory=tmp_path,
-        cache_result_during_message=lambda *_: None,
+        cached=lambda *_: None,
     )
     owner.events = EventRecorder(owner, tmp_path / "Worker.events")
     return Logs(owner)

@@ -15,7 +15,7 @@ from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.core.location import ClientTls, Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
-from quaestor_actors.core.registry.location_key import LOCATION_KEY_PREFIX
+from quaestor_actors.core.registry.store_keys import LOCATION_KEY_PREFIX
 from quaestor_actors.core.spec import (
     AgentSpec,
     BalancerSpec,

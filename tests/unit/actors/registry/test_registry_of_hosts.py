@@ -6,7 +6,7 @@ from support.simple_tree import agent
 
 from quaestor_actors.actors.messages.operator import RegistryReply, RegistryRequest
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.registry.location_key import build_location_key
+from quaestor_actors.core.registry.store_keys import build_location_key
 from quaestor_actors.core.spec import HostSpec, StoreSpec
 
 HOSTS = (HostSpec(name="a1", address="10.0.0.1"), HostSpec(name="a2", address="10.0.0.2"))

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from quaestor_actors.adapters.connections.awake_timeout import SLEEP_SLICE_COUNT, AwakeTimeout, sleep_awake
-from quaestor_actors.adapters.health.plain_probes import CommandProbe, NonGrpcProbeTarget
+from quaestor_actors.adapters.health.plain_probes import CommandProbe, PlainTarget
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 
@@ -84,7 +84,7 @@ def test__awake_timeout__ends_with_the_block_or_earlier() -> None:
 def test__command_probe__has_its_full_time_although_the_machine_slept() -> None:
     async def story(loop: JumpingLoop) -> None:
         spec = ProbeSpec(kind=ProbeKind.EXEC, command="sleep 600")
-        probe = CommandProbe(NonGrpcProbeTarget(probe_spec=spec, host_name="localhost", interval_s=1, timeout_s=1))
+        probe = CommandProbe(PlainTarget(probe_spec=spec, host_name="localhost", interval_s=1, timeout_s=1))
         checking = asyncio.create_task(probe.run_check(timeout_s=SLEEP_SLICE_COUNT * NAP_S))
         await loop.jump(0.0)
         await loop.jump(1000 * NAP_S)

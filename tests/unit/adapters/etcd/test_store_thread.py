@@ -13,8 +13,8 @@ from testbed.ports import free_port
 
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
-from quaestor_actors.core.registry.location_key import OWNER_KEY_PREFIX, LeaseOwner, decode_owner, parse_owner_key
 from quaestor_actors.core.registry.registrar import Event
+from quaestor_actors.core.registry.store_keys import OWNER_KEY_PREFIX, LeaseOwner, decode_owner, parse_owner_key
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import Deleted, HasRevision, KeyValue, Put, Store
 from quaestor_actors.core.store_requests import (

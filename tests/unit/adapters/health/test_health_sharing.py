@@ -25,7 +25,7 @@ from quaestor_actors.adapters.health.grpc_health import (
     HealthWatch,
 )
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.worker.own_threads import assign_thread_pools
+from quaestor_actors.worker.threads import assign_thread_pools
 
 DEADLINE_S = 10.0
 # Longer than a test, so that a change cannot come from a regular check.

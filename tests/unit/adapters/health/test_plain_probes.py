@@ -19,7 +19,7 @@ from quaestor_actors.adapters.health.grpc_health import HealthReport
 from quaestor_actors.adapters.health.plain_probes import (
     MAX_CONCURRENT_CHECKS,
     CheckResult,
-    NonGrpcProbeTarget,
+    PlainTarget,
     _choose_phase,
     check_periodically,
 )
@@ -118,7 +118,7 @@ class Script:
         self._verdicts = [CheckResult(health=health, detail="scripted") for health in verdicts]
         monkeypatch.setattr("quaestor_actors.adapters.health.plain_probes.asyncio.sleep", self._sleep)
 
-    def play(self, target: NonGrpcProbeTarget) -> list[float]:
+    def play(self, target: PlainTarget) -> list[float]:
         """Return the pauses in seconds, until the last verdict."""
         with pytest.raises(asyncio.CancelledError):
             asyncio.run(check_periodically(target, self._check, Heard(), 0.25))

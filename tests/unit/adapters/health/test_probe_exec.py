@@ -12,7 +12,7 @@ import pytest
 from testbed.waiting import wait_until
 from unit.adapters.plain_servers import Probing, command
 
-from quaestor_actors.adapters.health.plain_probes import OUTPUT_TAIL_BYTES, NonGrpcProbeTarget
+from quaestor_actors.adapters.health.plain_probes import OUTPUT_TAIL_BYTES, PlainTarget
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.secrets.masking import mask_secrets
 
@@ -90,9 +90,7 @@ def test__exec__runs_in_the_release_of_its_member(probing: Probing, tmp_path: Pa
         (command("true", environment={"A=B": "C"}), "illegal environment variable name"),
     ],
 )
-def test__exec__cannot_be_run__is_not_serving_with_the_reason(
-    probing: Probing, target: NonGrpcProbeTarget, why: str
-) -> None:
+def test__exec__cannot_be_run__is_not_serving_with_the_reason(probing: Probing, target: PlainTarget, why: str) -> None:
     probing.add(target)
     assert probing.expect(Health.NOT_SERVING) == f"the command cannot be run: {why}"
 

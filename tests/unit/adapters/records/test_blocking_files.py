@@ -229,7 +229,7 @@ def test__own_output_to_a_pipe_that_nobody_reads__waits_in_memory():
 
 def test__check_whose_command_cannot_be_opened__is_named_and_delays_no_other(tmp_path, monkeypatch):
     monkeypatch.setattr(plain_probes, "MAX_CONCURRENT_CHECKS", 1)
-    monkeypatch.setattr(plain_probes, "MAX_CONCURRENCY_PERMIT_HOLD_S", 0.05)
+    monkeypatch.setattr(plain_probes, "MAX_PERMIT_S", 0.05)
     (program := tmp_path / "check").write_text("#!/bin/sh\n")
     program.chmod(0o700)
     with closing(Probing()) as probing, leased(program):
@@ -246,7 +246,7 @@ def test__new_probes_of_a_command_that_cannot_be_opened__start_no_further_proces
 
     def check(timeout_s):
         spec = ProbeSpec(kind=ProbeKind.EXEC, command=str(script))
-        target = plain_probes.NonGrpcProbeTarget(probe_spec=spec, host_name="", interval_s=1, timeout_s=timeout_s)
+        target = plain_probes.PlainTarget(probe_spec=spec, host_name="", interval_s=1, timeout_s=timeout_s)
         probe = plain_probes.CommandProbe(target)
         return asyncio.run(probe.run_check(timeout_s=timeout_s))
 

@@ -11,7 +11,7 @@ from quaestor_actors.core.restart import AutoShutdown, Intensity, Strategy
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.states import AgentPhase
 from quaestor_actors.core.tree import cluster_agents
-from quaestor_actors.core.tree.cluster_agents import AgentReported, RestartAgent, StopWholeCluster
+from quaestor_actors.core.tree.cluster_agents import AgentReported, RestartAgent, StopCluster
 
 NAMES = ("C", "A", "B")
 PERIOD_S = 20.0
@@ -49,7 +49,7 @@ def test__agents_report_phases__start_afresh_and_end_the_cluster_as_configured(
         is_change, phases[name] = phases[name] is not phase, phase
         state, effects = cluster_agents.decide(state, AgentReported(agent=name, report=AgentReport(phase=phase)), now)
         afresh = [each.agent for each in effects if isinstance(each, RestartAgent)]
-        ends = [each.is_failure for each in effects if isinstance(each, StopWholeCluster)]
+        ends = [each.is_failure for each in effects if isinstance(each, StopCluster)]
         expected_afresh: list[str] = []
         expected_ends: list[bool] = []
         agent = next(each for each in spec.agents if each.agent_type == name)

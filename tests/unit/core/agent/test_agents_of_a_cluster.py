@@ -23,7 +23,7 @@ from quaestor_actors.core.tree.cluster_agents import (
     ClusterReconfigured,
     RestartAgent,
     SendDependencies,
-    StopWholeCluster,
+    StopCluster,
 )
 
 STARTED, SERVING, COMPLETED = Condition
@@ -162,7 +162,7 @@ def test__gave_up__essential_agent__ends_the_cluster_as_failed() -> None:
     story = Story(replace(THREE, agents=(agent("A"), replace(agent("B"), essential=True)))).phase(
         "B", AgentPhase.GAVE_UP
     )
-    assert story.effects == (StopWholeCluster(reason="the essential agent B gave up: why", is_failure=True),)
+    assert story.effects == (StopCluster(reason="the essential agent B gave up: why", is_failure=True),)
     assert story.phase("A", AgentPhase.GAVE_UP).effects == ()
 
 
@@ -207,14 +207,14 @@ OVER = "auto shutdown: agent {} is done (why)"
 
 def test__done__any_significant__ends_the_cluster_in_order() -> None:
     story = significant(AutoShutdown.ANY_SIGNIFICANT).phase("A", AgentPhase.DONE)
-    assert story.effects == (StopWholeCluster(reason=OVER.format("A"), is_failure=False),)
+    assert story.effects == (StopCluster(reason=OVER.format("A"), is_failure=False),)
     assert story.phase("B", AgentPhase.DONE).effects == ()
 
 
 def test__done__all_significant__ends_the_cluster_with_the_last() -> None:
     story = significant(AutoShutdown.ALL_SIGNIFICANT)
     assert story.phase("A", AgentPhase.DONE).effects == ()
-    assert story.phase("B", AgentPhase.DONE).effects == (StopWholeCluster(reason=OVER.format("B"), is_failure=False),)
+    assert story.phase("B", AgentPhase.DONE).effects == (StopCluster(reason=OVER.format("B"), is_failure=False),)
 
 
 @pytest.mark.parametrize("auto_shutdown", AutoShutdown)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from quaestor_actors.core.agent import earlier_specs
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
+from quaestor_actors.core.agent.rules import EarlierSpecs, choose_running_spec, remember_specs
 from quaestor_actors.core.member.state import Member
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec
@@ -20,13 +20,13 @@ def member_of(spec: AgentSpec, incarnation: int = 1) -> Member:
     return Member(member_id="Worker/1", incarnation=incarnation, process=process, fingerprint=fingerprint)
 
 
-def reached(member: Member, spec: AgentSpec, earlier: earlier_specs.EarlierSpecs) -> AgentSpec:
-    return earlier_specs.choose(member, spec, compute_launch_fingerprints(spec), earlier)
+def reached(member: Member, spec: AgentSpec, earlier: EarlierSpecs) -> AgentSpec:
+    return choose_running_spec(member, spec, compute_launch_fingerprints(spec), earlier)
 
 
 def test__outdated_member__is_reached_by_its_earlier_specification__and_hidden_by_the_new_one() -> None:
     old = member_of(FIRST)
-    earlier = earlier_specs.remember({}, {"Worker/1": old}, FIRST)
+    earlier = remember_specs({}, {"Worker/1": old}, FIRST)
     found = reached(old, MOVED, earlier)
     assert (found.host_name, found.use_tls, found.service_names) == ("a", False, ("Old",))
     assert found.exclude_from_registry
@@ -35,11 +35,11 @@ def test__outdated_member__is_reached_by_its_earlier_specification__and_hidden_b
 
 def test__change_without_a_restart__counts_at_once__and_stays_when_more_changes() -> None:
     old, renamed = member_of(FIRST), replace(FIRST, service_names=("Renamed",))
-    earlier = earlier_specs.remember({}, {"Worker/1": old}, FIRST)
+    earlier = remember_specs({}, {"Worker/1": old}, FIRST)
     assert reached(old, renamed, earlier) is renamed
-    earlier = earlier_specs.remember(earlier, {"Worker/1": old}, renamed)
+    earlier = remember_specs(earlier, {"Worker/1": old}, renamed)
     assert reached(old, MOVED, earlier).service_names == ("Renamed",)
-    earlier = earlier_specs.remember(earlier, {"Worker/1": old}, MOVED)
+    earlier = remember_specs(earlier, {"Worker/1": old}, MOVED)
     third = replace(MOVED, host_name="c")
     assert reached(old, third, earlier).host_name == "a"
     assert reached(old, FIRST, earlier) is FIRST, "as it was before"
@@ -48,4 +48,4 @@ def test__change_without_a_restart__counts_at_once__and_stays_when_more_changes(
 def test__successor__has_no_earlier_specifications__and_uses_the_current_one() -> None:
     assert reached(member_of(FIRST), MOVED, {}) is MOVED
     gone = replace(member_of(FIRST), process=None)
-    assert not earlier_specs.remember({}, {"Worker/1": gone}, FIRST)
+    assert not remember_specs({}, {"Worker/1": gone}, FIRST)

@@ -123,7 +123,7 @@ def test__actor_that_was_stable__reports_its_crash__is_created_at_once() -> None
         (5000.0, ChildEnded(name="agent", incarnation=2)),
     )
     assert created
-    assert (state.children["agent"].state, state.children["agent"].consecutive_failures) == (ActorState.STARTING, 1)
+    assert (state.children["agent"].state, state.children["agent"].failures) == (ActorState.STARTING, 1)
 
 
 KEEPS = ChildSpec(name="agent", stop_rank=1, stop_deadline_s=50.0, max_stop_attempts=3)
@@ -165,7 +165,7 @@ def test__stop__actor_backs_off__is_created_to_stop_what_it_kept() -> None:
 def test__removed__actor_backs_off__is_created_to_stop_what_it_kept() -> None:
     again = ChildEnded(name="agent", incarnation=2)
     effects = kept(CRASH, again, ChildrenReconfigured(specs=(OTHER,)))
-    assert effects == (CreateChild(name="agent", incarnation=3), StopChild(name="agent", is_removed_from_config=True))
+    assert effects == (CreateChild(name="agent", incarnation=3), StopChild(name="agent", is_removed=True))
 
 
 def test__restart_of_all__one_had_restarted_already_unwritten__the_others_do_not_wait_for_its_end() -> None:

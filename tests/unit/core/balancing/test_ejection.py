@@ -11,7 +11,7 @@ import pytest
 from quaestor_actors.core.balancing.ejection import (
     CallCounts,
     EjectionTracker,
-    has_clearly_higher_error_rate,
+    is_clearly_worse,
 )
 
 
@@ -108,7 +108,7 @@ def test__only_member__is_never_ejected_and_not_for_old_failures_when_a_sibling_
 
 
 def test__small_difference__is_not_clear_however_many_calls_show_it():
-    assert not has_clearly_higher_error_rate(CallCounts(10**6, 40_000), CallCounts(10**6, 0))
-    assert not has_clearly_higher_error_rate(CallCounts(10**6, 600_000), CallCounts(10**6, 500_000))
-    assert not has_clearly_higher_error_rate(CallCounts(2, 2), CallCounts(2, 0))
-    assert has_clearly_higher_error_rate(CallCounts(1000, 60), CallCounts(1000, 0))
+    assert not is_clearly_worse(CallCounts(10**6, 40_000), CallCounts(10**6, 0))
+    assert not is_clearly_worse(CallCounts(10**6, 600_000), CallCounts(10**6, 500_000))
+    assert not is_clearly_worse(CallCounts(2, 2), CallCounts(2, 0))
+    assert is_clearly_worse(CallCounts(1000, 60), CallCounts(1000, 0))

@@ -18,7 +18,7 @@ from unit.core.peers.peers_host import Host, Process
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.peer import decode_peer
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.registry import location_key
+from quaestor_actors.core.registry import store_keys
 from quaestor_actors.core.store import HasRevision, KeyValue
 
 GROUP = "shop"
@@ -229,7 +229,7 @@ class World:
         candidates = [each.value for each in found.values() if f"/{keys.GroupKeyKind.LEADER}/" in each.key]
         assert sorted(candidates) == sorted(each.identifier for each in able)
         services = {key for key in found if key.startswith("services/")}
-        assert services == {location_key.build_location_key(location) for each in members for location in each.services}
+        assert services == {store_keys.build_location_key(location) for each in members for location in each.services}
         for host in self.hosts:
             assert not host.state.last_error, host.state.last_error
             assert len(host.state.local_members) == sum(each.host is host for each in members)

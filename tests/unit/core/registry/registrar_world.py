@@ -11,7 +11,6 @@ from unit.core.simulated_store import NEVER_S, SimStore
 from quaestor_actors.core.follower import MIN_ETCD_RETRY_DELAY_S, RETRY_DELAY_AFTER_REFUSAL_S
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.registry import registrar
-from quaestor_actors.core.registry.location_key import build_location_key
 from quaestor_actors.core.registry.registrar import (
     REWRITE_INTERVAL_S,
     AllAnnounced,
@@ -23,6 +22,7 @@ from quaestor_actors.core.registry.registrar import (
     RegistrarSettings,
     build_view,
 )
+from quaestor_actors.core.registry.store_keys import build_location_key
 from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, WatchBatch
 from quaestor_actors.core.store_requests import (
     ClockAdvanced,

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.registry.location_key import build_location_key, parse_location_key
+from quaestor_actors.core.registry.store_keys import build_location_key, parse_location_key
 
 ODD = st.text(alphabet="/%25Ffab.:[] é\n", max_size=8)
 texts = st.one_of(st.text(), ODD)

@@ -16,8 +16,8 @@ from unit.core.simulated_store import NEVER_S
 
 from quaestor_actors.core.follower import RETRY_DELAY_AFTER_REFUSAL_S
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.registry.location_key import build_location_key, parse_location_key
 from quaestor_actors.core.registry.registrar import AllAnnounced, RegistrarSettings, classify_store_state
+from quaestor_actors.core.registry.store_keys import build_location_key, parse_location_key
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
 

@@ -7,7 +7,6 @@ from unit.core.registry.registrar_world import FOLLOW, LEASE, WRITE, Host, World
 
 from quaestor_actors.core.follower import MAX_ETCD_RETRY_DELAY_S, MIN_ETCD_RETRY_DELAY_S
 from quaestor_actors.core.location import ClientTls
-from quaestor_actors.core.registry.location_key import build_location_key
 from quaestor_actors.core.registry.registrar import (
     OUTAGE_AFTER_S,
     AllAnnounced,
@@ -15,6 +14,7 @@ from quaestor_actors.core.registry.registrar import (
     RegistrarSettings,
     classify_store_state,
 )
+from quaestor_actors.core.registry.store_keys import build_location_key
 from quaestor_actors.core.states import StoreConnectionState
 
 RULES = RegistrarSettings()

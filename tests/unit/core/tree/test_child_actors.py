@@ -196,7 +196,7 @@ def test__reconfigured__added_actor__is_created() -> None:
 
 def test__reconfigured__removed_actor__is_asked_to_stop_and_removed() -> None:
     story = Story().running().tell(ChildrenReconfigured(specs=(REGISTRY, BALANCER)))
-    assert story.effects == (StopChild(name="agent", is_removed_from_config=True),)
+    assert story.effects == (StopChild(name="agent", is_removed=True),)
     assert story.tell(ChildrenReconfigured(specs=(REGISTRY, BALANCER))).effects == ()
     assert story.ended("agent").effects == ()
     assert list(story.state.children) == ["registry", "balancer"]
@@ -236,7 +236,7 @@ def test__replace__running_actor__stops_and_is_followed_at_once() -> None:
     story.tell(ChildStopped(name="agent", incarnation=1))
     assert story.ended("agent").effects == (CreateChild(name="agent", incarnation=2),)
     child = story.state.children["agent"]
-    assert (child.reason, child.consecutive_failures, story.state.restart_times) == ("another balancer", 0, ())
+    assert (child.reason, child.failures, story.state.restart_times) == ("another balancer", 0, ())
 
 
 def test__replace__twice__does_not_kill() -> None:

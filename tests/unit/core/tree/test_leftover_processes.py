@@ -57,7 +57,7 @@ def test__end_after_the_stop_report__creates_no_successor() -> None:
 
 def test__end_of_a_removed_actor__its_next_incarnation_is_removed_too() -> None:
     state, effects = after(*RUNNING, ChildrenReconfigured(specs=()), ChildEnded(name="agent", incarnation=1))
-    assert effects == (CreateChild(name="agent", incarnation=2), StopChild(name="agent", is_removed_from_config=True))
+    assert effects == (CreateChild(name="agent", incarnation=2), StopChild(name="agent", is_removed=True))
     state, _ = child_actors.decide(state, ChildStopped(name="agent", incarnation=2), 101.0)
     state, _ = child_actors.decide(state, ChildEnded(name="agent", incarnation=2), 101.0)
     assert not state.children

@@ -19,7 +19,7 @@ from quaestor_actors.core.spec import ActorSpec, AgentSpec, ClusterSpec, HostSpe
 from quaestor_actors.core.states import ActorState, AgentPhase, HostConnectionState
 from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.core.tree.child_actors import ChildActor, ChildSpec
-from quaestor_actors.core.tree.cluster_agents import AgentReported, RestartAgent, StopWholeCluster
+from quaestor_actors.core.tree.cluster_agents import AgentReported, RestartAgent, StopCluster
 from quaestor_actors.core.tree.user_actor_hosts import (
     list_missing_capabilities,
     runs_on_this_host,
@@ -197,7 +197,7 @@ def test__given_up__starts_afresh_within_the_intensity_of_the_cluster() -> None:
 
 
 def test__given_up__essential__ends_the_cluster() -> None:
-    assert given_up("U") == (StopWholeCluster(reason="the essential actor U was given up: why", is_failure=True),)
+    assert given_up("U") == (StopCluster(reason="the essential actor U was given up: why", is_failure=True),)
 
 
 def test__actors_of_other_hosts__are_not_among_the_agents() -> None:

@@ -13,7 +13,7 @@ from support.schema_generator import build_schema
 from quaestor_actors.actors.messages import view
 from quaestor_actors.core.diagnosis.problems import Finding
 from quaestor_actors.core.event import Event
-from quaestor_actors.core.registry.location_key import LeaseOwner
+from quaestor_actors.core.registry.store_keys import LeaseOwner
 from quaestor_actors.core.xds.clients import Rejection
 from quaestor_actors.operations.views import (
     command_documents,

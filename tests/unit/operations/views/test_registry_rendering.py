@@ -9,7 +9,7 @@ import pytest
 
 from quaestor_actors.actors.messages.view import RegistrationView
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.registry.location_key import LeaseOwner
+from quaestor_actors.core.registry.store_keys import LeaseOwner
 from quaestor_actors.operations.views.listing import OutputFormat, render_listing
 from quaestor_actors.operations.views.registry import (
     RegistryChangeKind,
