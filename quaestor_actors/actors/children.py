@@ -192,7 +192,7 @@ class ChildActors:
                 create = self._create_in_carrier if plan.spec.carrier else self._create_process
                 create(plan, effect.incarnation)
             case child_actors.StopChild():
-                stop = StopActor(force=effect.force, is_removed_for_good=effect.is_removed)
+                stop = StopActor(force=effect.force, is_removed=effect.is_removed)
                 self._owner.send(self._addresses[effect.name], stop)
             case child_actors.PingChild():
                 self._owner.send(self._addresses[effect.name], LivenessCheck())

@@ -26,7 +26,7 @@ class FloatingStep:
         plan = self._agent.plan
         self.state, result = floating_step.decide_one_off_step_start(
             self.state,
-            plan.one_off_step_permission,
+            plan.step_permission,
             incarnation=effect.incarnation,
             # The last good specification may be one in which the step did not float.
             digest=spec.step_digest or build_launch_spec(spec, 1).fingerprint,
@@ -43,5 +43,5 @@ class FloatingStep:
 
     def drop_unneeded_claim(self) -> None:
         """Or the request for one. Call this after all starts are decided."""
-        permission, member = self._agent.plan.one_off_step_permission, self._agent.state.members.get(self._member)
+        permission, member = self._agent.plan.step_permission, self._agent.state.members.get(self._member)
         self.state = floating_step.drop_unneeded_run_request_or_claim(self.state, permission, member)

@@ -64,7 +64,7 @@ class Gate:
         spec, previous = plan.spec, plan.previous_spec
         check, describe = self._agent.env.create_adapter, start_prerequisites.describe_missing_prerequisite
         missing = "" if previous is not None and not check(describe, previous) else check(describe, spec)
-        before, self.reason = self.reason, missing or plan.reason_to_delay_starts
+        before, self.reason = self.reason, missing or plan.hold
         self._lacks_prerequisite = bool(missing)
         self._agent.call_at(self._poll, self._agent.env.clock() + POLL_INTERVAL_S if self.reason else None)
         if self.reason == before:

@@ -247,7 +247,7 @@ class ProberActor(ProcessActor):
         if agent.counters is None:
             return
         agent.counters.close()
-        if message.is_removed_for_good and message.agent not in self._agents:
+        if message.is_removed and message.agent not in self._agents:
             # A last check may have written the file again after the supervisor removed it.
             remove_counter_files_of_agent(self._directory, message.agent)
 
@@ -294,7 +294,7 @@ def _build_plain_target(request: WatchMember) -> PlainTarget:
         timeout_s=plan.timeout_s,
         environment=dict(plan.environment),
         working_directory=plan.working_directory,
-        links=plan.release_symlink_targets,
+        links=plan.links,
         use_tls=plan.use_tls,
         tls=plan.tls,
         process=request.process,

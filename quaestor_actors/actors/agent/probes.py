@@ -99,7 +99,7 @@ class Probes:
         return self._report_missed()
 
     def detach(self, *, is_removed: bool) -> None:
-        self._send(UnwatchAgent(agent=self._agent.plan.spec.agent_type, is_removed_for_good=is_removed))
+        self._send(UnwatchAgent(agent=self._agent.plan.spec.agent_type, is_removed=is_removed))
         self._prober = None
 
     def sync(self) -> None:

@@ -15,10 +15,9 @@ from functools import partial
 from typing import NamedTuple
 
 from quaestor_actors.actors.agent.context import AgentContext
-from quaestor_actors.actors.agent.host_watch import HostWatch, PortPool, Reaper
+from quaestor_actors.actors.agent.host_watch import HostWatch, PortPool, ProcessScan, Reaper
 from quaestor_actors.actors.agent.logs import LastOutput, Logs
 from quaestor_actors.actors.agent.notifications import Notifications
-from quaestor_actors.actors.agent.scans import ProcessScan
 from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProcess
 from quaestor_actors.core.agent.adoption import FoundProcess
 from quaestor_actors.core.agent.member_map import get_deadline, is_starting

@@ -87,5 +87,5 @@ class Registrations:
             self._send(self._registry, RegisterLocations, entries)
 
     def _send(self, to: RegistryAvailable, kind: type[_Message], entries: _Entries) -> None:
-        owner, number = self._agent.plan.spec.agent_type, to.registry_connection_number
-        self._agent.send(to.registry, kind(owner=owner, registry_connection_number=number, registrations=entries))
+        owner = self._agent.plan.spec.agent_type
+        self._agent.send(to.registry, kind(owner=owner, connection=to.connection, registrations=entries))

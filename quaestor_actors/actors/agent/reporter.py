@@ -74,9 +74,9 @@ class Reporter:
             report=report,
             grant_number=self._agent.plan.grant_number,
             last_command_number=self.last_command_number,
-            job_history_for_etcd=None if job is None else job.history_for_etcd,
-            one_off_step_run_request=None if step is None else step.state.pending_run_request,
-            one_off_step_result=None if step is None else step.state.last_local_run_result,
+            job_history=None if job is None else job.history_for_etcd,
+            step_request=None if step is None else step.state.pending_run_request,
+            step_result=None if step is None else step.state.last_local_run_result,
         )
 
     def _affects_all(self, summary: AgentChanged, objections: Mapping[str, str]) -> bool:

@@ -50,7 +50,7 @@ class Specifications:
         self._last_good = {} if previous is None else compute_launch_fingerprints(previous)
         self._probe = self._previous_probe = build_probe_plan(self.plan)
         if previous is not None:
-            rules = plan.previous_member_rules or plan.member_rules
+            rules = plan.previous_rules or plan.member_rules
             self._previous_probe = build_probe_plan(replace(self.plan, spec=previous, member_rules=rules))
 
     def remember(self, members: Mapping[str, Member], spec: AgentSpec) -> None:
@@ -71,9 +71,9 @@ class Specifications:
             is_rollback=plan.is_rollback,
             without_secrets=one_off.strip_secrets(filter(None, steps)),
             moved_states=plan.moved_states,
-            released=plan.members_to_stop_early,
-            stop_reason=plan.config_change_failure_reason,
-            max_members=plan.max_members_on_new_config,
+            released=plan.released,
+            stop_reason=plan.stop_reason,
+            max_members=plan.max_members,
             has_new_health_check=plan.member_rules.has_health_check and self._probe != self._previous_probe,
         )
 

@@ -67,7 +67,7 @@ class Starts:
     def floating_step(self) -> FloatingStep | None:
         """None if the agent has never been a floating one-off step."""
         plan = self._agent.plan
-        if self._floating_step is None and (plan.spec.step_digest or plan.one_off_step_permission.token is not None):
+        if self._floating_step is None and (plan.spec.step_digest or plan.step_permission.token is not None):
             from quaestor_actors.actors.agent.floating_step import FloatingStep  # noqa: PLC0415 - seldom needed
 
             self._floating_step = FloatingStep(self._agent)

@@ -14,8 +14,8 @@ from functools import partial
 from math import inf
 
 from quaestor_actors.actors.agent.context import AgentContext
+from quaestor_actors.actors.agent.host_watch import ProcessScan
 from quaestor_actors.actors.agent.processes import Processes
-from quaestor_actors.actors.agent.scans import ProcessScan
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.agent.launch import build_stop_launch
 from quaestor_actors.core.agent.state import ToMember

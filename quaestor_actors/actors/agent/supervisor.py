@@ -20,7 +20,7 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.actors.agent.gate import Gate, StartLimiter
-from quaestor_actors.actors.agent.host_watch import HostWatch
+from quaestor_actors.actors.agent.host_watch import AdoptionScan, HostWatch
 from quaestor_actors.actors.agent.notifications import Notifications
 from quaestor_actors.actors.agent.offer_requests import OfferRequests
 from quaestor_actors.actors.agent.probes import Probes
@@ -28,7 +28,6 @@ from quaestor_actors.actors.agent.processes import Processes
 from quaestor_actors.actors.agent.recorder import Recorder
 from quaestor_actors.actors.agent.registrations import Registrations
 from quaestor_actors.actors.agent.reporter import Reporter
-from quaestor_actors.actors.agent.scans import AdoptionScan
 from quaestor_actors.actors.agent.signals import signal_members
 from quaestor_actors.actors.agent.starts import Starts
 from quaestor_actors.actors.agent.stops import Orphans, Stops
@@ -37,7 +36,7 @@ from quaestor_actors.actors.messages.agent import (
     MemberCommandMessage,
     RegistryAvailable,
     StartAgent,
-    convert_member_command_to_events,
+    translate_command,
 )
 from quaestor_actors.actors.messages.offers import OffersReply
 from quaestor_actors.actors.messages.prober import HealthUpdate, ProberAvailable
@@ -132,7 +131,7 @@ class AgentSupervisor(AgentContext):
                 self.reporter.last_command_number = message.number
                 if message.backup_job_history and self.job is not None:
                     self.job.restore(message.backup_job_history)
-                self.apply_events(*self.gate.check(), *convert_member_command_to_events(message))
+                self.apply_events(*self.gate.check(), *translate_command(message))
             case SignalMembers():
                 signal_members(self, message)
             case StoredFloatingJobHistory():
@@ -347,7 +346,7 @@ class AgentSupervisor(AgentContext):
         self.job.configure(self.plan.spec.job)
 
     def _stop(self, message: StopActor) -> None:
-        self._is_removed = message.is_removed_for_good
+        self._is_removed = message.is_removed
         if self._is_removed or self.plan.spec.shutdown_action is ShutdownAction.KILL:
             reason = "no longer configured" if self._is_removed else "cluster stop"
             self.apply_events(AgentStopRequested(reason=reason, force=message.force))

@@ -109,11 +109,11 @@ class BalancerActor(ProcessActor):
         if change.has_more_parts:
             return
         parts, self._parts = self._parts, []
-        added = [registration for part in parts for registration in part.added_registrations]
+        added = [registration for part in parts for registration in part.added]
         if parts[0].is_snapshot:
             self._balancer.set_registrations(added)
         else:
-            self._balancer.change_registrations(added=added, removed=parts[0].removed_locations)
+            self._balancer.change_registrations(added=added, removed=parts[0].removed)
 
     # Requests
 

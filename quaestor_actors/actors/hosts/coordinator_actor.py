@@ -296,7 +296,7 @@ class CoordinatorActor(ProcessActor):
     def _stop(self, message: StopActor) -> None:
         self._is_stopping = True
         self.call_in(self._finish_stop, LEAVE_TIMEOUT_S)
-        self._apply_event(HostLeaving() if message.is_removed_for_good else ClockAdvanced())
+        self._apply_event(HostLeaving() if message.is_removed else ClockAdvanced())
 
     def _can_finish_stop(self) -> bool:
         """Return whether a stopping coordinator has nothing left to release in etcd.

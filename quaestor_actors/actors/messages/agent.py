@@ -46,55 +46,40 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentPlan:
-    """The specification, supervision rules and rollout state that the root gives an agent's supervisor."""
-
     spec: AgentSpec
     member_rules: MemberRules
     heartbeat_interval_s: float
     grant_number: int = 0
-    """The number of the coordinator's latest assignment of floating members to this host, or 0 for none."""
+    """Of the coordinator's latest grant of floating members to this host, or 0 for none."""
     change: int = 0
-    """The number of the configuration change to which `spec` belongs, or 0 if it needs no trial."""
+    """The number of the change to which `spec` belongs, or 0 if it needs no trial."""
     previous_spec: AgentSpec | None = None
-    """The agent's settings in the last good configuration while a change is on trial, or else None."""
-    previous_member_rules: MemberRules | None = None
-    """The member rules of the last good specification."""
-    max_members_on_new_config: int | None = None
-    """The maximum number of members that may get the new settings in `spec`, or None for no limit."""
+    """The last good one, while a change is on trial."""
+    previous_rules: MemberRules | None = None
+    max_members: int | None = None
+    """At most so many get `spec`, during a canary."""
     xds_control_plane: ControlPlaneTarget | None = None
-    """The xDS control plane that the members' gRPC clients should use, or None if they are given none."""
+    """For the members' own gRPC clients."""
     host: str = ""
-    """The name of this host in a multi-host cluster."""
     is_new: bool = False
-    """Whether the agent is added by a configuration change that is still on trial."""
+    """The change on trial adds this agent."""
     is_rollback: bool = False
     stage: TrialStage = TrialStage.REPLACE
-    members_to_stop_early: frozenset[str] = frozenset()
-    config_change_failure_reason: str = ""
-    """The reason why the whole configuration change must stop, or empty if it may continue.
-
-    `core.changes.progress` computes it.
-    """
-    reason_to_delay_starts: str = ""
-    """The reason why members must neither start nor be replaced yet, or empty if they may."""
-    one_off_step_permission: OneOffRunPermission = field(default_factory=OneOffRunPermission)
-    """The coordinator's answer on whether this floating one-off step may run here, with its fencing token."""
+    released: frozenset[str] = frozenset()
+    """The members that must stop early, because others need what they hold."""
+    stop_reason: str = ""
+    """Why the whole change has failed; see `core.changes.progress`."""
+    hold: str = ""
+    """Why members must neither start nor be replaced yet."""
+    step_permission: OneOffRunPermission = field(default_factory=OneOffRunPermission)
     step_hold: StepHold | None = None
     is_drained: bool = False
-    """Whether the members stay out of discovery, and a job starts no scheduled run.
-
-    That holds on a drained host for agents that do not float, and for a floating job that is about to move.
-    """
+    """On a drained host for the agents that do not float, and for a floating job that is about to move."""
     moved_states: Mapping[str, MovedMemberState] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartAgent:
-    """The root's first message to an agent's supervisor, which tells it to run the agent's members.
-
-    The supervisor adopts the members of a predecessor, starts those that are missing, and keeps all of them running.
-    """
-
     plan: AgentPlan
     environment: tuple[tuple[str, str], ...] = field(repr=False)
     """The launcher's environment, which members inherit."""
@@ -103,105 +88,70 @@ class StartAgent:
     dependencies: Dependencies = field(default_factory=Dependencies)
     """Their state at this moment. The root sends each change as a message."""
     is_fresh_launch: bool = True
-    """Whether the cluster was just launched, so that members that were stopped or given up start again."""
+    """Then members that were stopped or given up start again."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigureAgent:
-    """The root's message that gives an agent's supervisor a new plan."""
-
     plan: AgentPlan
     scaled_by: str = ""
-    """The name of the HTTP API client that scaled the agent, or empty if none did."""
+    """The API's client, if one has scaled the agent."""
 
 
 class MemberCommand(StrEnum):
-    """A command that an operator can give for members, such as start or drain."""
-
     START = "start"
     STOP = "stop"
     RESTART = "restart"
     DRAIN = "drain"
     RUN_NOW = "run_now"
-    """The command to run a job now.
-
-    Hosts with an older quaestor have no jobs, so they never receive this command.
-    """
+    """Only for jobs, so a host whose version has none never gets it."""
     RESTART_ROLLING = "restart_rolling"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberCommandMessage:
-    """An operator's command to start, stop, restart or drain members, sent by the root to a supervisor."""
-
     command: MemberCommand
     members: tuple[str, ...]
     requested_by: str = ""
-    """The name of the client that has sent the command, as in `CommandRequest`."""
     number: int = 0
-    """The sequence number of the command; see `AgentChanged.last_command_number`."""
     backup_job_history: str = ""
-    """The job history from a backup that a job restores before it carries out the command."""
+    """A job restores it before it carries out the command."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryAvailable:
-    """The root's notice to a supervisor that the registry is ready for the agent's registrations.
-
-    The supervisor sends all registrations, and then every change.
-    """
+    """The supervisor then announces all its registrations, and sends every change."""
 
     registry: ActorAddress | CarriedActorAddress
-    registry_connection_number: int
-    """A number that grows with each `RegistryAvailable` message.
-
-    The supervisor includes it in all its messages to the registry, which can then ignore those with an outdated number.
-    """
+    connection: int
+    """It grows with each of these messages. By it the registry ignores a dead supervisor's, which may arrive late."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentChanged:
-    """A supervisor's report to the root on the changes of its agent and the agent's members."""
-
     agent: str
     incarnation: int
-    """The incarnation of the supervisor that sends this report.
-
-    The root uses it to ignore a dead supervisor's reports, which may arrive after those of the new supervisor.
-    """
+    """By it the root ignores a dead supervisor's reports, which may arrive after those of its successor."""
     report: AgentReport
     members: tuple[MemberView, ...] = ()
     removed_members: tuple[str, ...] = ()
-    """The members that are no longer configured and have ended."""
+    """No longer configured, and ended."""
     has_all_members: bool = False
-    """Whether `members` lists all members, as it does when the supervisor has just adopted them."""
+    """As after their adoption. Otherwise `members` has only the changed ones."""
     grant_number: int = 0
-    """The number of the last assignment of floating members that the agent has carried out.
-
-    See `AgentPlan`.
-    """
+    """Of the last grant that was carried out."""
     last_command_number: int = 0
-    """The number of the last operator command that the agent has carried out.
-
-    The agent's next supervisor gets the later commands again.
-    """
+    """The agent's next supervisor gets the later commands again."""
     restarts: tuple[float, ...] = ()
-    """The times of the members' recent restarts, in seconds since the epoch.
-
-    They are recorded only if the agent limits the number of restarts (its restart intensity).
-    """
-    job_history_for_etcd: StoredFloatingJobHistory | None = None
-    """The history of a floating job that should be stored in etcd."""
-    one_off_step_run_request: OneOffRunRequest | None = None
-    one_off_step_result: OneOffRunResult | None = None
-    """The result of the agent's run on this host, if the agent is a floating one-off step.
-
-    See `core.hosts.floating_step`, which also explains `one_off_step_run_request`.
-    """
+    """The recent ones, in seconds since the epoch, if the agent limits them."""
+    job_history: StoredFloatingJobHistory | None = None
+    """Of a floating job, for etcd."""
+    step_request: OneOffRunRequest | None = None
+    step_result: OneOffRunResult | None = None
+    """Of a floating one-off step, as is the request; see `core.hosts.floating_step`."""
 
 
-def convert_member_command_to_events(message: MemberCommandMessage) -> tuple[Event, ...]:
-    """Convert an operator's command for members to events for the agent's state machine."""
+def translate_command(message: MemberCommandMessage) -> tuple[Event, ...]:
     names, by = message.members, f"by {message.requested_by or 'hand'}"
     match message.command:
         case MemberCommand.START:

@@ -11,8 +11,6 @@ from quaestor_actors.util.data_classes import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartApi:
-    """The root's first message to the HTTP API actor, which tells it to start serving."""
-
     identity: ActorIdentity
     spec: ApiSpec
     directory: Path

@@ -16,10 +16,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationRequest(WireMessage):
-    """An operator's request to the root of any host to change that host's configuration.
-
-    The launcher of that host makes the change.
-    """
+    """To the root of any host, whose launcher makes the change."""
 
     request_id: str
     by: str = ""
@@ -29,35 +26,21 @@ class ConfigurationRequest(WireMessage):
     entry: int = 0
     """The number of the configuration history entry to apply, or 0 for none."""
     canary: str = ""
-    """The canary size per agent as the operator typed it, or empty if all members get the change.
-
-    The field is set only in requests to the operator's own host.
-    """
+    """As the operator has typed it, or empty for all members. Only in requests to the operator's own host."""
     files: tuple[tuple[str, bytes], ...] = field(default=(), repr=False)
-    """The names and contents of the configuration files to write on the receiving host.
-
-    Other files in its directory stay unchanged.
-    """
+    """Names and contents to write on the receiving host. Other files in its directory stay."""
     only_plans: bool = False
-    """Whether this is a dry run, which returns the plan and changes nothing."""
     digest: str = ""
-    """The hash of the change plan that the operator has seen and confirmed, or empty to accept any plan.
-
-    The host refuses the request if its plan has a different hash by now.
-    """
+    """Of the plan that the operator has confirmed, or empty for any. The host refuses another plan."""
     release: str = ""
     """The release that the host must end up with, wherever its link points, or empty for any. 0.3.0 ignores it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationReply(WireMessage):
-    """A host's reply to a request to change its configuration, with the plan or the reason for a refusal."""
-
     request_id: str
     refusal: str = ""
-    """The reason why the host refused the change, or empty if the change has begun or is possible."""
     plan: ChangePlan | None = None
-    """The changes that the host would make, if the request was for a plan."""
     number: int = 0
     """The number of the new configuration in the host's history, or 0 if only a plan was requested."""
     is_outdated: bool = False

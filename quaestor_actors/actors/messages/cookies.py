@@ -22,7 +22,5 @@ class CookieRequest(LauncherRequest):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CookieReply(MaintenanceReply):
-    """A launcher's answer to a `CookieRequest`."""
-
     status: CookieStatus
     written_files: tuple[str, ...] = ()

@@ -18,24 +18,19 @@ from quaestor_actors.util.data_classes import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartCoordinator:
-    """The root's first message to the coordinator, which tells it to start placing floating members."""
-
     identity: ActorIdentity
     host: str
     hosts: tuple[str, ...]
     floating_agents: tuple[Floating, ...]
     store: StoreSpec
-    """The connection settings of the etcd that all hosts share."""
     directory: Path
-    """The directory of the file in which the coordinator saves its lease and fencing tokens."""
+    """For the file of its lease and fencing tokens."""
     is_drained: bool = False
     release: HostRelease = field(default_factory=HostRelease)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigureCoordinator:
-    """The root's message that gives the coordinator its changed settings."""
-
     hosts: tuple[str, ...]
     floating_agents: tuple[Floating, ...]
     etcd_endpoints: tuple[tuple[str, int], ...]
@@ -45,6 +40,4 @@ class ConfigureCoordinator:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CoordinationReported:
-    """The coordinator's report of its state to the root, for status output."""
-
     view: CoordinationView

@@ -8,8 +8,6 @@ from quaestor_actors.util.data_classes import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HistoryRequest(LauncherRequest):
-    """A request for a host's configuration history."""
-
     number: int | None = None
     """The entry that comes with the content of its files, as does the last good one before it. Others have none."""
     is_brief: bool = False
@@ -18,8 +16,6 @@ class HistoryRequest(LauncherRequest):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HistoryReply(MaintenanceReply):
-    """A host's configuration history."""
-
     entries: tuple[str, ...] = ()
     """The entries in the format of the history's files, the oldest first."""
     unreadable_files: tuple[str, ...] = ()

@@ -35,23 +35,16 @@ class AgentDrainSettings(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrainReply(MaintenanceReply):
-    """The reply to a `DrainRequest`."""
-
     agents: tuple[AgentDrainSettings, ...] = ()
     is_announced: bool = False
-    """Whether a command is checking if this host may be drained."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunningCallsRequest(MaintenanceRequest):
-    """A request that a host ask some of its members how many calls they are handling."""
-
     members: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunningCallsReply(MaintenanceReply):
-    """The reply to a `RunningCallsRequest`."""
-
     calls: tuple[tuple[str, int], ...] = ()
     """The members that report their load, each with its number of running calls."""

@@ -21,15 +21,12 @@ class HostListRequest(LauncherRequest):
     by: str = ""
     """The operator's name, with the host on which the command runs."""
     only_plans: bool = False
-    """Whether this is a dry run, which changes nothing."""
     own_name: str = ""
     """The name of the receiver among the added hosts, if it had no list so far."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostListReply(MaintenanceReply):
-    """The result of a `HostListRequest`."""
-
     written: tuple[str, ...] = ()
     """The paths of the files that were written, or that a dry run would write."""
     plan: ChangePlan | None = None

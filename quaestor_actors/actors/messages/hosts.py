@@ -20,20 +20,14 @@ if TYPE_CHECKING:
 ALL_HOSTS_WILDCARD = "*"
 
 HOST_REPLY_TIMEOUT_S = 1.0
-"""The seconds within which other hosts must answer a request.
-
-This is less than the three seconds for which a CLI command waits for the root of its own host.
-"""
+"""Less than the three seconds for which a command waits for the root of its own host."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartHosts:
-    """The root's first message to the hosts actor, which lists the hosts of the cluster."""
-
     identity: ActorIdentity
     hosts: tuple[HostSpec, ...]
     own_host: str
-    """The name of this host."""
     directory: Path
     """The cluster's runtime directory."""
     log_directory: Path
@@ -41,8 +35,6 @@ class StartHosts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigureHosts:
-    """The root's message that gives the hosts actor and the API a new list of hosts."""
-
     hosts: tuple[HostSpec, ...]
 
 
@@ -65,17 +57,11 @@ class HostsRequest(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostsReply(WireMessage):
-    """The reply to a multi-host request, with the answers that came in time and each host's state."""
-
     request_id: str
     own: str = ""
     """The name of the host that sends this reply."""
     hosts: tuple[HostView, ...] = ()
-    """The status of each host of the cluster, in configuration order.
-
-    The tuple is empty while the hosts actor restarts; ask again in that case. It also lists hosts that the request did
-    not address, but their status must not be relied on.
-    """
+    """All, in their order, but only those that were asked are current. Empty while the hosts actor restarts."""
     answers: tuple[tuple[str, Any], ...] = ()
     """The answers that came in time, as pairs of a host name and that host's answer."""
     differences: tuple[tuple[str, TreeDifference], ...] = ()
@@ -100,7 +86,6 @@ class MaintenanceReply(WireMessage):
 
     request_id: str
     refusal: str = ""
-    """The reason why the host has not done what was requested, or empty."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -121,6 +106,6 @@ class ForwardedRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostsChanged:
-    """The hosts actor's report to the root of hosts that have joined or were lost."""
+    """Hosts have joined, or were lost."""
 
     hosts: tuple[HostView, ...]

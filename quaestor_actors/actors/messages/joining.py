@@ -19,8 +19,6 @@ class JoinTokenRequest(LauncherRequest):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JoinTokenReply(MaintenanceReply):
-    """The result of a `JoinTokenRequest`."""
-
     token: str = field(default="", repr=False)
 
 

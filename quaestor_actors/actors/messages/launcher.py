@@ -28,22 +28,16 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartRoot:
-    """The launcher's first message to the root actor, with the configuration of the cluster to run."""
-
     identity: ActorIdentity
     spec: ClusterSpec
     environment: tuple[tuple[str, str], ...] = field(repr=False)
     state_directory: Path
     log_directory: Path
     removed_agents_to_stop: tuple[AgentSpec, ...] = ()
-    """The agents that are no longer configured, but whose members may still be running.
-
-    That happens if the previous actor tree ended before it had stopped all of these members.
-    """
+    """No longer configured, but the last tree has ended before it had stopped all their members."""
     change: ConfigurationChange | None = None
-    """The configuration change that introduces the specification, or None if it applies without a trial."""
+    """None if `spec` applies without a trial."""
     configuration: ConfigurationView | None = None
-    """The status of the latest configuration, which the root shows in status output."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,66 +46,53 @@ class TreeChanged:
 
     members: tuple[MemberView, ...] = ()
     gone: tuple[str, ...] = ()
-    """The names of the members that no longer exist."""
+    """The members that no longer exist."""
     agents: tuple[AgentView, ...] = ()
     removed_agents: tuple[str, ...] = ()
-    """The names of the agents that are no longer configured."""
     actors: tuple[ActorView, ...] = ()
     removed_actors: tuple[str, ...] = ()
-    """The names of the actors that are no longer configured, and have ended."""
     locations: tuple[LocationUpdateView, ...] = ()
     registry: RegistryView | None = None
-    """The new view of the registry, or None if it is unchanged."""
+    """None if it is unchanged, as for `configuration`."""
     said: tuple[str, ...] = ()
-    """Human-readable messages about the cluster as a whole."""
+    """Lines for people, about the cluster as a whole."""
     hosts: tuple[HostView, ...] = ()
     configuration: ConfigurationView | None = None
-    """The new view of the configuration, or None if it is unchanged."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterEnding:
-    """The root's notice that the cluster has begun to stop, by itself or on request.
-
-    The launcher and the notifier get it. `ActorStopped` follows.
-    """
+    """Tells the launcher and the notifier that the cluster has begun to stop. `ActorStopped` follows."""
 
     reason: str
     has_failed: bool
     stops_all_members: bool = False
-    """Whether every member stops with the cluster, whatever `clusterShutdownAction` says."""
+    """Whatever `clusterShutdownAction` says."""
     force: bool = False
-    """Whether members are killed at once, without time to shut down."""
+    """Members are killed at once."""
     last_failed_member: str = ""
-    """The member whose output explains a failure best, or empty."""
+    """The one whose output explains a failure best."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApplyClusterSpec:
-    """The launcher's message that gives the root a new cluster configuration to run."""
-
     spec: ClusterSpec
     change: ConfigurationChange | None = None
-    """The configuration change that introduces the specification, or None if it applies without a trial."""
+    """None if `spec` applies without a trial."""
     plan: ChangePlan | None = None
-    """The plan by which the root applies the change step by step, or None to apply it all at once."""
+    """None to apply it all at once."""
     is_spec_already_running: bool = False
-    """Whether the root already runs `spec`, so that this message only updates the progress of the change.
-
-    That is the case when the change is promoted, paused or committed.
-    """
+    """Only the change has gone on: it is promoted, paused or committed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UpdateConfigurationView:
-    """The launcher's message that gives the root the configuration state to show in status output."""
-
     view: ConfigurationView
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CatchUp:
-    """The root's message that names the release which this host has missed. An empty one says that there is none."""
+    """Names the release that this host has missed. An empty one says that there is none."""
 
     release: str = ""
     is_rollback: bool = False
@@ -119,52 +100,40 @@ class CatchUp:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationTrialEnded:
-    """The root's report to the launcher of the verdict of a configuration's trial."""
-
     verdict: ChangeVerdict
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SpecReloaded:
-    """The root's report to the launcher of what a newly loaded specification changes."""
-
     plan: ChangePlan
 
 
 class ConfigurationAction(StrEnum):
-    """The action that an operator requests on the configuration."""
-
     APPLY = "apply"
-    """The action that reads the configuration files again and applies them."""
+    """Read the files again."""
     ROLL_BACK = "roll_back"
-    """The action that returns to an earlier configuration from the history."""
+    """To an entry of the history."""
     PROMOTE = "promote"
-    """The action that gives all members the configuration that is on trial."""
+    """Give all members the configuration on trial."""
     ABORT = "abort"
-    """The action that puts the last good configuration in force again."""
+    """Put the last good configuration in force again."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """The launcher's liveness check of the root, which answers with `Pong`."""
+    """From the launcher to the root."""
 
 
 @dataclass(frozen=True, slots=True)
 class Pong:
-    """The root's answer to the launcher's `Ping`, which shows that it still handles messages."""
+    pass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentScaled:
-    """The root's notice to the launcher that an operator has changed an agent's number of members."""
-
     plan: ChangePlan
     agent: str
     count: int
     received_config_count: int
-    """The number of `ApplyClusterSpec` messages that the root had received when it scaled the agent.
-
-    If the launcher has sent more than that, the newer configuration overrides this scaling.
-    """
+    """Of `ApplyClusterSpec`, at the scaling. If the launcher has sent more, the newer configuration overrides it."""
     scaled_by: str = ""
-    """The name of the client that has scaled the agent, as in `CommandRequest`."""

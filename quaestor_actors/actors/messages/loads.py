@@ -19,45 +19,25 @@ ALL_EJECTED_ADDRESSES = "ejected"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadsRequest(WireMessage):
-    """A request for the loads and error rates of a host's members.
-
-    Any program with the cookie may send it.
-    """
-
     request_id: str
     addresses: tuple[str, ...] = ()
-    """The member addresses to report on, or empty for the members of the receiving host.
-
-    A host lists its own members here to learn what another host's balancer knows about them. Hosts that run quaestor
-    0.2.0 ignore this field.
-    """
+    """Empty for the receiver's own members. A host asks another's balancer about its own. 0.2.0 ignores it."""
     needs_only_ejected: bool = False
     """Whether the locations that are not ejected may be left out, which saves traffic between hosts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadsReply(WireMessage):
-    """The loads and error rates of the requested members' locations, in reply to a `LoadsRequest`."""
-
     request_id: str
     loads: tuple[LoadView, ...]
     is_complete: bool = True
-    """Whether all balancers have answered.
-
-    It is False if one does not run at the moment, or is silent.
-    """
+    """False if a balancer does not run at the moment, or is silent."""
     queues: tuple[QueueLength, ...] = ()
     """The queues of the answering host's own balancer."""
 
 
 def merge_loads(addresses: Iterable[str], answers: Mapping[str, Sequence[LoadView]]) -> tuple[LoadView, ...]:
-    """Merge the load reports of several hosts' balancers into one view for each requested location.
-
-    Args:
-        addresses: the addresses of the members of one host.
-        answers: the loads from the balancers, by host. The first one that knows a location gives its status and its
-            load.
-    """
+    """Merge the answers of several hosts. The first one that knows a location gives its status and its load."""
     wanted = frozenset(addresses)
     found: dict[tuple[str, str, str], list[LoadView]] = {}
     for host, loads in answers.items():
@@ -90,7 +70,6 @@ def _merge_location_loads(views: Sequence[LoadView]) -> LoadView:
 
 
 def _average_error_rate(views: Iterable[LoadView]) -> float | None:
-    """Return the mean of the error rates, each weighted by the number of recent calls that its balancer saw."""
     rates = [(each.error_rate, max(1, each.recent_calls)) for each in views if each.error_rate is not None]
     total = sum(ended for _, ended in rates)
     return sum(rate * ended for rate, ended in rates) / total if total else None

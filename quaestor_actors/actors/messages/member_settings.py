@@ -15,8 +15,6 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberSettingsRequest(WireMessage):
-    """A request for everything that one member of this host is started with."""
-
     request_id: str
     selector: str
     """A member, or an agent for its first member."""
@@ -29,7 +27,6 @@ class MemberSettings(WireMessage):
     agent: AgentSpec
     number: int
     port: int | None = None
-    """The port of the member's process, or None if it has none."""
     environment: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     directory: str | None = None
     """The launcher's directory. None means that of the process that reads this, as for `umask`."""
@@ -40,9 +37,6 @@ class MemberSettings(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberSettingsReply(WireMessage):
-    """The root's reply to a `MemberSettingsRequest`."""
-
     request_id: str
     settings: MemberSettings | None = None
     refusal: str = ""
-    """Why there are no settings."""

@@ -12,14 +12,8 @@ from quaestor_actors.util.data_classes import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartMetrics:
-    """The root's first message to the metrics actor, which tells it to start serving metrics.
-
-    The actor asks the root for the state of the cluster at each request.
-    """
-
     identity: ActorIdentity
     spec: MetricsSpec
     directory: Path
     """The directory of the files in which other processes keep their metric counters."""
     certificates: tuple[CertificateFiles, ...]
-    """The files of the certificates that the cluster presents."""

@@ -13,8 +13,6 @@ from quaestor_actors.util.data_classes import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartNotifier:
-    """The root's first message to the notifier, with the receivers that get alerts about incidents."""
-
     identity: ActorIdentity
     receivers: tuple[ReceiverSpec, ...]
     certificates: tuple[CertificateFiles, ...]

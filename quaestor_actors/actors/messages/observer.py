@@ -19,10 +19,7 @@ class HostMeasurement(WireMessage):
     at: float
     """The time of the measurement, in seconds on the measured host's monotonic clock."""
     members: tuple[tuple[str, float | None, int], ...]
-    """The name, CPU usage in per cent of one CPU, and resident bytes of each member.
-
-    These are plain tuples, so that the message does not repeat field names for every member.
-    """
+    """The name, per cent of one CPU and resident bytes. As plain tuples, they repeat no names of fields."""
     loads: tuple[LoadView, ...]
     cpu_percent: float | None
     """The usage of all CPUs of the machine in per cent, or None for the first measurement."""
@@ -43,10 +40,7 @@ class LeaderView(WireMessage):
     since: float | None
     """When the leader's term began, in seconds since the epoch."""
     why: str
-    """The reason for the last change of leader, or why the group has no leader.
-
-    It is empty if the group holds no elections.
-    """
+    """The reason for the last change of leader, or why there is none. Empty if the group holds no elections."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,18 +56,12 @@ class HostFacts(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ObservationRequest(WireMessage):
-    """A long-poll request to a host's root for what has changed on that host since an earlier reply.
-
-    The reply is sent as soon as the host's state changes or its resource usage is measured again.
-    """
+    """A long poll. It is answered when the host's state changes, or when its usage is measured again."""
 
     request_id: str
     observer: str = ""
     number: int = 0
-    """The `number` of the last `ObservationReply` that the requester has received.
-
-    A first request leaves this field and `observer` unset, and gets the complete state at once.
-    """
+    """Of the last reply. A first request leaves this and `observer` unset, and gets everything at once."""
     takes_differences: bool = False
     """Always set. Without it, an observer of 0.3.0 answers in a form that is no longer read."""
 
@@ -102,10 +90,7 @@ class UsageRequest(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UsageReply(WireMessage):
-    """A member's CPU, memory and load samples of the last hour, in reply to a `UsageRequest`."""
-
     request_id: str
     samples: tuple[tuple[float, float | None, int | None, float | None], ...] = ()
     """The samples as tuples of age in seconds, per cent of one CPU, resident bytes and load, oldest first."""
     refusal: str = ""
-    """The readable reason why there are no samples."""

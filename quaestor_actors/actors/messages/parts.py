@@ -13,15 +13,12 @@ MAX_PART_BYTES = 1024 * 1024
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MessagePart:
-    """A part of a pickled message."""
-
     content: bytes = field(repr=False)
     offset: int
     total_bytes: int
 
 
 def split_message(message: object) -> Iterator[MessagePart]:
-    """Yield the parts of a message in order."""
     content = pickle.dumps(message, pickle.HIGHEST_PROTOCOL)
     for offset in range(0, len(content), MAX_PART_BYTES):
         yield MessagePart(content=content[offset : offset + MAX_PART_BYTES], offset=offset, total_bytes=len(content))
@@ -31,15 +28,10 @@ class MessageAssembler:
     """Joins the parts from one sender."""
 
     def __init__(self) -> None:
-        """Begin without parts."""
         self._content = bytearray()
 
     def add_part(self, part: MessagePart) -> object | None:
-        """Return the message if this is its last part, or else None.
-
-        Raises:
-            ValueError: a part is missing.
-        """
+        """Return the message if this is its last part. Raise `ValueError` if a part is missing."""
         if part.offset != len(self._content):
             raise ValueError(f"got a part from byte {part.offset} of a message after {len(self._content)} bytes")
         self._content += part.content

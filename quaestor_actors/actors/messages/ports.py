@@ -14,6 +14,4 @@ class PortProbesRequest(LauncherRequest):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PortProbesReply(MaintenanceReply):
-    """The results of a `PortProbesRequest`."""
-
     probes: tuple[PortProbe, ...] = ()

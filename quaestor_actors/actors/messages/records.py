@@ -16,31 +16,20 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EventsRequest(WireMessage):
-    """A request to a root for the newest events of its host.
-
-    Any program with the cookie may send it.
-    """
-
     request_id: str
     selectors: tuple[str, ...]
     """The members, agents or actors of this host whose events are requested, or empty for all."""
     since: float = 0.0
     """The time of the earliest event to return, in seconds since the epoch."""
     until: float | None = None
-    """The time of the latest event to return, or None for no limit."""
     count: int | None = None
     """The maximum number of events to return, or None for as many as fit into the reply."""
     asked_at: float | None = None
-    """The requester's wall clock time, to which the times in the reply are adjusted.
-
-    If it is None, the host's own clock is used.
-    """
+    """By the requester's wall clock, to which the times of the reply are adjusted. None: by the host's own."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EventsReply(WireMessage):
-    """The events of a host, in reply to an `EventsRequest`."""
-
     request_id: str
     events: tuple[Event, ...]
     """The events, the oldest first."""
@@ -50,10 +39,7 @@ class EventsReply(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutputRequest(WireMessage):
-    """A request to a root for members' last log lines, or for all lines after a given position.
-
-    Any program with the cookie may send it.
-    """
+    """For members' last lines, or for all after a position."""
 
     request_id: str
     selectors: tuple[str, ...]
@@ -63,12 +49,8 @@ class OutputRequest(WireMessage):
     positions: tuple[tuple[str, OutputPosition], ...] = ()
     """The log position after which to continue reading, for each member that was read before."""
     since: float | None = None
-    """The time of the earliest line to return, or None for no limit.
-
-    Like all times in this request, it is measured by the requester's clock, whose current time is `asked_at`.
-    """
+    """Like all times here, by the requester's clock."""
     until: float | None = None
-    """The time of the latest line to return, or None for no limit."""
     asked_at: float | None = None
     """The requester's wall clock time, to which the times in the reply are adjusted."""
     is_paged: bool = False
@@ -96,8 +78,6 @@ class OutputRequest(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberOutput(WireMessage):
-    """The log lines of one member, and the position at which the next request can continue."""
-
     member: str
     path: str
     lines: tuple[bytes, ...]
@@ -105,10 +85,7 @@ class MemberOutput(WireMessage):
     is_cut: bool = False
     """Whether there are earlier matching lines that did not fit."""
     times: tuple[float | None, ...] = ()
-    """The time at which each line was written, or None where it is not known.
-
-    The times are seconds since the epoch, by the requester's clock.
-    """
+    """Of each line, if it is known, in seconds since the epoch by the requester's clock."""
     gaps: tuple[tuple[str, float | None, str], ...] = ()
     """The cause, the time and the file name of each `OutputGap`."""
     has_unread_output: bool = False
@@ -117,8 +94,6 @@ class MemberOutput(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutputReply(WireMessage):
-    """The log lines of the selected members, in reply to an `OutputRequest`."""
-
     request_id: str
     outputs: tuple[MemberOutput, ...]
     unknown: tuple[str, ...]
@@ -126,4 +101,3 @@ class OutputReply(WireMessage):
     is_selected: bool = False
     """Whether the host has applied the request's selection."""
     refusal: str = ""
-    """Why the host has not searched, or an empty string."""

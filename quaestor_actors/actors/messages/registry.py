@@ -17,91 +17,64 @@ from quaestor_actors.core.spec import HostSpec, StoreSpec
 from quaestor_actors.util.data_classes import dataclass
 
 STATIC_REGISTRATIONS_OWNER = "static"
-"""The owner name under which configured services that run outside of the cluster are registered."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartRegistry:
-    """The root's first message to the registry, with the agents whose registrations it must wait for.
-
-    The registry sends the balancers no snapshot until these agents have announced their registrations.
-    """
-
     identity: ActorIdentity
-    agents_to_wait_for: frozenset[str]
+    awaited_agents: frozenset[str]
+    """Subscribers get no snapshot until these have announced their registrations."""
     static_registrations: tuple[Registration, ...] = ()
-    """The registrations of the configured services that run outside of the cluster.
-
-    If the registry uses etcd, they apply only until etcd has answered.
-    """
+    """Of the configured services outside the cluster. With a store, they apply only until that has answered."""
     stores: tuple[StoreSpec, ...] = ()
-    """The etcd stores through which registrations are shared with other machines.
-
-    The registry uses the first that answers, or its own memory if there are none.
-    """
+    """The registry uses the first that answers, or its own memory if there are none."""
     tls: Mapping[str, ClientTls] = field(default_factory=lambda: MappingProxyType({}))
-    """TLS settings for services on other machines, by service name."""
+    """For services on other machines, by service name."""
     directory: Path
-    """The directory in which the registry saves its etcd lease."""
+    """For the file of its lease."""
     other_hosts: tuple[HostSpec, ...] = ()
-    etcd_space_rules: EtcdQuotaSettings = field(default_factory=EtcdQuotaSettings)
+    quota: EtcdQuotaSettings = field(default_factory=EtcdQuotaSettings)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AnnounceRegistrations:
-    """An agent's complete list of registrations, which replaces what the registry has for that agent."""
+    """Replaces all that the registry has for this owner."""
 
     owner: str
-    registry_connection_number: int
-    """The number from the last `RegistryAvailable` message that the sending supervisor received.
-
-    The registry uses it to ignore a dead supervisor's messages, which may arrive after those of the new supervisor.
-    """
+    connection: int
+    """From the last `RegistryAvailable` that the sender has got."""
     registrations: tuple[Registration, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegisterLocations:
-    """An agent's request that the registry add locations that have begun to serve."""
-
     owner: str
-    registry_connection_number: int
+    connection: int
     registrations: tuple[Registration, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeregisterLocations:
-    """An agent's request that the registry remove locations that no longer serve."""
-
     owner: str
-    registry_connection_number: int
+    connection: int
     registrations: tuple[Registration, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SubscribeToRegistry:
-    """The root's request that the registry send an actor all registrations, and then every change."""
-
     follower: ActorAddress
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryChanged:
-    """The registry's update to a subscriber, with the registrations to add, replace or remove."""
-
     is_snapshot: bool
-    """Whether this update lists all registrations, and replaces everything that the subscriber had."""
-    added_registrations: tuple[Registration, ...]
-    removed_locations: tuple[Location, ...] = ()
+    """It replaces everything that the subscriber had."""
+    added: tuple[Registration, ...]
+    removed: tuple[Location, ...] = ()
     has_more_parts: bool = False
-    """Whether more messages of the same change follow.
-
-    The subscriber applies the change when it is complete.
-    """
+    """The subscriber applies a change when it has all parts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryStatusReported:
-    """The registry's report to the root on the state of its connection to etcd."""
-
     view: RegistryView

@@ -12,7 +12,7 @@ SUPERVISOR_SIGNAL_TIMEOUT_S = 2.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SignalRequest(WireMessage):
-    """An operator's request that a host send a signal to the main processes of some of its members."""
+    """Only the main processes get the signal."""
 
     request_id: str
     signal: str
@@ -24,8 +24,6 @@ class SignalRequest(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SignalReply(WireMessage):
-    """A result for each member of a `SignalRequest`, from a supervisor to its root, and from there to the operator."""
-
     request_id: str
     results: tuple[SignalResult, ...]
 

@@ -20,11 +20,6 @@ NO_TREE_VERSION = ("", 0)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StatusRequest(WireMessage):
-    """A request for the state of a host's supervision tree.
-
-    Any program with the cookie may send it.
-    """
-
     request_id: str
     known_version: tuple[str, int] | None = None
     """The `source` and `number` of the last `TreeDifference` that the requester has, or None for a `StatusReply`."""
@@ -34,8 +29,6 @@ class StatusRequest(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StatusReply(WireMessage):
-    """The state of a host's supervision tree, in reply to a `StatusRequest`."""
-
     request_id: str
     tree: TreeView
 

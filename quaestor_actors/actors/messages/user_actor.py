@@ -25,8 +25,6 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartUserActor:
-    """The root's first message to the process of a user actor, with the actor's specification."""
-
     identity: ActorIdentity
     spec: ActorSpec
     name: str
@@ -35,10 +33,7 @@ class StartUserActor:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FindActor:
-    """A request to a root for the address of a user actor on any host.
-
-    Any program with the cookie may send it.
-    """
+    """Any program with the cookie may ask a root for a user actor on any host."""
 
     request_id: str
     name: str
@@ -47,7 +42,7 @@ class FindActor:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FindActorOnOtherHosts:
-    """A root's request that its hosts actor look for a user actor on the other hosts."""
+    """From a root to its hosts actor."""
 
     request_id: str
     name: str
@@ -57,7 +52,7 @@ class FindActorOnOtherHosts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FindActorOnThisHost(WireMessage):
-    """Another host's request that a root look for a user actor on its own host only."""
+    """From another host to a root."""
 
     request_id: str
     name: str
@@ -66,22 +61,17 @@ class FindActorOnThisHost(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FindActorReply(WireMessage):
-    """The address and availability of a user actor, in reply to `FindActor` or `FindActorOnThisHost`."""
-
     request_id: str
     name: str
     """The actor's name, with its host if there are several."""
     standing: ActorAvailability
     address: ActorAddress | None = None
-    """The actor's address, or None if it is not running."""
+    """None unless it runs."""
     incarnation: int = 0
-    """The current incarnation of the actor."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorEnvelope(WireMessage):
-    """A pickled message for a user actor, with the names of its sender and recipient."""
-
     to: str
     payload: bytes = field(repr=False)
     sender: str = ""
@@ -102,8 +92,6 @@ class ActorAnswer(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorMessageRefused(WireMessage):
-    """The notice to a waiting program that a user actor has failed to handle its message."""
-
     request_id: str
     reason: str
     is_untouched: bool = False
@@ -111,11 +99,7 @@ class ActorMessageRefused(WireMessage):
 
 
 def pack_message(message: Any) -> bytes:
-    """Pickle a message for a user actor, and check its size.
-
-    Raises:
-        MessageError: the message cannot be pickled, or is too large.
-    """
+    """Raise `MessageError` if it cannot be pickled, or is too large."""
     try:
         payload = pickle.dumps(message)
     except Exception as error:  # the message's class may raise anything
@@ -126,11 +110,7 @@ def pack_message(message: Any) -> bytes:
 
 
 def unpack_message(payload: bytes) -> Any:
-    """Unpickle a message for a user actor from the payload of an authenticated frame.
-
-    Raises:
-        MessageError: its class cannot be imported here, or differs.
-    """
+    """Take only the payload of an authenticated frame. Raise `MessageError` if its class is missing or differs."""
     try:
         return pickle.loads(payload)  # noqa: S301 - only a sender with the cookie can have sealed it
     except Exception as error:  # the message's class may raise anything

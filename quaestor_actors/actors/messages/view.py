@@ -32,23 +32,20 @@ UNKNOWN_MEMBER_STATE = DisplayState.UNKNOWN.value
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobView(WireMessage):
-    """The schedule and the last runs of a job."""
-
     schedule: str | None
-    """The job's schedule, or None if the job runs only when an operator asks."""
+    """None if the job runs only when an operator asks."""
     time_zone: str
     next_at: float | None
-    """The time of the job's next scheduled run, or None if there is none or the job is paused."""
+    """None also while the job is paused."""
     paused: bool = False
     is_due: bool = False
-    """Whether a run of the job is due but has not started yet."""
     runs: tuple[JobRun, ...] = ()
-    """The job's most recent runs, oldest first."""
+    """The recent ones, oldest first."""
     verdict: JobRun | None = None
-    """The job's most recent run that succeeded, failed or was missed, or None if there is none."""
+    """The last run that succeeded, failed or was missed."""
     succeeded_at: float | None = None
     totals: tuple[tuple[str, int], ...] = ()
-    """The total number of the job's runs for each outcome."""
+    """Of runs, for each outcome."""
     awaits_record: bool = False
     """Whether the job's history cannot be read yet, from its file or from etcd, so that its runs are not known."""
     is_held: bool = False
@@ -56,14 +53,11 @@ class JobView(WireMessage):
 
     @property
     def is_held_and_idle(self) -> bool:
-        """Whether the job has no run, and begins none by itself."""
         return self.is_held and not any(run.is_running for run in self.runs)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberView(WireMessage):
-    """The status of one member."""
-
     member: str
     state: str
     reason: str
@@ -74,35 +68,27 @@ class MemberView(WireMessage):
     restarts: int
     incarnation: int
     failures: int = 0
-    """The number of consecutive unexpected exits of the member, which determines the backoff."""
+    """Unexpected exits in a row, which determine the backoff."""
     failed_starts: int = 0
-    """The number of consecutive starts after which the member never served.
-
-    The member is given up when this reaches the agent's `startup_retries`.
-    """
+    """In a row, after which the member never served. At the agent's `startup_retries`, it is given up."""
     failed_checks: int = 0
-    """The number of failed health checks in a row."""
+    """In a row."""
     check: str = ""
     """The result of the last health check of the current process."""
     deadline: float | None = None
-    """The time at which the member's current state times out, or None if it has no timeout.
-
-    If the member is still in that state then, for example still starting, its supervisor intervenes.
-    """
+    """Its supervisor acts if the member is still in this state then."""
     recycle_at: float | None = None
-    """The time at which the current process is old enough to be replaced."""
     due: str | None = None
     """The reason why the current process will be replaced as soon as it is idle."""
     drained: str | None = None
-    """The reason why the member is drained, or None if it is not."""
+    """Why, or None if it is not."""
     awaits_idle: bool = False
     """Whether the member is drained but may still be handling earlier requests."""
     completed: bool = False
     """Whether the member's last process exited normally, and needs no restart because its work is done."""
     failed_at: float | None = None
-    """The time of the member's last unexpected exit or failed start, or None if none is known."""
+    """Of the last unexpected exit or failed start, whose reason is `last_failure`."""
     last_failure: str = ""
-    """The reason for the member's last unexpected exit or failed start, which happened at `failed_at`."""
     failing_since: float | None = None
     """The time of the first of the member's consecutive failures, or None if none is known."""
     beside: str = ""
@@ -110,23 +96,14 @@ class MemberView(WireMessage):
     is_changed: bool = False
     """Whether the member runs with the configuration that is on trial."""
     job: JobView | None = None
-    """The schedule and runs of the job, or None if the member belongs to a service.
-
-    For a job, the field `state` is `serving` during a run and `stopped` between runs. Between runs, the field
-    `completed` is True unless the job is paused.
-    """
+    """A job is `serving` during a run. Between runs it is `stopped`, and `completed` unless it is paused."""
     error_rate: float | None = None
-    """The fraction of the member's recent calls that failed, or None if it is not known.
-
-    Only balancers know this field, `ejected_at` and `ejection`. `add_error_rates` copies them from the balancers'
-    `LoadView`.
-    """
+    """Of its recent calls. Only balancers know this and the next two; see `add_error_rates`."""
     ejected_at: float | None = None
     ejection: str = ""
     crashed_at: float | None = None
     """The time at which a process that had served last ended abnormally, or None if none is known."""
     is_step: bool = False
-    """Whether the member belongs to a one-off step."""
     is_excused: bool = False
     """Whether a one-off step has failed with settings that have succeeded before, so that nothing waits for it."""
     will_restart: bool = False
@@ -144,11 +121,7 @@ class MemberView(WireMessage):
 
     @property
     def display_state(self) -> str:
-        """The member's state as it is shown to users.
-
-        It equals `state`, except that an ejected member is shown as `ejected`. Instead of `serving` or `stopped`, a
-        one-off step is `running` or `done`, and a job `running`, `idle` or `paused`.
-        """
+        """Like `state`, or `ejected`. A one-off step is `running` or `done`; a job `running`, `idle` or `paused`."""
         if self.is_running_step:
             return JobDisplayState.RUNNING.value
         if self.is_step and self.completed:
@@ -162,19 +135,15 @@ class MemberView(WireMessage):
 
     @property
     def display_state_since(self) -> float:
-        """The time at which the member entered the state that `display_state` shows."""
         return self.since if self.ejected_at is None else self.ejected_at
 
     @property
     def agent(self) -> str:
-        """The name of the member's agent."""
         return MemberName.parse(self.member).agent
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorView(WireMessage):
-    """The status of one actor."""
-
     name: str
     parent: str | None
     state: str
@@ -183,14 +152,11 @@ class ActorView(WireMessage):
     pid: int | None
     restarts: int
     crashed_at: float | None = None
-    """The time at which the actor last ended unexpectedly and was restarted, or None if none is known."""
     last_failure: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentView(WireMessage):
-    """The status of one agent."""
-
     agent: str
     phase: str
     reason: str
@@ -198,10 +164,7 @@ class AgentView(WireMessage):
     startup_retries: int | None = None
     """The number of consecutive failed starts that a member may have before it is given up; None: no limit."""
     restart_limit: int | None = None
-    """The number of member restarts allowed within `restart_period_s`, or None for no limit.
-
-    Above it, the agent gives up.
-    """
+    """With more restarts within `restart_period_s`, the agent gives up. None: no limit."""
     restart_period_s: float | None = None
     recent_restarts: tuple[float, ...] = ()
     """The times of the members' recent restarts, if the agent has a restart limit."""
@@ -210,24 +173,18 @@ class AgentView(WireMessage):
     aborted: str = ""
     """The reason why the agent's last rolling restart was aborted, or empty if it was not."""
     rolling_restarts: int = 0
-    """The number of rolling restarts that the agent has had."""
     affected: int = 0
     """The number of the agent's members that must switch to the configuration on trial."""
     changed: int = 0
     """The number of the agent's members that have already switched to the configuration on trial."""
     settles_at: float | None = None
-    """The time at which the first changed member will have served long enough for the others to follow.
-
-    It is None if that time has passed, or if the member does not serve yet.
-    """
+    """When the first changed member will have served long enough. None before it serves, and after that time."""
     is_one_off: bool = False
-    """Whether the agent is a one-off step, which other agents wait for until it has completed."""
     strategy: str = ""
     """The restart strategy among the agent's members, such as `one_for_one`, or empty if it is not known."""
     restart: str = ""
     """After which exits a member is restarted: `permanent`, `transient` or `temporary`; empty if it is not known."""
     depends_on: tuple[str, ...] = ()
-    """The agents in the agent's `dependsOn`."""
     dependencies_away: tuple[str, ...] = ()
     """Agents that it needs, directly or not, and that do not serve. Meanwhile it is not given up."""
 
@@ -246,23 +203,14 @@ class LocationUpdateView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadView(WireMessage):
-    """The load and error rate of one location, as the balancer sees them."""
-
     service: str
     address: str
     standing: str
-    """Whether the balancer gives this location to clients: `offered`, `withheld` or `pending`.
-
-    A location is `pending` until its first health check or load report has arrived.
-    """
+    """`offered`, `withheld`, or `pending` until its first health check or load report has arrived."""
     load: float | None
-    """The location's load from 0 (idle) to 1 (full), or None if the balancer does not offer it.
-
-    The balancer ranks locations by it.
-    """
+    """From 0 (idle) to 1 (full), as the balancer ranks by it, or None if it is not offered."""
     scope: str = ""
     reason: str = ""
-    """The reason for the location's status."""
     requests: int | None = None
     """The number of running requests in the location's last load report, or None without a report."""
     capacity: int | None = None
@@ -273,32 +221,22 @@ class LoadView(WireMessage):
     counts_failures: bool = False
     """Whether the count of failed calls comes from the server itself. Otherwise its clients report it."""
     calls: tuple[tuple[str, int, int], ...] = ()
-    """The location's call counts, as one tuple of host, ended calls and failed calls per balancer.
-
-    The host may be empty. Only balancers that have counted calls are listed.
-    """
+    """For each balancer that has counted any: its host, which may be empty, the ended calls and the failed ones."""
     error_rate: float | None = None
     """The fraction of the location's recent calls that failed, from 0 to 1, or None if it is not known."""
     recent_calls: int = 0
     """The number of calls on which `error_rate` is based."""
     ejected_at: float | None = None
-    """The time at which the location was ejected because of its errors, or None if it is not ejected."""
     ejection: str = ""
     """The reason why the location is ejected."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryView(WireMessage):
-    """The status of the registry."""
-
     store: str
     """The name of the registry's store, either `memory` or `etcd at HOST:PORT`."""
     state: str
-    """The state of the registry's connection to etcd.
-
-    It is `connecting` (no answer yet), `fallback` (etcd has never answered, so only locations known without it are
-    used), `following` (connected) or `degraded` (connection lost, so the last known locations are used).
-    """
+    """A `StoreConnectionState`."""
     since: float
     reason: str
     """The reason why the registry cannot use its store, or empty if it can."""
@@ -307,10 +245,7 @@ class RegistryView(WireMessage):
     registered: int
     """The number of the registry's locations that this cluster has registered."""
     size_bytes: int | None = None
-    """The last known database size of the fullest etcd server, or None if it is unknown.
-
-    `used_bytes`, `quota_bytes` and `has_alarm` also describe etcd's database.
-    """
+    """The last known one of the fullest etcd server's database, which the next three fields describe, too."""
     used_bytes: int | None = None
     quota_bytes: int | None = None
     has_alarm: bool = False
@@ -320,8 +255,6 @@ class RegistryView(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlaceView(WireMessage):
-    """The host to which a floating member is assigned, and the host that currently holds it."""
-
     member: str
     host: str
     """The host that should run the member."""
@@ -343,10 +276,7 @@ class CoordinationView(WireMessage):
     since: float
     """The time at which etcd last became usable or unusable; see `trouble`."""
     trouble: str
-    """The reason why this host cannot use etcd, or empty if it can.
-
-    If the problem lasts until the host's lease expires, the floating members on this host are stopped.
-    """
+    """Why this host cannot use etcd. If that lasts until its lease expires, its floating members are stopped."""
     unlisted: tuple[str, ...] = ()
     """The hosts that are online or configured here, but missing from the cluster's host list in etcd."""
     withheld: tuple[str, ...] = ()
@@ -360,23 +290,15 @@ class CoordinationView(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistrationView:
-    """One location in the registry, with its owner and lease, as operators see it."""
-
     scope: str
     service: str
     host: str
     port: int
     use_tls: bool
     owner: str
-    """A description of who registered the location, such as `CLUSTER on HOST, pid PID`.
-
-    It may also name an agent of this cluster, or say why the owner is not known.
-    """
+    """`CLUSTER on HOST, pid PID`, an agent of this cluster, or why the owner is not known."""
     lease_left_s: float | None
-    """The seconds until the registration's lease ends, or None if it has no lease.
-
-    A registration without a lease stays until it is deleted.
-    """
+    """None without a lease: it then stays until it is deleted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -386,10 +308,7 @@ class ConfigurationView(WireMessage):
     number: int
     """The number of the configuration in the history."""
     result: str
-    """The outcome of the configuration, such as on trial or rolled back.
-
-    The values are those of `core.states.ConfigurationOutcome`.
-    """
+    """A `ConfigurationOutcome`."""
     reason: str
     at: float
     """The time at which the host received the configuration."""
@@ -399,14 +318,10 @@ class ConfigurationView(WireMessage):
     former: int | None
     """The history number of the last good configuration, or None if there is none."""
     canary: str = ""
-    """The number of members of each changed agent that get the new configuration as a canary.
-
-    It is empty if all members get it. The remaining members wait until an operator promotes or aborts the canary.
-    """
+    """So many members of each changed agent get it, until it is promoted or aborted. Empty if all do."""
     differs: str = ""
     """The reason why the configuration files are not in force, or empty if they are."""
     step: str = ""
-    """A description of the current step of the configuration change, or empty if there is none."""
     digest: str = ""
     """A digest of the configuration's files, which is the same on all hosts, or empty if it is not known."""
     lack: str = ""
@@ -423,7 +338,7 @@ class TreeView(WireMessage):
     members: tuple[MemberView, ...]
     balancer_address: str | None
     registry: RegistryView | None = None
-    """The status of the registry, or None while the registry starts."""
+    """None while the registry starts."""
     reloads: int = 0
     """The number of configurations that the root has received since its start."""
     configuration: str = ""
@@ -433,21 +348,13 @@ class TreeView(WireMessage):
     version: str = ""
     """The version of quaestor, or empty if it is not known."""
     coordination: CoordinationView | None = None
-    """The status of the coordinator and the floating members, or None if there is none.
-
-    It is None without a shared store, and while the coordinator starts.
-    """
+    """None without a shared store, and while the coordinator starts."""
     change: ConfigurationView | None = None
     """The latest configuration and its outcome, or None if the cluster has no configuration files."""
     xds_address: str | None = None
-    """The address at which the balancer serves xDS, or None if it does not."""
     api_url: str | None = None
-    """The URL of the HTTP API, or None if there is none."""
     to_add: tuple[str, ...] = ()
-    """The members that the latest configuration has, but that do not exist yet.
-
-    Floating members may run elsewhere, and are left out.
-    """
+    """The members that the latest configuration has, but that do not exist yet. Floating ones are left out."""
     to_remove: tuple[str, ...] = ()
     """The members that the latest configuration removes, but that have not been removed yet."""
     floating: tuple[str, ...] = ()
@@ -481,11 +388,7 @@ class HostView(WireMessage):
     address: str
     """The `host:port` of the host's actor system."""
     state: str
-    """The state of the connection to this host.
-
-    It is `here` (the local machine), `awaited` (nothing received from it yet), `joined` (online) or `lost` (it was
-    online, but is silent or has left).
-    """
+    """`here`, `awaited` (nothing has come from it yet), `joined`, or `lost` (it is silent or has left)."""
     since: float
     reason: str
     tree: TreeView | None = None
@@ -510,16 +413,7 @@ def build_member_view(
     is_changed: bool = False,
     is_step: bool = False,
 ) -> MemberView:
-    """Return the view of a member.
-
-    Args:
-        member: the member.
-        host: its host name.
-        epoch_of_zero: the time at which the clock of its times was zero.
-        successor: its second process; None: there is none.
-        is_changed: whether it runs with the configuration that is on trial.
-        is_step: whether its agent is a one-off step.
-    """
+    """`epoch_of_zero` is the time at which the clock of the member's times was zero."""
     return MemberView(
         member=member.member_id,
         state=member.state.value,
@@ -553,10 +447,7 @@ def build_member_view(
 
 
 def mark_member_unknown(member: MemberView, silent_actor: str, *, since: float) -> MemberView:
-    """Return a copy of a member's status with the state `unknown`, because an actor does not answer.
-
-    `silent_actor` names that actor for the user. It is the text `its supervisor` or `the prober`.
-    """
+    """`silent_actor` is a text for the user: `its supervisor` or `the prober`."""
     reason = f"{silent_actor} does not answer; was {member.display_state.replace('_', ' ')}"
     return replace(
         member, state=UNKNOWN_MEMBER_STATE, reason=reason, since=since, deadline=None, completed=False, beside=""
@@ -578,10 +469,7 @@ def _describe_successor_or_old_process(member: Member, successor: Member) -> str
 
 
 def map_loads_to_members(members: Iterable[MemberView], loads: Iterable[LoadView]) -> dict[str, float]:
-    """Return the load of each of a host's members, by member name.
-
-    A server with several services is as busy as its busiest one.
-    """
+    """A server with several services is as busy as its busiest one."""
     highest: dict[str, float] = {}
     for each in loads:
         if each.load is not None:
@@ -591,10 +479,7 @@ def map_loads_to_members(members: Iterable[MemberView], loads: Iterable[LoadView
 
 
 def add_error_rates(members: Iterable[MemberView], loads: Iterable[LoadView]) -> tuple[MemberView, ...]:
-    """Return a host's member views with the balancers' error rates filled in.
-
-    A server with several services has the rate of its worst one.
-    """
+    """A server with several services has the rate of its worst one."""
     found: dict[str, list[LoadView]] = {}
     for each in loads:
         if each.error_rate is not None or each.ejected_at is not None:
@@ -623,7 +508,6 @@ def describe_error_rate(error_rate: float) -> str:
 
 
 def build_actor_view(child: ChildActor, *, parent: str, since: float) -> ActorView:
-    """Return the view of a child actor."""
     return ActorView(
         name=child.spec.name,
         parent=parent,

@@ -122,7 +122,7 @@ class EtcdRegistryActor(RegistryActor):
         endpoints = [join_address(*endpoint) for store in self._plan.stores for endpoint in store.endpoints]
         space = {}
         if self._space is not None:
-            warnings = describe_space_warning(self._space, is_managed=self._plan.etcd_space_rules.is_managed)
+            warnings = describe_space_warning(self._space, is_managed=self._plan.quota.is_managed)
             space = {**asdict(self._space), "space_warning": "; ".join(warnings or ())}
         return replace(
             super()._build_view(),
@@ -182,7 +182,7 @@ class EtcdRegistryActor(RegistryActor):
         """Post each change of the database's size. This runs on the store's thread."""
         from quaestor_actors.adapters.etcd.space import DatabaseSizeReader  # noqa: PLC0415 - like `EtcdStore`
 
-        reader = DatabaseSizeReader(self._plan.stores, self._plan.etcd_space_rules, environ=os.environ)
+        reader = DatabaseSizeReader(self._plan.stores, self._plan.quota, environ=os.environ)
         await reader.report_changes(self._mailbox.post)
 
     def _stop(self) -> None:

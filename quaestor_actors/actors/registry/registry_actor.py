@@ -116,8 +116,8 @@ class _Registry(TreeActor):
             end = start + MAX_REGISTRATIONS_PER_MESSAGE
             part = RegistryChanged(
                 is_snapshot=is_snapshot and start == 0,
-                added_registrations=added[start:end],
-                removed_locations=removed if start == 0 else (),
+                added=added[start:end],
+                removed=removed if start == 0 else (),
                 has_more_parts=end < len(added),
             )
             for subscriber in subscribers:
@@ -150,7 +150,7 @@ class _Registry(TreeActor):
         self._peers = PeerServices(self, tls=plan.tls, on_change=lambda: self._update(self._with_peers(self._registry)))
         self._peers.poll_daemon()
         others = {STATIC_REGISTRATIONS_OWNER, PEERS_OWNER} if self._peers.is_connected else {STATIC_REGISTRATIONS_OWNER}
-        self._registry = LocalRegistry(awaited_owners=dict.fromkeys(plan.agents_to_wait_for | others))
+        self._registry = LocalRegistry(awaited_owners=dict.fromkeys(plan.awaited_agents | others))
         # With etcd, these only stand in until it answers.
         static = () if plan.stores else plan.static_registrations
         self._update(local_registry.announce(self._registry, STATIC_REGISTRATIONS_OWNER, static))
@@ -187,11 +187,11 @@ class _Registry(TreeActor):
     def _admit(self, message: AnnounceRegistrations | RegisterLocations | DeregisterLocations) -> bool:
         """Note the sender, and return whether it is the newest supervisor of its agent."""
         newest = self._connections.get(message.owner, 0)
-        self._connections[message.owner] = max(newest, message.registry_connection_number)
+        self._connections[message.owner] = max(newest, message.connection)
         if not self._recent_senders:
             self.call_in(self._forget_silent_agents, LATE_MESSAGE_TIMEOUT_S)
         self._recent_senders.add(message.owner)
-        return message.registry_connection_number >= newest
+        return message.connection >= newest
 
     def _forget_silent_agents(self) -> None:
         """Forget those without registrations, because they may have been removed."""

@@ -132,7 +132,8 @@ def compute_launch_fingerprints(agent: AgentSpec) -> dict[str, str]:
 def build_stop_launch(command: str, agent: AgentSpec, number: int, *, port: int | None, pid: int) -> LaunchSpec:
     """Return how a stop command starts: as the member's process did, with another program."""
     # A member that is being removed may have no fixed port any more.
-    launch = replace(build_launch_spec(replace(agent, ports=()), number), number=number, main_pid=pid)
+    launch = build_launch_spec(replace(agent, ports=()), number)
+    launch = replace(launch, number=number, main_pid=pid)
     program, *arguments = shlex.split(command)
     program = launch.fill_placeholders(program, port=port)
     if "/" in program and launch.working_directory is not None:

@@ -26,10 +26,7 @@ AVOID_S = 1.0
 REPORT_DELAY_S = 0.05
 """So long after the end of a call, a load report that still shows it may arrive."""
 UNUSED_SLOT_S = 2.0
-"""Then a slot returns if its member counts its calls, and does not report this one.
-
-Its client may never call, or may leave a stream unread.
-"""
+"""Then a slot returns if its member counts its calls, but not this one. A client may never call, or never read."""
 LONG_BACKLOG = 0.25
 """The share of a call's timeout that the backlog must take, and have taken, before the call can lose its turn."""
 FRESH_SHARE = 0.9

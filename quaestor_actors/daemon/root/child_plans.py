@@ -342,9 +342,9 @@ class ChildPlans:
             grant_number=0 if agent.floating is None else self.grant_number,
             xds_control_plane=self._control_plane,
             host=self.spec.host,
-            one_off_step_permission=self.step_permissions.get(name, OneOffRunPermission()),
+            step_permission=self.step_permissions.get(name, OneOffRunPermission()),
             step_hold=self.step_hold if is_one_off else None,
-            reason_to_delay_starts=changes.holds.get(name) or self.restart_holds.get(name, ""),
+            hold=changes.holds.get(name) or self.restart_holds.get(name, ""),
             is_drained=self.drain is not None if agent.floating is None else is_moving_job,
             moved_states={slot.member_name: each for slot, each in self.moved_states.items() if slot.agent == name},
         )
@@ -356,8 +356,8 @@ class ChildPlans:
         agent, change = plan.spec, progress.change
         canaries = None if change.canary is None else change.canary.count_canaries_for_agent(agent)
         if change.previous_spec is None or agent.job is not None:
-            return replace(plan, change=change.number, max_members_on_new_config=canaries)
-        rules, stopped = plan.previous_member_rules, plan.members_to_stop_early
+            return replace(plan, change=change.number, max_members=canaries)
+        rules, stopped = plan.previous_rules, plan.released
         previous = self.changes.last_good_agents.get(agent.agent_type)
         if previous is not None and agent.floating is not None:
             # The coordinator decides which members run here, whatever the configuration is.
@@ -369,14 +369,14 @@ class ChildPlans:
         return replace(
             plan,
             change=change.number,
-            max_members_on_new_config=canaries,
+            max_members=canaries,
             previous_spec=previous,
-            previous_member_rules=rules,
-            members_to_stop_early=stopped,
+            previous_rules=rules,
+            released=stopped,
             is_new=previous is None,
             is_rollback=change.is_rollback,
             stage=progress.get_agent_stage(agent.agent_type),
-            config_change_failure_reason=progress.failure_reason,
+            stop_reason=progress.failure_reason,
         )
 
     # The first messages
@@ -390,13 +390,13 @@ class ChildPlans:
     def _start_registry(self, identity: ActorIdentity) -> StartRegistry:
         return StartRegistry(
             identity=identity,
-            agents_to_wait_for=frozenset(agent.agent_type for agent in self.agents.values()),
+            awaited_agents=frozenset(agent.agent_type for agent in self.agents.values()),
             static_registrations=actor_settings.list_static_registrations(self.spec),
             stores=self.spec.stores,
             tls=actor_settings.collect_registry_tls(self.spec),
             directory=self.start.state_directory,
             other_hosts=tuple(host for host in self.spec.hosts if host.name != self.spec.host),
-            etcd_space_rules=derive_quota_settings(self.spec),
+            quota=derive_quota_settings(self.spec),
         )
 
     def _start_coordinator(self, identity: ActorIdentity) -> StartCoordinator:

@@ -158,12 +158,12 @@ class FloatingAgents:
         """Keep a report for the next `notify_coordinator`."""
         slot = Slot(parse_supervisor_name(message.agent), 1)
         self._applied[slot.agent] = message.grant_number
-        if message.job_history_for_etcd is not None:
-            self._histories[slot] = message.job_history_for_etcd
-        if message.one_off_step_run_request is not None or slot in self._step_requests:
-            self._step_requests[slot] = message.one_off_step_run_request
-        if message.one_off_step_result is not None:
-            self._step_results[slot] = message.one_off_step_result
+        if message.job_history is not None:
+            self._histories[slot] = message.job_history
+        if message.step_request is not None or slot in self._step_requests:
+            self._step_requests[slot] = message.step_request
+        if message.step_result is not None:
+            self._step_results[slot] = message.step_result
             self._update_step_permissions()
 
     def forget(self, agent: str) -> None:

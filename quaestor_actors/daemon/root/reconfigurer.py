@@ -173,8 +173,7 @@ class Reconfigurer:
             self._root.children.replace(name, "its configuration changed")
         if not is_outdated[REGISTRY] and before.static_agents != spec.static_agents:
             owner, static = STATIC_REGISTRATIONS_OWNER, actor_settings.list_static_registrations(spec)
-            message = AnnounceRegistrations(owner=owner, registry_connection_number=0, registrations=static)
-            self._root.children.send(REGISTRY, message)
+            self._root.children.send(REGISTRY, AnnounceRegistrations(owner=owner, connection=0, registrations=static))
 
     def _restart_waiting_etcd(self, before: ClusterSpec, spec: ClusterSpec) -> None:
         """Give a new list of hosts to an etcd that has not served yet. One that serves does not need it."""

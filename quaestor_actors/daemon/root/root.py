@@ -320,7 +320,7 @@ class RootSupervisor(RootContext):
         if (registry := self.children.find_address(REGISTRY)) is None:
             return
         for address in self.children.list_addresses(supervisors):
-            self.send(address, RegistryAvailable(registry=registry, registry_connection_number=next(self._connections)))
+            self.send(address, RegistryAvailable(registry=registry, connection=next(self._connections)))
         for address in self.children.list_addresses(balancers):
             self.send(registry, SubscribeToRegistry(follower=address))
 
@@ -347,7 +347,7 @@ class RootSupervisor(RootContext):
         """Do what their supervisors may have left undone at their end."""
         while self._removed_agents and (registry := self.children.find_address(REGISTRY)) is not None:
             agent, number = self._removed_agents.pop(), next(self._connections)
-            self.send(registry, AnnounceRegistrations(owner=agent, registry_connection_number=number, registrations=()))
+            self.send(registry, AnnounceRegistrations(owner=agent, connection=number, registrations=()))
 
     # The stop
 

@@ -55,7 +55,6 @@ class EchoServer(TinyServer):
         return load_response(capacity=8, current=self.foreign_requests)
 
     def answer(self, text: str) -> bytes:
-        """Return the answer of this server."""
         return f"{self.port}:{text}".encode()
 
     def _take(self, request: bytes, context: grpc.ServicerContext) -> bytes:
@@ -113,7 +112,6 @@ class BalancerProcess:
 
     @property
     def answered(self) -> int:
-        """The number of answered requests."""
         return self._ask(None)
 
     @property
@@ -131,7 +129,6 @@ class BalancerProcess:
         self._hangs = True
 
     def kill(self) -> None:
-        """Kill the process."""
         self._process.kill()
         self._process.communicate()
 
@@ -165,7 +162,6 @@ class Field:
 
     @property
     def addresses(self) -> list[str]:
-        """The addresses of the balancers."""
         return [f"127.0.0.1:{balancer.port}" for balancer in self.balancers]
 
     def start_balancer(self, **spec: Any) -> BalancerProcess:
@@ -206,7 +202,6 @@ class Field:
         worker.stop()
 
     def port_of(self, answer: bytes) -> int:
-        """Return the port of the worker that answered."""
         return int(answer.partition(b":")[0])
 
 

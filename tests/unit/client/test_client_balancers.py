@@ -180,7 +180,6 @@ def test__name_of_the_only_balancer_moves__followed_within_seconds(
 
 
 def answers(balancers: Any) -> bool:
-    """Return whether a balancer answers."""
     try:
         return bool(balancers.discover("Worker"))
     except BalancersUnavailableError:

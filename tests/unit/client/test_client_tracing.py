@@ -66,7 +66,6 @@ def call_synchronously(addresses: list[str], metadata: Any = None) -> None:
 
 
 def call_with_asyncio(addresses: list[str], metadata: Any = None) -> None:
-    """Make the same calls."""
     options = {"timeout": DEADLINE_S, "metadata": metadata}
 
     async def call() -> None:

@@ -33,11 +33,9 @@ class EventLoop:
         self._thread.start()
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine on the loop and return its result."""
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(20)
 
     def close(self) -> None:
-        """End the loop and the thread."""
         self.run(self.loop.shutdown_asyncgens())
         self.loop.call_soon_threadsafe(self.loop.stop)
         self._thread.join()
@@ -46,7 +44,6 @@ class EventLoop:
 
 @pytest.fixture
 def event_loop_thread() -> Iterator[EventLoop]:
-    """Yield a running event loop."""
     loop = EventLoop()
     yield loop
     loop.close()

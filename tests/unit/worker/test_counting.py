@@ -146,7 +146,6 @@ def code_of(running: Any, kind: str) -> grpc.StatusCode:
 
 
 def call(channel: grpc.Channel, kind: str, text: bytes) -> Any:
-    """Start a call."""
     method = getattr(channel, kind)(f"/test.Gate/{kind}")
     request = iter([text]) if kind.startswith("stream_") else text
     return method(request, timeout=30) if kind.endswith("_stream") else method.future(request, timeout=30)

@@ -26,7 +26,6 @@ Status = health_pb2.HealthCheckResponse.ServingStatus
 
 @pytest.fixture
 def worker() -> Iterator[SampleWorker]:
-    """Yield a healthy worker."""
     with run_worker() as running:
         yield running
 

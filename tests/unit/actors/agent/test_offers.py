@@ -85,9 +85,9 @@ def test__successor_on_a_shared_port__is_no_new_location_for_the_balancers(tmp_p
     specs = Specifications(AgentPlan(spec=FREE, member_rules=MemberRules(), heartbeat_interval_s=1), tmp_path)
     owner.specs, owner.plan, owner.state = specs, specs.plan, old
     registrations = Registrations(owner)
-    registrations.attach(RegistryAvailable(registry=registry, registry_connection_number=1))
+    registrations.attach(RegistryAvailable(registry=registry, connection=1))
     owner.state = new
     registrations.promote("Web/1")
     registrations.sync()
-    registrations.attach(RegistryAvailable(registry=registry, registry_connection_number=2))
+    registrations.attach(RegistryAvailable(registry=registry, connection=2))
     assert sent == [build_registrations(FREE, 5001, 1)] * 2

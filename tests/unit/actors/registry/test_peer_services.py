@@ -23,8 +23,6 @@ from quaestor_actors.core.location import Location, Registration
 
 
 class FakeDaemon:
-    """The peers daemon, as the registry sees it."""
-
     def __init__(self, system: SimpleSystem, folder: Path) -> None:
         self.system = system
         self.socket = folder / "socket"
@@ -95,13 +93,11 @@ def pass_time(system: SimpleSystem, seconds: float) -> None:
 
 
 class RegistryStory:
-    """A registry, from which operators and agents want something."""
-
     def __init__(self, system: SimpleSystem, folder: Path) -> None:
         self.system = system
         self.registry = system.create_actor(RegistryActor)
         identity = ActorIdentity(cluster="hello", name="registry", incarnation=1)
-        self.send(StartRegistry(identity=identity, agents_to_wait_for=frozenset(), directory=folder))
+        self.send(StartRegistry(identity=identity, awaited_agents=frozenset(), directory=folder))
 
     def send(self, message: object) -> None:
         self.system.send(self.registry, message)
@@ -158,14 +154,10 @@ def test__daemon_ends_before_its_first_list__a_new_registry_awaits_it_no_longer(
 
 
 def test__service_of_an_agent__is_not_taken_twice(story: RegistryStory, daemon: FakeDaemon) -> None:
-    story.send(
-        AnnounceRegistrations(
-            owner="Worker", registry_connection_number=1, registrations=(replace(at(1, 1), is_local=False),)
-        )
-    )
+    story.send(AnnounceRegistrations(owner="Worker", connection=1, registrations=(replace(at(1, 1), is_local=False),)))
     begin(daemon, 1, 2)
     assert story.owners() == {1: "Worker of hello", 2: "shop/2"}
-    story.send(AnnounceRegistrations(owner="Worker", registry_connection_number=1, registrations=()))
+    story.send(AnnounceRegistrations(owner="Worker", connection=1, registrations=()))
     assert story.owners() == {1: "shop/1", 2: "shop/2"}
 
 

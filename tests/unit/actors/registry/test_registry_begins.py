@@ -47,17 +47,15 @@ def test__late_owner__followers_get_the_others_and_no_snapshot_until_it_has_anno
     caplog.set_level(logging.INFO)
     registry = system.create_actor(RegistryActor)
     identity = ActorIdentity(cluster="hello", name="registry", incarnation=2)
-    system.send(registry, StartRegistry(identity=identity, agents_to_wait_for=frozenset("AB"), directory=tmp_path))
+    system.send(registry, StartRegistry(identity=identity, awaited_agents=frozenset("AB"), directory=tmp_path))
 
     def announce(owner: str, port: int) -> None:
         registrations = (Registration(location=Location(service_name=owner, host_name="localhost", port=port)),)
-        system.send(
-            registry, AnnounceRegistrations(owner=owner, registry_connection_number=1, registrations=registrations)
-        )
+        system.send(registry, AnnounceRegistrations(owner=owner, connection=1, registrations=registrations))
 
     def list_changes() -> list[tuple[bool, list[int]]]:
         changes = [each for each in system.heard if isinstance(each, RegistryChanged)]
-        return [(each.is_snapshot, sorted(one.location.port for one in each.added_registrations)) for each in changes]
+        return [(each.is_snapshot, sorted(one.location.port for one in each.added)) for each in changes]
 
     subscription = SubscribeToRegistry(follower=system._base.actorRegistry[EXTERNAL].address)
     system.send(registry, subscription)
@@ -82,7 +80,7 @@ def test__lease__is_saved_again_after_the_folder_was_removed_and_a_failure_is_lo
     identity = ActorIdentity(cluster="hello", name="registry", incarnation=1)
     store = StoreSpec(endpoints=(("etcd", 2379),))
     system.send(
-        registry, StartRegistry(identity=identity, agents_to_wait_for=frozenset(), stores=(store,), directory=folder)
+        registry, StartRegistry(identity=identity, awaited_agents=frozenset(), stores=(store,), directory=folder)
     )
     pass_time(system, 5.0)
     lease = LeaseFile(folder).load()

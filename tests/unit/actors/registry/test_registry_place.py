@@ -19,7 +19,7 @@ def shown(tree: SimpleTree) -> dict[str, ActorView]:
 
 
 def crash_registry(tree: SimpleTree) -> None:
-    broken = AnnounceRegistrations(owner="Worker", registry_connection_number=9, registrations=None)  # type: ignore[arg-type]  # as a bug would
+    broken = AnnounceRegistrations(owner="Worker", connection=9, registrations=None)  # type: ignore[arg-type]  # as a bug would
     tree.send(tree.address_of("registry"), broken)
 
 

@@ -56,7 +56,7 @@ def restart_in_registry(directory: Path, count: int) -> Work:
     with simple_tree(directory, cluster(agent(count=1))) as tree:
 
         def send(kind: type[RegisterLocations | DeregisterLocations], registrations: tuple[Registration, ...]) -> None:
-            message = kind(owner="Other", registry_connection_number=1, registrations=registrations)
+            message = kind(owner="Other", connection=1, registrations=registrations)
             tree.send(tree.address_of("registry"), message)
             tree.settle()
 

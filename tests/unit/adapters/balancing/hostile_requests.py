@@ -104,7 +104,6 @@ def _varint(number: int) -> bytes:
 
 
 def mutated(method: Method, chance: Random) -> bytes:
-    """Return a strategy for damaged requests of this method."""
     good = chance.choice(method.examples)
     at = chance.randrange(len(good) + 1)
     field = chance.choice([1, 2, 3, 4, 15, 536870911])
@@ -152,7 +151,6 @@ def _raw(channel: grpc.Channel, path: str, kind: str) -> Any:
 
 
 def send_one(channel: grpc.Channel, methods: Sequence[Method], chance: Random) -> tuple[grpc.StatusCode, str]:
-    """Send a hostile request of some kind, and return the answer."""
     method = chance.choice(methods)
     path = chance.choice(PATHS) if chance.random() < 0.1 else method.path
     # A client may treat a method as one of another kind. But gRPC then waits for a first message as long as it does.
@@ -196,6 +194,5 @@ def _endless(method: Method, chance: Random) -> Iterator[bytes]:
 
 
 def read_on(stream: Any, count: int) -> None:
-    """Read some of a stream."""
     for _ in islice(stream, count):
         pass

@@ -109,7 +109,6 @@ class Running:
 
 
 def found(channel: grpc.Channel, rpc: str = "DiscoverServices", **request: Any) -> list[Location]:
-    """Ask over this channel, and return the locations."""
     stub = service_discovery_pb2_grpc.ServiceDiscoveryGrpcStub(channel)
     message = service_discovery_pb2.DiscoverServicesRequest(**request)
     response = getattr(stub, rpc)(message, timeout=DEADLINE_S)

@@ -43,8 +43,6 @@ it."""
 
 
 class Logged(logging.Handler):
-    """Collects error log lines."""
-
     def __init__(self) -> None:
         super().__init__(logging.ERROR)
         self.lines: list[str] = []
@@ -118,7 +116,6 @@ class Attack:
                 self._openings.send(self._port, [conversation(path, chance)], chance)
 
     def close(self) -> None:
-        """Disconnect."""
         self._channel.close()
         self._openings.close()
 

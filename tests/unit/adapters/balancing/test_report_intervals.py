@@ -19,8 +19,6 @@ from quaestor_actors.worker import LoadReporter, ServiceLoad
 
 
 class RecordingReporter(LoadReporter):
-    """Records the interval of each watch, by service."""
-
     def __init__(self, loads):
         super().__init__(loads)
         self.intervals = {name: [] for name in loads}

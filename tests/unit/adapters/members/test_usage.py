@@ -27,8 +27,6 @@ BUSY_CHILD = f"import subprocess, sys\nsubprocess.run([sys.executable, '-c', {BU
 
 
 class HandClock:
-    """A clock that moves only when the test sets it."""
-
     def __init__(self) -> None:
         self.now = 100.0
 

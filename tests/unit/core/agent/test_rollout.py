@@ -8,12 +8,12 @@ import pytest
 from support.agent_story import RULES, SERVING, STARTING, STOPPED, STOPPING, Story
 
 from quaestor_actors.core.agent.events import list_events
+from quaestor_actors.core.agent.report import build_agent_report
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import AgentSpecChanged, AgentStopRequested, RollingRestartRequested
 from quaestor_actors.core.member.state import DrainRequested, Health, SpawnFailed, StopRequested
 from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.states import MemberState
-from quaestor_actors.core.tree import cluster_agents as cluster
 
 FRAGILE = replace(RULES, intensity=Intensity(limit=0, period_s=60))
 
@@ -67,14 +67,14 @@ def test__another_one_is_away__waits_for_it() -> None:
 
 def test__report__says_who_is_still_to_go() -> None:
     story = begun()
-    assert cluster.build_agent_report(story.group).to_replace == names(1, 2, 3)
-    assert cluster.build_agent_report(story.exited(1).serving(1).group).to_replace == names(2, 3)
+    assert build_agent_report(story.group).to_replace == names(1, 2, 3)
+    assert build_agent_report(story.exited(1).serving(1).group).to_replace == names(2, 3)
 
 
 def test__changed_configuration__is_reported_likewise() -> None:
     story = Story(members=2).feed(AgentSpecChanged({"W/1": "f2", "W/2": "f2"}))
-    assert cluster.build_agent_report(story.group).to_replace == names(1, 2)
-    assert cluster.build_agent_report(story.exited(1).serving(1).group).to_replace == names(2)
+    assert build_agent_report(story.group).to_replace == names(1, 2)
+    assert build_agent_report(story.exited(1).serving(1).group).to_replace == names(2)
 
 
 def test__stopped_before_its_turn__stays_stopped() -> None:
@@ -94,7 +94,7 @@ def test__replacement_does_not_serve__ends_it(ending: str) -> None:
     assert aborted.endswith("; W/2, W/3 not restarted")
     assert story.states[1:] == [SERVING, SERVING]
     assert not story.group.rollout.is_active
-    assert cluster.build_agent_report(story.group).rollout_abort_reason == aborted
+    assert build_agent_report(story.group).rollout_abort_reason == aborted
 
 
 def test__others_have_failed_for_good__ends_it() -> None:

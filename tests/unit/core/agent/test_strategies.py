@@ -41,8 +41,6 @@ STOPPED, FAILED = MemberState.STOPPED, MemberState.FAILED
 
 
 class Story(AgentStory):
-    """An agent whose members end for various reasons."""
-
     def __init__(self, rules: MemberRules = RULES, *, members: int = 1, draw: float = 0.5) -> None:
         super().__init__(rules, members=members, draw=draw)
 

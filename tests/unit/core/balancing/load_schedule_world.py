@@ -94,10 +94,7 @@ class World:
         self.do(self.schedule.record_demand(now=self.now))
 
     def pass_time(self, duration_s: float, *, answers: bool = False, demand: bool = False) -> None:
-        """Let time pass.
-
-        With `answers`, every question is answered at once; with `demand`, clients ask all the time.
-        """
+        """With `answers`, every question is answered at once; with `demand`, clients ask all the time."""
         end = self.now + duration_s
         while True:
             if demand:

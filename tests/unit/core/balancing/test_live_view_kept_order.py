@@ -44,8 +44,6 @@ reports = st.builds(
 
 
 class AnyInterleaving(RuleBasedStateMachine):
-    """All events of a view, in any sequence."""
-
     @initialize()
     def begin(self) -> None:
         self.incarnations = dict.fromkeys(PORTS, 1)

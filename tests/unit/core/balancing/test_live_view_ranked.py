@@ -149,8 +149,6 @@ def test__ranking_that_raises__fails_only_the_request() -> None:
 
 
 class Counting(KeyedRanking):
-    """A ranking that counts the keys that it computes."""
-
     def __init__(self) -> None:
         self.keys = 0
 

@@ -16,8 +16,6 @@ from quaestor_actors.testing.ranking import RankingContract
 
 @pytest.mark.hypothesis
 class OurRanking(RankingContract):
-    """Settings for all of them."""
-
     settings = settings(max_examples=examples(25))
 
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 from support.agent_story import DRAINED, RULES, SERVING, STOPPED, Story, by_name
 
+from quaestor_actors.core.agent.report import build_agent_report
 from quaestor_actors.core.agent.state import (
     AgentRestartRequested,
     AgentSpecChanged,
@@ -32,7 +33,6 @@ from quaestor_actors.core.member.state import (
 )
 from quaestor_actors.core.spec import Condition
 from quaestor_actors.core.states import MemberState
-from quaestor_actors.core.tree import cluster_agents as cluster
 
 BY_HAND = DrainRequested(reason="drained by hand")
 BACK = UndrainRequested(reason="put back by hand")
@@ -166,5 +166,5 @@ def test__drained__supervisor_is_replaced__is_withdrawn_again_and_watched() -> N
 
 
 def test__drained__serves_not_in_the_eyes_of_those_who_depend_on_it() -> None:
-    assert Condition.SERVING not in cluster.build_agent_report(drained().group).met_conditions
-    assert Condition.SERVING in cluster.build_agent_report(drained().feed(ToMember("W/1", BACK)).group).met_conditions
+    assert Condition.SERVING not in build_agent_report(drained().group).met_conditions
+    assert Condition.SERVING in build_agent_report(drained().feed(ToMember("W/1", BACK)).group).met_conditions

@@ -211,7 +211,6 @@ class Host:
         return self.on(event)
 
     def has_answer(self, kind: str) -> bool:
-        """Return whether there is an answer to deliver."""
         pending = self.pending[kind]
         return pending.answer is not None or pending.position is None or pending.position <= self.store.revision
 
@@ -263,7 +262,6 @@ class Host:
                 pass
 
     def _check(self, now: float) -> None:
-        """Check the invariants."""
         state = self.state
         assert self.known == state.view
         assert {build_location_key(location): each for location, each in self.own.items()} == state.own

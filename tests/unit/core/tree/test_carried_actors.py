@@ -52,8 +52,6 @@ NAMES = tuple(spec.name for spec in CARRIED)
 
 
 class Story(ChildStory):
-    """A supervisor of a carrier, and of the actors that it carries."""
-
     def __init__(self, *specs: ChildSpec, limit: int = 10) -> None:
         super().__init__(specs or (*CARRIED, CARRIER), Intensity(limit=limit, period_s=10.0))
 

@@ -37,8 +37,6 @@ SPECS = (
 
 
 class Story(ChildStory):
-    """A supervisor of these actors."""
-
     def __init__(self, intensity: Intensity | None = None) -> None:
         super().__init__(SPECS, intensity)
 

@@ -53,7 +53,6 @@ class Launcher:
         self.state: ReadinessState = readiness.create_readiness(spec, now=0.0, watchdog_interval_s=watchdog_interval_s)
 
     def sees(self, event: Event, *, at: float | None = None) -> list[Effect]:
-        """Return the effects of an event."""
         self.now = self.now if at is None else at
         self.state, effects = readiness.decide_readiness(self.state, event, self.now)
         return list(effects)
