@@ -133,10 +133,7 @@ class TreeCopy:
         return TreeCopy(tree=reply.tree) if isinstance(reply, StatusReply) else self.apply(reply.difference)
 
     def apply(self, difference: TreeDifference) -> TreeCopy:
-        """Return the copy with a difference, which may overlap with earlier ones.
-
-        A difference that is outdated, or builds on a version that this copy lacks, changes nothing.
-        """
+        """A difference may overlap with earlier ones. One that is outdated, or leaves a gap, changes nothing."""
         source, number = self.version
         number = number if source == difference.source else 0
         if not difference.since <= number < difference.number:

@@ -26,7 +26,7 @@ ACCOUNT_POLL_INTERVAL_S = 5.0
 class KeeperActor(ProcessActor):
     def __init__(self) -> None:
         super().__init__()
-        self._mailbox = Mailbox(self, self._send_to_parent)
+        self._mailbox: Mailbox[object] = Mailbox(self, lambda message: self.send(self.parent, message))
         self._loop = self.env.create_adapter(LoopThread, name="keeper", on_crash=self._mailbox.post)
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
@@ -41,9 +41,6 @@ class KeeperActor(ProcessActor):
                 self.finish()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
-
-    def _send_to_parent(self, message: EtcdUnavailabilityReported | RestartEtcd) -> None:
-        self.send(self.parent, message)
 
     def _spawn(self, message: StartKeeper) -> None:
         self._loop.spawn(self._run(message))

@@ -117,10 +117,7 @@ def open_relay(log: Path) -> OutputRelay | None:
 
 
 def adopt_relay(log: Path, process: ProcessId, readers: Mapping[int, int]) -> OutputRelay | None:
-    """Return the relay of a member that an earlier supervisor has started, or None if it has none to be seen.
-
-    `readers` is the result of `find_readers`.
-    """
+    """Return the relay of a member that an earlier supervisor has started, if it can be seen."""
     with suppress(OSError), ExitStack() as stack:
         if (link := _find_pipe(process)) is not None:
             # The member may have put any file in its place meanwhile, which this process must not open for it.

@@ -52,8 +52,6 @@ _PAGE_BYTES = os.sysconf("SC_PAGESIZE")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProcessExit:
-    """How a process ended."""
-
     reason: str
     """For people."""
     normal: bool
@@ -78,15 +76,8 @@ def spawn(
     unless the agent's own environment has them. The process does not inherit the cluster's etcd password. Call this
     from a process without threads: a member with limits is started through a fork that runs Python code.
 
-    Args:
-        spec: everything that the process is started with.
-        member: the tag in its environment, by which `find_tagged` finds it.
-        port: stands for `{Port}`.
-        environment: the variables that it inherits.
-        log_path: a file to which its output is appended, or the pipe of a relay. Both survive this process.
-
-    Raises:
-        SpawnError: the process could not be started; nothing is left behind.
+    `member` is its tag, by which `find_tagged` finds it, and `environment` is what it inherits. `log_path` is a file or
+    the pipe of a relay, which both outlive this process. After a `SpawnError`, nothing is left behind.
     """
     pid = start_process(spec, tag=member, port=port, environment=environment, log_path=log_path)
     if spec.main_pid is None:
@@ -105,7 +96,6 @@ def watch(process: ProcessId) -> WatchedProcess | None:
 
 
 def watch_pid(pid: int) -> WatchedProcess | None:
-    """Open a pidfd for the live process that has this pid now, or return None if there is none."""
     ticks = start_ticks(pid)
     return None if ticks is None else watch(ProcessId(pid=pid, start_ticks=ticks))
 
@@ -138,10 +128,7 @@ def kill(watched: WatchedProcess, number: int = signal.SIGKILL) -> None:
 
 
 def signal_group(watched: WatchedProcess, number: signal.Signals) -> None:
-    """Send a signal to a member's process and to all others in its process group.
-
-    Call this only while the process is not reaped: until then its pid, which is also its group's id, is not reused.
-    """
+    """Call this only while the process is not reaped: until then its pid, which is its group's id, is not reused."""
     try:
         try:
             os.killpg(watched.group, number)
@@ -213,7 +200,6 @@ def _compute_peak_bytes(usage: resource.struct_rusage) -> int | None:
 
 
 def has_process_group(pid: int) -> bool:
-    """Return whether any process is left in the group that a process has led."""
     try:
         os.killpg(pid, 0)
     except ProcessLookupError:

@@ -183,10 +183,7 @@ def find_main_program(words: Sequence[str]) -> tuple[str, list[str]]:
 
 
 def strip_wrappers(words: Sequence[str]) -> Sequence[str]:
-    """Return a command from its program on: without wrappers and variables, and of a shell's script the last command.
-
-    The result is empty if the command has nothing else.
-    """
+    """Return what is left of a command without wrappers and variables; of a shell's script, the last command."""
     program, arguments = _skip_wrappers(words)
     if program in _SHELLS:
         return strip_wrappers((_list_shell_commands(arguments) or [[]])[-1])

@@ -238,6 +238,7 @@ class _Transition:
                 member.crashed_at = self.now
 
     def restart_or_give_up(self, reason: str) -> Notice:
+        """`core.agent.quick_restart` foresees the last case, and must change with it."""
         member, rules = self.member, self.rules
         member.cause, member.failed_at = reason, self.now
         member.failures += 1

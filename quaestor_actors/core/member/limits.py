@@ -84,10 +84,7 @@ def _digest(text: str) -> str:
 
 
 def explain_oom_kill(limits: CgroupLimits, events: str) -> str | None:
-    """Return the exit reason for a member that was killed at its own memory limit, else None.
-
-    `events` is the group's `memory.events`. `oom_kill` also counts the kills by a full machine, and `oom` does not.
-    """
+    """`events` is the group's `memory.events`. `oom_kill` also counts kills by a full machine, and `oom` does not."""
     counts = dict(line.partition(" ")[::2] for line in events.splitlines())
     if "0" in {counts.get("oom", "0"), counts.get("oom_kill", "0")}:
         return None

@@ -57,10 +57,7 @@ def is_rlimit_tag(limit: int) -> bool:
 
 
 def strip_pid(rlimit_tag: int) -> int:
-    """Return what the tags of all processes of one incarnation have in common.
-
-    A child that starts in the first moments may inherit a wrong guess of the pid.
-    """
+    """Return what one incarnation's tags share. A child of the first moments may inherit a wrong guess of the pid."""
     return rlimit_tag >> _PID_BITS
 
 
@@ -99,7 +96,6 @@ class MemberProcess:
 
 
 def group_by_member(processes: Iterable[MemberProcess]) -> dict[int, list[MemberProcess]]:
-    """Return the processes by the `hash_member` of their members."""
     found: dict[int, list[MemberProcess]] = {}
     for each in processes:
         found.setdefault(each.rlimit_tag >> _MEMBER_SHIFT, []).append(each)

@@ -45,10 +45,8 @@ def list_spellings(bound_name: str, directory: str) -> tuple[str, ...]:
 def find_lost_socket(before: Sequence[SocketFile] | None, now: Iterable[SocketFile], *, is_old: bool) -> str:
     """Return the path of a socket that no longer leads to the remaining process of a member, or "".
 
-    Args:
-        before: the sockets that needed care when the successor started, or None if nobody knows.
-        now: the sockets of the remaining process.
-        is_old: whether that is the old one. A successor that has failed may have left its own file.
+    `before` are those that needed care when the successor started, if that is known. `is_old` means that the old
+    process remains: a successor that has failed may have left its own file.
     """
     inodes = None if before is None else {each.path: each.inode for each in before}
     for each in now:

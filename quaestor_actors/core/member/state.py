@@ -123,7 +123,7 @@ class Member:
     crashed_at: float | None = None
     """When a process that had served last ended abnormally. Neither a failed start nor a normal exit counts."""
     failures: int = 0
-    """Unexpected ends in a row. They set the backoff, and a stable period of serving clears them."""
+    """Unexpected ends in a row, until it serves stably. They set the backoff; see also `supervision._is_urgent`."""
     failing_since: float | None = None
     failed_starts: int = 0
     """Starts in a row that never served. At `startup_retries`, the member is given up."""

@@ -46,17 +46,11 @@ class RootEvents(EventRecorder):
             before, self._phase = self._phase, phase.value
             self.record(EventKind.CLUSTER, self._cluster, phase.value, reason, before=before)
 
-    def record_actors(self, before: Mapping[str, ActorView], after: Mapping[str, ActorView]) -> None:
-        self.write(derive_actor_events(before, after, at=self.now))
-
     def record_registry(self, before: RegistryView | None, after: RegistryView) -> None:
         was = None if before is None else before.state
         if after.store != "memory" and was != after.state:
             reason = f"{after.store}: {after.reason}" if after.reason else after.store
             self.record(EventKind.REGISTRY, "registry", after.state, reason, before=was)
-
-    def record_listen_error(self, actor: str, error: str) -> None:
-        self.record(EventKind.ACTOR, actor, "waiting", error)
 
     def record_coordination(self, before: CoordinationView | None, after: CoordinationView) -> None:
         was = "" if before is None else before.coordinator

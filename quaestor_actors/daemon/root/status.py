@@ -22,6 +22,7 @@ from quaestor_actors.actors.messages.view import (
 from quaestor_actors.adapters.machine.package_version import get_package_version
 from quaestor_actors.core.chunked_map import ChunkedMap
 from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME
+from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import ClusterSpec
@@ -111,7 +112,7 @@ class Status:
 
     def on_listening(self, message: ListenStatusReported) -> None:
         if message.error:
-            self._root.events.record_listen_error(message.name, message.error)
+            self._root.events.record(EventKind.ACTOR, message.name, "waiting", message.error)
         self._root.launcher.report(TreeChanged(said=(message.error or f"{message.name} on {message.address}",)))
 
     def set_configuration(self, configuration: ConfigurationView) -> None:

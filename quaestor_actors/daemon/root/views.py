@@ -14,7 +14,7 @@ from quaestor_actors.core.chunked_map import ChunkedMap
 from quaestor_actors.core.spec import NEVER
 from quaestor_actors.core.tree.child_actors import ChildActor
 from quaestor_actors.core.tree.cluster_agents import TrackedAgent
-from quaestor_actors.daemon.root.events import RootEvents
+from quaestor_actors.daemon.root.events import RootEvents, derive_actor_events
 
 StateT = TypeVar("StateT")
 ViewT = TypeVar("ViewT")
@@ -114,7 +114,7 @@ class ActorAndAgentViews:
         # The carrier's event covers all actors that it carried.
         after = {name: new for name, _, new in actor_changes if new and not children[name].has_lost_carrier}
         before = {name: self._published_actors[name] for name in after if name in self._published_actors}
-        self._events.record_actors(before, after)
+        self._events.write(derive_actor_events(before, after, at=self._events.now))
         self._published_actors.update(after)
         removed_actors = tuple(name for name, _, new in actor_changes if new is None)
         for name in removed_actors:

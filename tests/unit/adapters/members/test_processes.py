@@ -23,7 +23,7 @@ import pytest
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.members import launching, processes
-from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProcess
+from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProcess, measure_longest_cpu_wait_s
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec
@@ -488,3 +488,26 @@ def test__spawn__with_more_descriptors_than_the_original_limit__members_start_wi
     log = tmp_path / "member.log"
     subprocess.run([sys.executable, "-c", CROWDED_SUPERVISOR, log], stdin=subprocess.DEVNULL, check=True, timeout=60)
     assert log.read_text().split() == ["32"] * 4
+
+
+def test__two_processes_share_a_processor__each_has_waited_for_it() -> None:
+    own = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, {min(own)})
+    # The member itself is a shell, which only sleeps.
+    command = ["/bin/sh", "-c", f"{sys.executable} -c 'while True: pass'; true"]
+    try:
+        busy = [subprocess.Popen(command, start_new_session=True) for _ in range(2)]
+    finally:
+        os.sched_setaffinity(0, own)
+    try:
+        wait_until(lambda: all(measure_longest_cpu_wait_s(each.pid) > 0.1 for each in busy))
+    finally:
+        for each in busy:
+            os.killpg(each.pid, 9)
+            each.wait()
+
+
+def test__process_that_has_ended__has_not_waited() -> None:
+    ended = subprocess.Popen(["/bin/true"], start_new_session=True)
+    ended.wait()
+    assert measure_longest_cpu_wait_s(ended.pid) == 0.0

@@ -9,11 +9,14 @@ from unit.core.registry.registrar_world import FOLLOW, LEASE, WRITE, Host, World
 from unit.core.simulated_store import NEVER_S
 
 from quaestor_actors.core.follower import MAX_ETCD_RETRY_DELAY_S, MIN_ETCD_RETRY_DELAY_S, RETRY_DELAY_AFTER_REFUSAL_S
+from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery
 from quaestor_actors.core.registry.registrar import (
+    PROPAGATION_S,
     REWRITE_INTERVAL_S,
     AllAnnounced,
     RegistrarSettings,
     classify_store_state,
+    find_objection,
 )
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
@@ -29,6 +32,7 @@ from quaestor_actors.core.store_requests import (
 )
 
 RULES = RegistrarSettings()
+QUESTION = IsSuccessorOfferedQuery(service="Worker", address="10.0.0.7:2", replaced=("10.0.0.7:1",))
 
 
 @pytest.fixture
@@ -399,3 +403,26 @@ def test__lease_that_every_write_finds_ended__is_requested_with_pauses(world: Wo
             host.answer(kind)
     assert len(host.all(WriteKeys)) <= 60 / MAX_ETCD_RETRY_DELAY_S + 10
     assert len(host.all(GrantLease)) <= len(host.all(WriteKeys))
+
+
+def ask(host: Host) -> str:
+    return find_objection(host.state, QUESTION, host.store.now)
+
+
+def test__new_location__has_to_be_in_the_store_for_a_moment() -> None:
+    world = World()
+    host = world.start(at(1))
+    host.add(at(2))
+    assert ask(host) == "has not stored Worker at 10.0.0.7:2"
+    host.fail(WRITE)
+    assert ask(host).startswith("has not stored Worker at 10.0.0.7:2: ")
+    world.pass_time(PROPAGATION_S / 2, answering=True)
+    assert ask(host) == "has only just stored Worker at 10.0.0.7:2"
+    world.pass_time(PROPAGATION_S, answering=True)
+    assert ask(host) == ""
+
+
+def test__replaced_location_that_is_not_in_the_store__needs_no_successor_there() -> None:
+    host = World().start()
+    host.add(at(1), at(2))
+    assert ask(host) == ""
