@@ -9,8 +9,8 @@
 When its process dies, `HealthChanged` withholds it, usually before the registry knows. A location that is too busy to
 answer gets clients only if its service has no other: a queue is better than no answer.
 
-Views are immutable, so a reader on any thread sees a complete one. Read `top_locations.py` next, which hands out the
-best of the offered locations.
+Views are immutable, so a reader on any thread sees a complete one. `top_locations.py` hands out the best of the
+offered locations.
 """
 
 from __future__ import annotations
