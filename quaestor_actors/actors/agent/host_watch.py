@@ -19,7 +19,8 @@ from pathlib import Path
 
 from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.actors.carrier import CarriedActor, Carrier
-from quaestor_actors.adapters.members.member_groups import MemberCgroups, OomKillDetector
+from quaestor_actors.adapters.members.member_groups import MemberCgroups
+from quaestor_actors.adapters.members.memory_kills import OomKillDetector
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
 from quaestor_actors.core.agent.adoption import FoundProcess

@@ -7,8 +7,7 @@ from enum import StrEnum
 from functools import partial
 
 from quaestor_actors.core.agent.member_map import list_member_changes
-from quaestor_actors.core.agent.rolling import Rollout
-from quaestor_actors.core.agent.state import AgentState
+from quaestor_actors.core.agent.state import AgentState, Rollout
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, Member
 from quaestor_actors.core.states import AgentPhase, DisplayState, MemberState

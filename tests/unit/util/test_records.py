@@ -13,8 +13,7 @@ from quaestor_actors.adapters.records.alert_file import SavedAlerts, SavedReceiv
 from quaestor_actors.adapters.records.lease_file import SavedLease
 from quaestor_actors.adapters.records.runtime_directory import ActorSystemRecord
 from quaestor_actors.adapters.records.term_file import SavedLeaseTerm
-from quaestor_actors.core.agent.rolling import Rollout
-from quaestor_actors.core.agent.state import AgentState, MovedMemberState
+from quaestor_actors.core.agent.state import AgentState, MovedMemberState, Rollout
 from quaestor_actors.core.agent.trial import Trial
 from quaestor_actors.core.alerts.crashes import CrashSeries
 from quaestor_actors.core.alerts.delivery import PendingNotification

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from support.small_memory import ALLOCATE, LIMIT_MB, small_group
 
-from quaestor_actors.adapters.members import member_groups, processes
-from quaestor_actors.adapters.members.member_groups import OomKillDetector
+from quaestor_actors.adapters.members import memory_kills, processes
+from quaestor_actors.adapters.members.memory_kills import OomKillDetector
 from quaestor_actors.adapters.members.processes import ProcessExit
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.spec import AgentSpec
@@ -30,7 +30,7 @@ def counter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def logged(monkeypatch: pytest.MonkeyPatch, kills: dict[int, int] | None) -> None:
-    monkeypatch.setattr(member_groups, "_read_logged_kills", lambda: kills)
+    monkeypatch.setattr(memory_kills, "_read_logged_kills", lambda: kills)
 
 
 def counted(counter: Path, number: int) -> None:
@@ -98,7 +98,7 @@ def test__control_group_of_this_process_has_a_counter__others_do_not_count(
 ) -> None:
     own = next((line[4:] for line in Path("/proc/self/cgroup").read_text().splitlines() if line[:4] == "0::/"), "")
     (counter.parent / own).mkdir(parents=True, exist_ok=True)
-    monkeypatch.setattr(member_groups, "_CGROUP_ROOT", counter.parent)
+    monkeypatch.setattr(memory_kills, "_CGROUP_ROOT", counter.parent)
     counted(counter.parent / own / "memory.events", 7)
     kills = OomKillDetector()
     counted(counter.parent / own / "memory.events", 8)

@@ -15,8 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quaestor_actors.adapters.records.state_file import MAX_OUTDATED_LINES, AgentStateFile
-from quaestor_actors.core.agent.rolling import Rollout
-from quaestor_actors.core.agent.state import AgentState
+from quaestor_actors.core.agent.state import AgentState, Rollout
 from quaestor_actors.core.member.state import Health, Member
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.states import AgentPhase, MemberState

@@ -9,8 +9,7 @@ from support.agent_story import RULES, SERVING, STARTING, STOPPED, STOPPING, Sto
 
 from quaestor_actors.core.agent.events import list_events
 from quaestor_actors.core.agent.report import build_agent_report
-from quaestor_actors.core.agent.rolling import Rollout
-from quaestor_actors.core.agent.state import AgentSpecChanged, AgentStopRequested, RollingRestartRequested
+from quaestor_actors.core.agent.state import AgentSpecChanged, AgentStopRequested, RollingRestartRequested, Rollout
 from quaestor_actors.core.member.state import DrainRequested, Health, SpawnFailed, StopRequested
 from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.states import MemberState
