@@ -7,6 +7,7 @@ import os
 import signal
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from pathlib import Path
 
@@ -37,6 +38,14 @@ os.environ["QUAESTOR_PEERS_DIR"] = f"{tempfile.gettempdir()}/no-peers-{os.getpid
 # Nor may launchers leave secrets among that user's lasting files.
 _SECRETS = tempfile.TemporaryDirectory(prefix="secrets-")
 os.environ["QUAESTOR_SECRETS_DIR"] = _SECRETS.name
+
+# Once gRPC is in use, it starts threads in each forked child, and one child in a hundred dies of them before its exec.
+# It reads this only once, so the programs that tests start keep the default.
+with pytest.MonkeyPatch.context() as _patch:
+    _patch.setenv("GRPC_ENABLE_FORK_SUPPORT", "0")
+    import grpc
+
+    grpc.server(ThreadPoolExecutor())
 
 collect_ignore = ["e2e/limits"]
 """These change the control groups and services of their machine, so they run only if they are named: `make limits`."""
