@@ -21,7 +21,7 @@ import yaml
 from support.certificates import Authority
 from support.followed_page import BLOCK
 from testbed.cluster import ROOT, WORKER, Cluster
-from testbed.ports import free_port
+from testbed.ports import LOWEST, NUMBER, free_port
 from testbed.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -75,6 +75,9 @@ def localise(document: Document, directory: Path, ports: dict[int, int]) -> Docu
     cluster = document.get("clusterConfig", {})
     for number, host in enumerate(cluster.get("hosts", {}).values(), start=1):
         host |= {"address": f"127.0.0.{number}", "adminPort": ports[ADMIN_PORT]}
+    if "memberPorts" in cluster:
+        # The range must not contain a result of `free_port`.
+        cluster["memberPorts"] = f"{LOWEST + NUMBER}-{LOWEST + NUMBER + 999}"
     if etcd := cluster.get("etcd"):
         own = {"port": ports[ETCD_PORT], "peerPort": ports[ETCD_PEER_PORT], "dataDirectory": "data"}
         cluster["etcd"] = own | ({} if etcd is True else etcd)
