@@ -144,12 +144,13 @@ async def _join_cluster(
         CannotJoinError: no host has admitted it.
         NoSuitableEtcdError: no etcd of this machine may join them.
     """
-    if (flag := local_etcd.files.directory / REMOVAL_FLAG_FILE_NAME).exists():
-        raise CannotJoinError(f"`quaestor hosts remove` has taken this host out of etcd; to undo that, remove {flag}")
+    _refuse_if_removed(local_etcd)
     for host in (each for each in local_etcd.other_hosts if each.address in addresses_to_ask):
         if version := await fetch_cluster_version(host.url, local_etcd.tls):
             check_version(version)
         if (admitted := await others.admit(host)) is not None:
+            # A removal that has begun meanwhile may have missed the new member, which must not get a vote.
+            _refuse_if_removed(local_etcd)
             await _require_member_known_to_all_hosts(local_etcd, others, admitted.member_id)
             local_etcd.files.record_founding_hosts({})
             arguments = f"--initial-cluster={admitted.initial_cluster}", "--initial-cluster-state=existing"
@@ -157,6 +158,11 @@ async def _join_cluster(
                 arguments, cluster_version=version or await fetch_cluster_version(host.url, local_etcd.tls)
             )
     raise CannotJoinError("no host answers")
+
+
+def _refuse_if_removed(local_etcd: LocalEtcd) -> None:
+    if (flag := local_etcd.files.directory / REMOVAL_FLAG_FILE_NAME).exists():
+        raise CannotJoinError(f"`quaestor hosts remove` has taken this host out of etcd; to undo that, remove {flag}")
 
 
 async def _require_member_known_to_all_hosts(local_etcd: LocalEtcd, others: OtherHostsClient, member_id: str) -> None:

@@ -63,6 +63,8 @@ def remove_host(cluster: RunningCluster, name: str, run: CommandRun, *, force: b
         ask_launcher(cluster, name, LeaveRequest(request_id="", by=by, should_stop=True))
         run.wait(cluster, lambda: f"{name} stops its members" if _is_running(cluster, name) else "")
         run.report(f"{name}: stopped; disable its service, if it has one")
+        # A join that was under way may have added a learner since.
+        run.wait(cluster, lambda: _remove_from_etcd(cluster, name, run))
     else:
         run.report(f"{name}: cannot be reached; if anything still runs there, run `quaestor down --members` there")
     change.apply()

@@ -33,6 +33,7 @@ class EtcdHosts:
         self.cookie = os.urandom(32)
         self.settings: dict[str, Any] = {}
         """Further keys of `clusterConfig`."""
+        self.agents: list[dict[str, Any]] = []
         self.running: dict[str, Cluster] = {}
         self._directory = directory
         self._etcdctl = str(program("etcdctl"))
@@ -71,8 +72,8 @@ class EtcdHosts:
             addresses = {each: {"address": address_of(each), "adminPort": self._admin_port} for each in hosts}
             section |= {"cookieFile": "cookie", "hosts": addresses}
         agent = {"agentType": "KeyValueStore", "ports": [self.port], "hosts": list(hosts), **keys}
-        document = {"clusterConfig": {**section, "etcd": {"port": self.port, **keys}}, "agents": []}
-        text = json.dumps(document if is_secured else {"clusterConfig": section, "agents": [agent]})
+        document = {"clusterConfig": {**section, "etcd": {"port": self.port, **keys}}, "agents": self.agents}
+        text = json.dumps(document if is_secured else {"clusterConfig": section, "agents": [agent, *self.agents]})
         (cluster.directory / "quaestor.cluster.config.yml").write_text(text)
 
     def launch_all(self, hosts: Sequence[str], *, is_secured: bool = True) -> None:
@@ -91,13 +92,17 @@ class EtcdHosts:
             cluster.clean_up()
             shutil.rmtree(cluster.directory / "run", ignore_errors=True)
 
-    def ctl(self, host: str, *arguments: str) -> str | None:
-        """Run etcdctl at a host, and return its output; None: it has failed."""
+    def build_ctl(self, host: str, *arguments: str) -> list[str]:
+        """Return the command that runs etcdctl at a host."""
         files = self.data(host) / "cookie-tls"
         tls = [f"--cacert={files}/authority.pem", f"--cert={files}/host.pem", f"--key={files}/host.pem"]
         command = [self._etcdctl, f"--endpoints={address_of(host)}:{self.port}", "--command-timeout=2s"]
+        return [*command, *(tls if self._is_secured[host] else ()), *arguments]
+
+    def ctl(self, host: str, *arguments: str) -> str | None:
+        """Run etcdctl at a host, and return its output; None: it has failed."""
         done = subprocess.run(
-            [*command, *(tls if self._is_secured[host] else ()), *arguments],
+            self.build_ctl(host, *arguments),
             # A command on the main thread changes the environment for a moment.
             env={},
             capture_output=True,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing
@@ -53,12 +54,19 @@ def test__etcd_without_tls__is_secured_with_its_data(hosts: EtcdHosts) -> None:
 def test__host_whose_etcd_cannot_start__costs_no_majority_and_can_be_removed(hosts: EtcdHosts) -> None:
     hosts.launch_all(["a1"])
     hosts.cut_power("a1")
+    # a2 joins again and again. This agent stands for a join that ends only while a2 stops.
+    join = hosts.build_ctl("a1", "member", "add", "a2", "--learner", f"--peer-urls=https://127.0.0.2:{hosts.peer_port}")
+    late = {"agentType": "Late", "executablePath": "sleep", "commandLineArguments": "infinity", "probe": "none"}
+    # etcd makes an id of the URL and the current second, and refuses that of a removed member.
+    hosts.agents = [late | {"stopCommand": shlex.join(["sh", "-c", f"sleep 1; {shlex.join(join)}; kill {{Pid}}"])}]
     hosts.launch("a1", THREE[:2])
     # etcd needs 64 MB for its log.
     hosts.launch("a2", THREE[:2], prefix=("prlimit", "--fsize=10000000"))
     wait_until(lambda: "127.0.0.2" in (hosts.ctl("a1", "member", "list") or ""), what="the member of a2")
     hosts.expect_serving(["a1"])
+    assert hosts.running["a2"].run("wait", "Late").returncode == 0
 
     done = hosts.running["a1"].run("hosts", "remove", "a2")
     assert done.returncode == 0, done.stdout + done.stderr
+    assert "a2: removed its member of etcd" in done.stdout.partition("a2: stopped")[2]
     hosts.expect_members("a1", ["a1"])

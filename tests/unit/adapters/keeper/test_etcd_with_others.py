@@ -21,6 +21,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.etcd.database import is_database_blank
 from quaestor_actors.adapters.etcd.wal import read_data_owner
+from quaestor_actors.adapters.joining.etcd_flag import REMOVAL_FLAG_FILE_NAME
 from quaestor_actors.adapters.members.etcd_start import EtcdStartOptions, EtcdUserAccount, build_etcd_start_command
 from quaestor_actors.core.etcd.flags import EtcdListener, EtcdMember, build_etcd_arguments
 from quaestor_actors.core.etcd.last_run import CRASH_COUNT_TO_ASSUME_DAMAGED_DATA
@@ -123,6 +124,20 @@ def test__host_whose_etcd_is_too_new__waits_and_leaves_the_members_as_they_are(
     with new.run():
         new.expect("the data of the other hosts is of etcd 3.5")
     assert cluster.ctl("member", "list") == before
+
+
+def test__host_that_is_removed_while_it_joins__starts_no_etcd(cluster: EtcdCluster, tmp_path: Path) -> None:
+    new = Newcomer(cluster, tmp_path)
+    add(cluster, new)
+    # The join asks the program for its version, just before it adds the member.
+    etcd = tmp_path / "removing-etcd"
+    etcd.write_text(f'#!/bin/sh\ntouch {new.data / REMOVAL_FLAG_FILE_NAME}\nexec {new.command[0]} "$@"\n')
+    etcd.chmod(0o755)
+    new.command[0] = str(etcd)
+    with new.run():
+        new.expect("has taken this host out of etcd")
+    assert "takes the place of the member" in new.log.read_text()
+    assert not (new.data / "member" / "wal").exists()
 
 
 def test__host_that_the_others_do_not_name__waits_and_says_so(cluster: EtcdCluster, tmp_path: Path) -> None:
