@@ -32,7 +32,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.balancing.balancer import LocationStatus
 from quaestor_actors.adapters.xds.control_plane import XdsControlPlane
-from quaestor_actors.core.balancing import ejection
+from quaestor_actors.core.balancing import ejection, traffic
 from quaestor_actors.core.balancing.traffic import LocationEjected
 from quaestor_actors.core.spec import ServiceSpec, XdsSpec
 from quaestor_actors.core.xds.clients import XdsRejected
@@ -191,9 +191,11 @@ def test__member_that_fails_alone__is_ejected_until_it_has_recovered(
     assert set(world.errors) == {f"ERROR INTERNAL {bad.port}"}
 
 
-def test__equal_stock_members__take_turns_until_a_new_one_starts_slowly(world: World) -> None:
+def test__equal_stock_members__take_turns_until_a_new_one_starts_slowly(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     new, *old = world.start_members(3)
-    world.start_balancer(slow_start_s=5.0)
+    world.start_balancer(slow_start_s=1e9)
     world.register(old)
     world.start_callers()
     world.wait_for(*old)
@@ -201,10 +203,14 @@ def test__equal_stock_members__take_turns_until_a_new_one_starts_slowly(world: W
         # Envoy draws lots among the members with the fewest running calls.
         assert language == "envoy" or Counter(answers) == {str(member.port): 50 for member in old}
 
-    world.forget_answers()
     world.register([new, *old])
-    wait_until(lambda: all(0.4 < each.share < 1 for each in world.statuses(new)) and world.statuses(new))
-    assert all(0 < part_of(new, each.answers) < 0.2 for each in world.callers.values())
+    wait_until(lambda: all(str(new.port) in each.answers for each in world.callers.values()), what="its first calls")
+    for answers in world.collect(300):
+        # A tenth of its share is one call in 21. All of it would be one in three.
+        assert 0 < part_of(new, answers) < 0.2
+
+    # Its first step is now its last one.
+    monkeypatch.setattr(traffic, "SLOW_START_STEPS", 1)
     world.wait_for_share(new, 1)
     world.wait_for(new, *old)
     assert world.errors == []
