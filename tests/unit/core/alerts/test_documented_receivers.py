@@ -68,7 +68,8 @@ def test__teams__gets_an_adaptive_card(tmp_path: Path) -> None:
     (attachment,) = found["attachments"]
     assert (found["type"], attachment["contentType"]) == ("message", "application/vnd.microsoft.card.adaptive")
     assert attachment["content"]["version"] == "1.4"
-    assert attachment["content"]["body"][0]["text"] == message().text
+    without_markdown = {"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": message().text}]}
+    assert attachment["content"]["body"] == [without_markdown]
     assert attachment["content"]["actions"][0]["url"] == LINK
 
 
