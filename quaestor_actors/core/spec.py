@@ -694,6 +694,8 @@ class ReceiverSpec:
     """The agents and actors whose incidents this receiver gets, or an empty tuple for all incidents."""
     unhealthy_s: float = 60.0
     """The seconds for which something must be unhealthy, lost or down before it is an incident."""
+    repeat_s: float | None = None
+    """The seconds after the last alert about an open incident at which it is repeated, or None for never."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -192,6 +192,28 @@ def test__failure_that_outlasts_its_silence__is_told_then_and_its_end_always(clu
     assert cluster.receivers.actions == ["trigger", "resolve"]
 
 
+def test__repeats__keep_their_pace_through_a_restart__wait_for_a_silence__and_do_not_pile_up(simulate):
+    cluster = simulate(ONE, notify=notify(repeatSeconds=60), memberMaxStartupRetries=2)
+    receivers = cluster.receivers
+    give_up(cluster)
+    cluster.kill("root")
+    cluster.advance(40)
+    assert receivers.heard == [GIVEN_UP]
+    cluster.advance(15)
+    assert receivers.heard[1] == f"trigger: still open after {receivers.alerts[1]['duration']}: Worker/1 was given up"
+    cluster.command("silence Worker --for 100s")
+    cluster.advance(95)
+    assert len(receivers.alerts) == 2
+    cluster.advance(15)
+    assert len(receivers.alerts) == 3
+    receivers.problem = "no network"
+    cluster.advance(200)
+    receivers.problem = ""
+    cluster.advance(20)
+    assert [each["duration"][:5] for each in receivers.alerts[3:]] == ["5 min"]
+    assert len({(each["id"], each["since"]) for each in receivers.alerts}) == 1
+
+
 # Crash loops
 
 

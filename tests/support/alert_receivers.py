@@ -75,6 +75,11 @@ class Mailbox:
     mails: list[EmailMessage] = field(default_factory=list)
     refused: dict[str, str] = field(default_factory=dict)
     """Answers to recipients that the server refuses."""
+    farewell: str = "221 Bye"
+
+    async def handle_QUIT(self, *_: Any) -> str:
+        """Answer the end of a session."""
+        return self.farewell
 
     async def handle_RCPT(self, _server: SMTP, _session: Session, envelope: Envelope, address: str, _: Any) -> str:
         """Take a recipient, or refuse it."""

@@ -388,7 +388,8 @@ class NotifierActor(ProcessActor):
         receiver.outbox = delivery.mark_in_flight(receiver.outbox, notification)
         try:
             spec = delivery.select_recipients(receiver.spec, notification)
-            receiver.send_process = self.env.create_adapter(DeliveryAttempt, spec, notification.message)
+            message = notification.shorter_message or notification.message
+            receiver.send_process = self.env.create_adapter(DeliveryAttempt, spec, message)
         except OSError as error:
             # The machine may have no memory or no process left, which is no reason to be silent later.
             self._apply_send_outcome(receiver, DeliveryOutcome(problem=f"no process can be started: {error.strerror}"))
@@ -410,28 +411,20 @@ class NotifierActor(ProcessActor):
 
     def _apply_send_outcome(self, receiver: ReceiverState, outcome: DeliveryOutcome) -> None:
         """Record whether the notification that was being sent to a receiver was delivered or failed."""
-        notification = next(
-            each
-            for each in receiver.outbox.notifications
-            if each.sequence_number == receiver.outbox.in_flight_sequence_number
-        )
+        notification = receiver.outbox.in_flight
         if outcome.problem:
             now, at = self.env.clock(), self.env.wall_clock()
             receiver.outbox, is_kept = delivery.record_delivery_failure(
-                receiver.outbox,
-                outcome.problem,
-                now,
-                at=at,
-                wait_s=outcome.wait_s,
-                deferred_recipients=outcome.deferred_recipients,
+                receiver.outbox, outcome, now, at=at, is_last_chance=self._has_cluster_failed
             )
-            if notification.tries == 0 or not is_kept:
+            if not notification.last_error or not is_kept:
                 consequence = "it is tried again" if is_kept else "it is dropped"
                 self._record_event("not sent", receiver, notification, f"{outcome.problem}; {consequence}")
         else:
             receiver.outbox = delivery.record_delivery(receiver.outbox)
             tries = f"after {notification.tries + 1} tries" if notification.tries else ""
-            self._record_event("sent", receiver, notification, "; ".join(filter(None, (tries, outcome.remark))))
+            form = "in a shorter form" if notification.shorter_message else ""
+            self._record_event("sent", receiver, notification, "; ".join(filter(None, (tries, form, outcome.remark))))
         self._save_state()
 
     def _record_event(self, what: str, receiver: ReceiverState, notification: PendingNotification, detail: str) -> None:

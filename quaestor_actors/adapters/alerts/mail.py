@@ -7,12 +7,14 @@ import smtplib
 import ssl
 from base64 import b64encode
 from collections.abc import Mapping
+from contextlib import closing, suppress
+from email.header import Header
 from email.message import EmailMessage
 from email.policy import SMTP
 from email.utils import formatdate, make_msgid
 from hashlib import sha256
 
-from quaestor_actors.adapters.alerts.outcome import AlertNotSentError
+from quaestor_actors.adapters.alerts.outcome import AlertNotSentError, Refusal
 from quaestor_actors.core.alerts.message import AlertMessage
 from quaestor_actors.core.alerts.placeholders import fill_placeholders
 from quaestor_actors.core.spec import MailSpec
@@ -22,6 +24,8 @@ SMTP_IMPLICIT_TLS_PORT = 465
 """The SMTP port on which TLS begins with the connection, without STARTTLS (RFC 8314)."""
 _SMTP_SEND_MORE, _SMTP_LOGGED_IN = 334, 235
 _SMTP_TRANSIENT_CODES = range(400, 500)
+_REFUSAL_BY_CODE = {552: Refusal.YES, 550: Refusal.MAYBE, 554: Refusal.MAYBE}
+"""552 means too much data (RFC 5321). Filters of the content answer with the other two, which have many causes."""
 
 
 def send_mail(mail: MailSpec, message: AlertMessage, secrets: Mapping[str, str]) -> str:
@@ -31,21 +35,29 @@ def send_mail(mail: MailSpec, message: AlertMessage, secrets: Mapping[str, str])
         AlertNotSentError: the server does not answer, refuses it for everybody, or defers it for some.
     """
     try:
-        with _connect(mail) as server:
+        with closing(_connect(mail)) as server:
+            if mail.use_tls and not isinstance(server, smtplib.SMTP_SSL):
+                _start_tls(server, mail.host)
             if mail.user is not None:
                 _log_in(server, mail.user, fill_placeholders(mail.password, {}, secrets))
             refused = server.send_message(compose_mail(mail, message))
+            # The server has taken the mail, whatever it answers now.
+            with suppress(OSError):
+                server.quit()
     except UnicodeEncodeError:
         # Its text would quote a character, perhaps of a secret.
         raise AlertNotSentError("an address or the host has a letter that cannot be sent") from None
     except smtplib.SMTPRecipientsRefused as error:
-        raise AlertNotSentError(_describe_refused_recipients(error.recipients)) from error
+        code = min(code for code, _ in error.recipients.values())
+        refusal = _REFUSAL_BY_CODE.get(code, Refusal.NO)
+        raise AlertNotSentError(_describe_refused_recipients(error.recipients), refusal) from error
     except smtplib.SMTPResponseException as error:
-        raise AlertNotSentError(f"SMTP {error.smtp_code}: {_decode_reply(error.smtp_error)}") from error
+        refusal = _REFUSAL_BY_CODE.get(error.smtp_code, Refusal.NO)
+        raise AlertNotSentError(f"SMTP {error.smtp_code}: {_decode_reply(error.smtp_error)}", refusal) from error
     except (OSError, smtplib.SMTPException) as error:
         raise AlertNotSentError(f"{mail.host}: {error or type(error).__name__}") from error
     if deferred := [address for address, (code, _) in refused.items() if code in _SMTP_TRANSIENT_CODES]:
-        raise AlertNotSentError(_describe_refused_recipients(refused), deferred_recipients=deferred)
+        raise AlertNotSentError(_describe_refused_recipients(refused), deferred=tuple(deferred))
     return _describe_refused_recipients(refused)
 
 
@@ -55,7 +67,9 @@ def compose_mail(mail: MailSpec, message: AlertMessage) -> EmailMessage:
     found = EmailMessage(policy=SMTP.clone(cte_type="7bit"))
     domain = mail.sender.rpartition("@")[2]
     thread = sha256(f"{message.id} {message.since}".encode()).hexdigest()[:32]
-    found["Subject"] = " ".join(message.summary.split())
+    # What looks like an encoded word (RFC 2047) must be encoded itself. An assignment to the header would decode it.
+    subject = " ".join(message.summary.split())
+    found.set_raw("Subject", Header(subject, "utf-8" if "=?" in subject else None, header_name="Subject").encode())
     found["From"], found["To"] = mail.sender, ", ".join(mail.to)
     found["Date"], found["Message-ID"] = formatdate(), make_msgid(domain=domain)
     found["References"] = f"<{thread}@{domain}>"
@@ -66,17 +80,9 @@ def compose_mail(mail: MailSpec, message: AlertMessage) -> EmailMessage:
 
 
 def _connect(mail: MailSpec) -> smtplib.SMTP:
-    """Connect to the SMTP server, with TLS unless the configuration or a server on this machine goes without."""
     if mail.use_tls and mail.port == SMTP_IMPLICIT_TLS_PORT:
         return smtplib.SMTP_SSL(mail.host, mail.port, timeout=SMTP_TIMEOUT_S, context=ssl.create_default_context())
-    server = smtplib.SMTP(mail.host, mail.port, timeout=SMTP_TIMEOUT_S)
-    try:
-        if mail.use_tls:
-            _start_tls(server, mail.host)
-    except BaseException:
-        server.close()
-        raise
-    return server
+    return smtplib.SMTP(mail.host, mail.port, timeout=SMTP_TIMEOUT_S)
 
 
 def _start_tls(server: smtplib.SMTP, host: str) -> None:

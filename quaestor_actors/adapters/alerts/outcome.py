@@ -1,27 +1,10 @@
-"""Defines the result and the error with which an alert's sender reports an attempt to deliver it."""
+"""Offers the result and the error with which an alert's sender reports an attempt to deliver it."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from quaestor_actors.core.alerts.delivery import DeliveryOutcome, Refusal
 
-from quaestor_actors.util.data_classes import dataclass
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DeliveryOutcome:
-    """The result of one attempt to deliver an alert."""
-
-    problem: str = ""
-    """The reason why the alert was not delivered, or empty if it was.
-
-    The text is for people, and has no secrets.
-    """
-    remark: str = ""
-    """A warning about an alert that was delivered, for example that some recipients were refused."""
-    wait_s: float = 0.0
-    """The seconds that the receiver asks to wait before the next attempt."""
-    deferred_recipients: Sequence[str] = ()
-    """The recipients of a mail that must be tried again, while the others have it."""
+__all__ = ["AlertNotSentError", "DeliveryOutcome", "Refusal"]
 
 
 class AlertNotSentError(Exception):
@@ -30,7 +13,8 @@ class AlertNotSentError(Exception):
     The error's text says why, and may contain secrets.
     """
 
-    def __init__(self, problem: str, *, wait_s: float = 0.0, deferred_recipients: Sequence[str] = ()) -> None:
+    def __init__(
+        self, problem: str, refusal: Refusal = Refusal.NO, *, wait_s: float = 0.0, deferred: tuple[str, ...] = ()
+    ) -> None:
         super().__init__(problem)
-        self.retry_after_s = wait_s
-        self.deferred_recipients = deferred_recipients
+        self.outcome = DeliveryOutcome(problem=problem, refusal=refusal, wait_s=wait_s, deferred_recipients=deferred)

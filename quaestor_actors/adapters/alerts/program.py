@@ -8,7 +8,7 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from quaestor_actors.adapters.alerts.outcome import AlertNotSentError
+from quaestor_actors.adapters.alerts.outcome import AlertNotSentError, Refusal
 from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.members.launching import drop_risky_pwd, drop_uninherited
 from quaestor_actors.core.alerts.message import AlertMessage, to_receiver_json
@@ -60,4 +60,4 @@ def run_alert_program(command: Sequence[str], message: AlertMessage) -> None:
         how = (
             f"killed by signal {-ended.returncode}" if ended.returncode < 0 else f"exited with code {ended.returncode}"
         )
-        raise AlertNotSentError(f"{command[0]} {how}{f': {last}' if last else ''}")
+        raise AlertNotSentError(f"{command[0]} {how}{f': {last}' if last else ''}", Refusal.MAYBE)

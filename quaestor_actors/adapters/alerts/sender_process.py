@@ -8,12 +8,11 @@ itself, so they are in no other process, in no argument and in no variable.
 
 from __future__ import annotations
 
-import json
 import os
 import select
 import signal
 from collections.abc import Mapping
-from dataclasses import asdict, replace
+from dataclasses import replace
 from typing import NoReturn, TextIO
 
 from quaestor_actors.adapters.alerts.mail import send_mail
@@ -25,7 +24,7 @@ from quaestor_actors.core.alerts.placeholders import parse_secrets
 from quaestor_actors.core.secrets.masking import SecretMasker
 from quaestor_actors.core.secrets.secret_values import select_credentials
 from quaestor_actors.core.spec import ReceiverSpec
-from quaestor_actors.util import bounded, system_calls
+from quaestor_actors.util import bounded, records, system_calls
 from quaestor_actors.util.secret_file import RELOADED_SECRET_FILE_RULES, describe_read_error, read_secret_file
 
 DELIVERY_ATTEMPT_TIMEOUT_S = 30.0
@@ -70,8 +69,7 @@ class DeliveryAttempt:
         with self._result_file as answer:
             answer.seek(0)
             try:
-                outcome = DeliveryOutcome(**json.load(answer))
-                return replace(outcome, deferred_recipients=tuple(outcome.deferred_recipients))
+                return records.loads(DeliveryOutcome, answer.read())
             except ValueError:
                 code = os.waitstatus_to_exitcode(status)
                 how = (
@@ -93,7 +91,7 @@ def _deliver_and_exit(receiver: ReceiverSpec, message: AlertMessage, answer: Tex
         # The descriptors of an actor are its own: a listening socket would keep its port.
         os.closerange(3, answer.fileno())
         os.closerange(answer.fileno() + 1, os.sysconf("SC_OPEN_MAX"))
-        json.dump(asdict(_deliver(receiver, message)), answer)
+        answer.write(records.dumps(_deliver(receiver, message)))
         answer.flush()
         code = 0
     finally:
@@ -116,10 +114,7 @@ def _deliver(receiver: ReceiverSpec, message: AlertMessage) -> DeliveryOutcome:
     except KeyError as error:
         return DeliveryOutcome(problem=f"{path} has no secret {error.args[0]}")
     except AlertNotSentError as error:
-        problem = _sanitize_problem(str(error), receiver, secrets)
-        return DeliveryOutcome(
-            problem=problem, wait_s=error.retry_after_s, deferred_recipients=error.deferred_recipients
-        )
+        return replace(error.outcome, problem=_sanitize_problem(str(error), receiver, secrets))
     except ValueError as error:
         return DeliveryOutcome(problem=_sanitize_problem(str(error), receiver, secrets))
 

@@ -15,7 +15,7 @@ from typing import Any
 from urllib.error import HTTPError, URLError
 from urllib.parse import quote, unquote_to_bytes, urlsplit
 
-from quaestor_actors.adapters.alerts.outcome import AlertNotSentError
+from quaestor_actors.adapters.alerts.outcome import AlertNotSentError, Refusal
 from quaestor_actors.adapters.machine.package_version import get_package_version
 from quaestor_actors.core.alerts.message import AlertMessage, to_receiver_json
 from quaestor_actors.core.alerts.placeholders import fill_placeholders
@@ -29,6 +29,8 @@ MAX_ERROR_BODY_BYTES = 8192
 Far fewer are shown, but a secret must be whole to be masked.
 """
 MAX_RETRY_AFTER_S = 3600.0
+_REFUSAL_BY_STATUS = dict.fromkeys((400, 413, 414, 422, 431), Refusal.YES) | dict.fromkeys((403, 500), Refusal.MAYBE)
+"""Discord and Telegram answer a long text with 400. A firewall may answer 403, and a relay 500."""
 
 _URL_PATTERN = re.compile(
     r"(?P<scheme>https?://)(?:(?P<login>[^/?#]*)@)?(?P<host>[^/?#]*)(?P<route>.*)", re.IGNORECASE | re.DOTALL
@@ -80,9 +82,8 @@ def post_to_webhook(webhook: WebhookSpec, message: AlertMessage, secrets: Mappin
     except HTTPError as error:
         with error:
             answer = error.read(MAX_ERROR_BODY_BYTES).decode(errors="replace")
-            raise AlertNotSentError(
-                _describe_http_error(error, answer), wait_s=_parse_retry_after(error.headers)
-            ) from error
+        refusal, wait_s = _REFUSAL_BY_STATUS.get(error.code, Refusal.NO), _parse_retry_after(error.headers)
+        raise AlertNotSentError(_describe_http_error(error, answer), refusal, wait_s=wait_s) from error
     except URLError as error:
         raise AlertNotSentError(f"no connection: {error.reason}") from error
     except (InvalidURL, ValueError):

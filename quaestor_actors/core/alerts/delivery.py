@@ -1,16 +1,19 @@
 """A pure state machine per receiver that decides when alert messages are sent and retried.
 
 Messages about one incident arrive in their order. Those about others do not wait for one that the receiver refuses.
+
+A refused message is followed at once by its shorter forms. If all fail, the length was not the cause, so the next try
+begins with the full message.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
+from enum import StrEnum
 from typing import Annotated
 
 from quaestor_actors.core.alerts.incidents import AlertAction
-from quaestor_actors.core.alerts.message import AlertMessage
+from quaestor_actors.core.alerts.message import AlertMessage, shorten_message
 from quaestor_actors.core.spec import ReceiverSpec
 from quaestor_actors.util.backoff import grow_delay
 from quaestor_actors.util.data_classes import dataclass
@@ -28,6 +31,36 @@ MAX_RETRIES_FOR_SOME_RECIPIENTS = 8
 
 That outlasts greylisting. The next message about its incident waits meanwhile, also for those others.
 """
+MAX_REFUSED_AGE_S = 900.0
+"""The age in seconds from which a message that is refused in every form gives way to a later one about its incident."""
+TRIES_BEFORE_SUSPECTING_LENGTH = 2
+"""How often only the full message is tried if its failure may as well be an outage."""
+
+
+class Refusal(StrEnum):
+    """Whether a failure means that the receiver works, and does not take this message."""
+
+    NO = "no"
+    MAYBE = "maybe"
+    YES = "yes"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeliveryOutcome:
+    """The result of one attempt to deliver an alert."""
+
+    problem: str = ""
+    """The reason why the alert was not delivered, or empty if it was.
+
+    The text is for people, and has no secrets.
+    """
+    remark: str = ""
+    """A warning about an alert that was delivered, for example that some recipients were refused."""
+    wait_s: float = 0.0
+    """The seconds that the receiver asks to wait before the next attempt."""
+    deferred_recipients: tuple[str, ...] = ()
+    """The recipients of a mail that must be tried again, while the others have it."""
+    refusal: Refusal = Refusal.NO
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,6 +81,10 @@ class PendingNotification:
     """
     deferred_recipients: Annotated[tuple[str, ...], NOT_STORED] = ()
     """The recipients that still lack the mail, or none if nobody has it. After a restart, all get it again."""
+    shorter_message: Annotated[AlertMessage | None, NOT_STORED] = None
+    """What the next attempt sends in place of the message."""
+    is_longer_refused: Annotated[bool, NOT_STORED] = False
+    """Whether the form before `shorter_message` was clearly refused, so that an outage need not lead back to it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,43 +97,48 @@ class NotificationOutbox:
     last_sequence_number: int = 0
     """The number of the newest notification."""
 
+    @property
+    def in_flight(self) -> PendingNotification:
+        """The notification that is being sent. There must be one."""
+        return next(each for each in self.notifications if each.sequence_number == self.in_flight_sequence_number)
+
 
 def enqueue_message(outbox: NotificationOutbox, message: AlertMessage, *, at: float) -> NotificationOutbox:
-    """Return the outbox with a message appended.
+    """Return the outbox with a message appended, or in the place of a repeat that waits, so that none pile up.
 
     `at` is the message's creation time, in seconds since the epoch.
     """
+    last = next((each for each in reversed(outbox.notifications) if each.message.id == message.id), None)
+    if last is not None and last.message.is_repeat and last.sequence_number != outbox.in_flight_sequence_number:
+        return _update(
+            outbox, replace(last, message=message, created_at=at, shorter_message=None, deferred_recipients=())
+        )
     notification = PendingNotification(sequence_number=outbox.last_sequence_number + 1, message=message, created_at=at)
     return replace(
         outbox, notifications=(*outbox.notifications, notification), last_sequence_number=notification.sequence_number
     )
 
 
+def _update(outbox: NotificationOutbox, changed: PendingNotification) -> NotificationOutbox:
+    by_number = {each.sequence_number: each for each in (*outbox.notifications, changed)}
+    return replace(outbox, notifications=tuple(by_number.values()))
+
+
 def find_due_notification(outbox: NotificationOutbox, now: float) -> PendingNotification | None:
     """Return the notification to send now, or None if none is due or one is in flight."""
-    if outbox.in_flight_sequence_number is not None:
-        return None
-    return min(
-        (each for each in _list_first_notification_per_incident(outbox) if each.due_at <= now),
-        key=lambda each: (each.tries, each.sequence_number),
-        default=None,
-    )
+    due = (each for each in _list_sendable(outbox) if each.due_at <= now)
+    return min(due, key=lambda each: (each.tries, each.sequence_number), default=None)
 
 
 def find_next_due_time(outbox: NotificationOutbox) -> float | None:
-    """Return the monotonic time at which the next notification is due.
-
-    The result is None if there is no notification, or if one is in flight.
-    """
-    return (
-        None
-        if outbox.in_flight_sequence_number is not None
-        else min((each.due_at for each in _list_first_notification_per_incident(outbox)), default=None)
-    )
+    """Return the monotonic time at which the next notification is due, or None if there is none or one is in flight."""
+    return min((each.due_at for each in _list_sendable(outbox)), default=None)
 
 
-def _list_first_notification_per_incident(outbox: NotificationOutbox) -> tuple[PendingNotification, ...]:
-    """Return the oldest notification about each incident."""
+def _list_sendable(outbox: NotificationOutbox) -> tuple[PendingNotification, ...]:
+    """Return the oldest notification about each incident, unless one is in flight."""
+    if outbox.in_flight_sequence_number is not None:
+        return ()
     return tuple({each.message.id: each for each in reversed(outbox.notifications)}.values())
 
 
@@ -121,42 +163,39 @@ def record_delivery(outbox: NotificationOutbox) -> NotificationOutbox:
 
 
 def record_delivery_failure(
-    outbox: NotificationOutbox,
-    problem: str,
-    now: float,
-    *,
-    at: float,
-    wait_s: float = 0.0,
-    deferred_recipients: Sequence[str] = (),
+    outbox: NotificationOutbox, outcome: DeliveryOutcome, now: float, *, at: float, is_last_chance: bool = False
 ) -> tuple[NotificationOutbox, bool]:
     """Return the outbox after the notification in flight has failed, and whether it will be retried.
 
-    Args:
-        outbox: the outbox before the failure.
-        problem: why it has not arrived.
-        now: monotonic seconds.
-        at: the same time in seconds since the epoch.
-        wait_s: the delay that the receiver has asked for.
-        deferred_recipients: those that lack a mail, if others have got it now.
+    `now` is monotonic, and `at` the same time since the epoch. A cluster that ends has a last chance, and no retry.
     """
-    notification = next(
-        each for each in outbox.notifications if each.sequence_number == outbox.in_flight_sequence_number
-    )
-    is_outdated = any(
-        each.sequence_number > notification.sequence_number
-        and (each.message.id, each.message.action) == (notification.message.id, AlertAction.RESOLVE)
-        for each in outbox.notifications
-    )
-    is_too_old = is_outdated and at - notification.created_at >= MAX_MESSAGE_AGE_S
-    if is_too_old or (notification.deferred_recipients and notification.tries >= MAX_RETRIES_FOR_SOME_RECIPIENTS):
+    failed = replace(outbox.in_flight, last_error=outcome.problem)
+    is_refused = outcome.refusal is Refusal.YES
+    is_suspect = outcome.refusal is Refusal.MAYBE and (is_last_chance or failed.tries >= TRIES_BEFORE_SUSPECTING_LENGTH)
+    if (is_refused or is_suspect) and (shorter := shorten_message(failed.shorter_message or failed.message)):
+        again = replace(failed, shorter_message=shorter, is_longer_refused=is_refused, due_at=now + outcome.wait_s)
+    elif _should_drop(outbox, outcome.refusal, at=at):
         return record_delivery(outbox), False
-    delay_s = max(wait_s, grow_delay(FIRST_RETRY_DELAY_S, max_s=MAX_RETRY_DELAY_S, steps=notification.tries))
-    again = replace(
-        notification,
-        tries=notification.tries + 1,
-        last_error=problem,
-        due_at=now + delay_s,
-        deferred_recipients=tuple(deferred_recipients) or notification.deferred_recipients,
-    )
-    notifications = tuple(again if each is notification else each for each in outbox.notifications)
-    return replace(outbox, notifications=notifications, in_flight_sequence_number=None), True
+    else:
+        delay_s = max(outcome.wait_s, grow_delay(FIRST_RETRY_DELAY_S, max_s=MAX_RETRY_DELAY_S, steps=failed.tries))
+        stays_short = failed.is_longer_refused and outcome.refusal is Refusal.NO
+        again = replace(
+            failed,
+            tries=failed.tries + 1,
+            due_at=now + delay_s,
+            deferred_recipients=outcome.deferred_recipients or failed.deferred_recipients,
+            shorter_message=failed.shorter_message if stays_short else None,
+        )
+    return replace(_update(outbox, again), in_flight_sequence_number=None), True
+
+
+def _should_drop(outbox: NotificationOutbox, refusal: Refusal, *, at: float) -> bool:
+    failed = outbox.in_flight
+    if failed.deferred_recipients and failed.tries >= MAX_RETRIES_FOR_SOME_RECIPIENTS:
+        return True
+    _, *later = (each.message.action for each in outbox.notifications if each.message.id == failed.message.id)
+    if failed.message.is_repeat:
+        return bool(later)
+    is_in_the_way = AlertAction.RESOLVE in later if refusal is Refusal.NO else bool(later)
+    max_age_s = MAX_REFUSED_AGE_S if refusal is Refusal.YES else MAX_MESSAGE_AGE_S
+    return is_in_the_way and at - failed.created_at >= max_age_s

@@ -6,16 +6,16 @@ restart: the next observation leads to the same messages.
 - Subjects that go wrong together are one incident, with one message. Each leaves it when it has recovered, so its next
   failure is a new incident. The incident is over when the last one has left.
 - Something that fails again and again, and recovers briefly in between, stays in its incident.
-- A second message about an open incident only tells that a subject has become worse.
+- A second message about an open incident tells that a subject has become worse, or is a repeat on request.
 - A silence only delays: a failure that is still there afterwards is reported then.
-- A host that stands by for another keeps the same incidents without sending anything. So it repeats no alert when the
-  other one goes, and can send the end.
+- A host that stands by for another keeps the same incidents without sending anything. So it opens none again when the
+  other one goes, and can send the repeats and the end.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import field, replace
 from enum import StrEnum
 from itertools import count
@@ -157,6 +157,8 @@ class Incident:
     """The address of the page's view that shows the incident, or "" for the overview."""
     reporters: tuple[str, ...] = ()
     """The hosts for which this one stood by at the last alert. It sends the end only if none of them is up."""
+    alerted_at: float = 0.0
+    """The time of the last alert, in seconds since the epoch, so that a restart does not put off the repeat."""
 
 
 class AlertAction(StrEnum):
@@ -176,7 +178,8 @@ class SendAlert:
     action: AlertAction
     incident: Incident
     conditions: tuple[AlertCondition, ...] = ()
-    """The conditions that are new to the receiver, or none if the incident is resolved."""
+    """The conditions that are new to the receiver, those that last in a repeat, or none if the incident is resolved."""
+    is_repeat: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -223,12 +226,14 @@ def decide_alerts(
     incidents, resolutions = _release_recovered_subjects(state.incidents, observation, is_early=is_early)
     pending_alerts = _update_pending_alerts(state.pending_alerts, incidents, observation, now, receiver)
     due_conditions = _select_due_conditions(pending_alerts.values(), state.last_sent_at, observation, now)
-    triggers = _build_trigger_alerts(due_conditions, incidents, observation.own_host)
+    triggers = _build_trigger_alerts(due_conditions, incidents, observation)
     after = {each.name: each for each in (*incidents, *(alert.incident for alert in triggers))}
+    repeats = [] if is_early else list(_build_repeats(after.values(), observation, receiver))
+    after |= {alert.incident.name: alert.incident for alert in repeats}
     reported = _index_reported_stages(after.values())
     own_alerts = (
         *(each for each in resolutions if observation.live_hosts.isdisjoint(each.incident.reporters)),
-        *(each for each in triggers if not each.incident.reporters),
+        *(each for each in (*triggers, *repeats) if not each.conditions[0].reporters),
     )
     return replace(
         state,
@@ -324,7 +329,11 @@ def _update_pending_alerts(
             # Between two failures it may have recovered for a moment.
             due_at = min(due_at, before[key].due_at)
         found[key] = PendingAlert(condition=condition, due_at=due_at, updated_at=now)
-    return {key: replace(each, is_silenced=_is_silenced(each, observation)) for key, each in found.items()}
+    for key, each in found.items():
+        # If the cluster stops, nobody is left to report it when the silence ends.
+        is_last_chance = observation.is_cluster_stopping and each.is_active
+        found[key] = replace(each, is_silenced=not is_last_chance and _is_silenced(each.condition, observation))
+    return found
 
 
 def _advance_pending_alert(pending: PendingAlert, now: float) -> PendingAlert:
@@ -349,11 +358,7 @@ def _keep_without_condition(pending: PendingAlert, observation: ConditionsObserv
     return replace(pending, is_active=False) if is_unsure and not condition.is_wait else None
 
 
-def _is_silenced(pending: PendingAlert, observation: ConditionsObserved) -> bool:
-    if observation.is_cluster_stopping and pending.is_active:
-        # Nobody is left to report it when the silence ends.
-        return False
-    condition = pending.condition
+def _is_silenced(condition: AlertCondition, observation: ConditionsObserved) -> bool:
     return any(
         each.until > observation.observed_at and each.covers(condition.agent, condition.host)
         for each in observation.silences
@@ -397,9 +402,10 @@ def _compute_send_time(
     )
 
 
-def _build_condition_sort_key(condition: AlertCondition) -> tuple[str, int, str]:
-    """Return a sort key by which `W/10` comes after `W/2`."""
-    return condition.agent, len(condition.subject), condition.subject
+def _select_worst_per_subject(conditions: Iterable[AlertCondition]) -> list[AlertCondition]:
+    """Return them in an order that all hosts share, in which `W/10` comes after `W/2`."""
+    worst = {each.subject: each for each in sorted(conditions, key=_rank_by_severity)}
+    return sorted(worst.values(), key=lambda each: (each.agent, len(each.subject), each.subject))
 
 
 def _rank_by_severity(condition: AlertCondition) -> tuple[bool, bool]:
@@ -407,18 +413,17 @@ def _rank_by_severity(condition: AlertCondition) -> tuple[bool, bool]:
 
 
 def _build_trigger_alerts(
-    due_conditions: Iterable[AlertCondition], incidents: Collection[Incident], own_host: str
+    due_conditions: Iterable[AlertCondition], incidents: Collection[Incident], observation: ConditionsObserved
 ) -> list[SendAlert]:
     """Return an alert for each incident that has become worse, and one per batch of new conditions."""
-    worst = {each.subject: each for each in sorted(due_conditions, key=_rank_by_severity)}
     by_name = {each.name: each for each in incidents}
     name_by_subject = {subject: each.name for each in incidents for subject in each.reported_stages}
     groups: dict[tuple[str | None, AlertBatch], list[AlertCondition]] = {}
-    for condition in sorted(worst.values(), key=_build_condition_sort_key):
+    for condition in _select_worst_per_subject(due_conditions):
         groups.setdefault((name_by_subject.get(condition.subject), condition.batch), []).append(condition)
     alerts = []
     for (name, _), conditions in groups.items():
-        incident = _open_incident(conditions, by_name, own_host) if name is None else by_name[name]
+        incident = _open_incident(conditions, by_name, observation.own_host) if name is None else by_name[name]
         stages = {
             each.subject: add_implied_stages([each.escalation_stage]).union(
                 incident.reported_stages.get(each.subject, ())
@@ -428,11 +433,37 @@ def _build_trigger_alerts(
         incident = by_name[incident.name] = replace(
             incident,
             reported_stages={**incident.reported_stages, **stages},
-            view=conditions[0].format_view(own_host),
+            view=conditions[0].format_view(observation.own_host),
+            alerted_at=observation.observed_at,
             reporters=conditions[0].reporters,
         )
         alerts.append(SendAlert(action=AlertAction.TRIGGER, incident=incident, conditions=tuple(conditions)))
     return alerts
+
+
+def _build_repeats(
+    incidents: Iterable[Incident], observation: ConditionsObserved, receiver: ReceiverSpec
+) -> Iterator[SendAlert]:
+    """Yield the repeats that are due. Each states what is observed now, so one waits while its subjects may recover."""
+    for incident in incidents:
+        # The clock may have been set back.
+        if receiver.repeat_s is None or abs(observation.observed_at - incident.alerted_at) < receiver.repeat_s:
+            continue
+        lasting = (each for each in observation.conditions if each.subject in incident.reported_stages)
+        conditions = _select_worst_per_subject(
+            each for each in lasting if _concerns_receiver(receiver, each) and not _is_silenced(each, observation)
+        )
+        if not conditions:
+            continue
+        conditions.sort(key=_rank_by_severity, reverse=True)
+        first, repeated = conditions[0], replace(incident, alerted_at=observation.observed_at)
+        if not first.reporters:
+            # Whoever tells a receiver of an incident owes it the end.
+            repeated = replace(repeated, reporters=(), view=first.format_view(observation.own_host))
+        elif first.reporter_heard_at < incident.alerted_at + receiver.repeat_s:
+            # The other host may have died before its repeat.
+            continue
+        yield SendAlert(action=AlertAction.TRIGGER, incident=repeated, conditions=tuple(conditions), is_repeat=True)
 
 
 def _open_incident(conditions: list[AlertCondition], taken_names: Collection[str], own_host: str) -> Incident:

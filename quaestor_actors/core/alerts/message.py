@@ -24,6 +24,12 @@ _MAX_REASONS: Final = 3
 _MAX_REASON_LENGTH: Final = 250
 MAX_OUTPUT_CHARACTERS: Final = 1000
 """The maximum length of the output in a message. Slack accepts 3000 characters in one text."""
+_SHORTER_LENGTHS: Final = ((400, 800, 500), (0, 250, 250), (0, 0, 120))
+"""The characters that are kept of the output, the reason and the summary in each shorter form of a message.
+
+With usual names, the texts fit limits of 2,000, 1,000 and 500 characters.
+"""
+_OMISSION: Final = "..."
 _NUMBER_IN_REASON_PATTERN: Final = re.compile(r"\d+")
 """The pattern of numbers, which are ignored when failure reasons are compared.
 
@@ -74,11 +80,16 @@ class AlertMessage:
     since: str
     """When the incident began, in ISO 8601 and UTC."""
     duration: str
-    """The duration of the incident as readable text, or "" if it is not over."""
+    """The duration of the incident as readable text in its end and in a repeat, or else ""."""
     command: str
     """The command line that shows more about the incident."""
     link: str = ""
     """The address of the web page's view that shows the incident, or "" if the cluster has no API."""
+
+    @property
+    def is_repeat(self) -> bool:
+        """Whether it only tells that the incident is still open."""
+        return self.action == AlertAction.TRIGGER and bool(self.duration)
 
     @property
     def text(self) -> str:
@@ -116,21 +127,20 @@ def build_message(
     """
     incident = alert.incident
     is_over = alert.action is AlertAction.RESOLVE
-    duration = format_duration(at - incident.since, in_sentence=True) if is_over else ""
-    kind = incident.kind if is_over else alert.conditions[0].kind
-    subjects = incident.subjects if is_over else tuple(condition.subject for condition in alert.conditions)
-    auxiliary, _, rest = _PHRASES_BY_KIND[kind][len(subjects) > 1].partition(" ")
-    what = (
-        f"{format_member_list(subjects)} "
-        f"{_PAST_TENSE_BY_COMMAND.get(auxiliary, auxiliary) if is_over else auxiliary} {rest}"
-    )
+    subjects_by_kind = {incident.kind: list(incident.subjects)} if is_over else {}
+    for condition in alert.conditions:
+        subjects_by_kind.setdefault(condition.kind, []).append(condition.subject)
+    kind, subjects = next(iter(subjects_by_kind.items()))
+    what = "; ".join(_describe_subjects(*each, is_over=is_over) for each in subjects_by_kind.items())
+    duration = format_duration(at - incident.since, in_sentence=True) if is_over or alert.is_repeat else ""
+    state = "resolved" if is_over else "still open"
     return AlertMessage(
         id=f"{cluster} {incident.name}",
         action=alert.action.value,
         kind=kind.value,
         cluster=cluster,
         host=host,
-        summary=f"{cluster}: resolved after {duration}: {what}" if is_over else f"{cluster}: {what}",
+        summary=f"{cluster}: {state} after {duration}: {what}" if duration else f"{cluster}: {what}",
         reason=_summarize_reasons(alert.conditions),
         output="\n".join(output)[-MAX_OUTPUT_CHARACTERS:],
         since=_format_time(incident.since),
@@ -138,6 +148,30 @@ def build_message(
         command=_suggest_command(subjects[0], kind, cluster),
         link=link,
     )
+
+
+def _describe_subjects(kind: IncidentKind, subjects: Sequence[str], *, is_over: bool) -> str:
+    verb, _, rest = _PHRASES_BY_KIND[kind][len(subjects) > 1].partition(" ")
+    return f"{format_member_list(subjects)} {_PAST_TENSE_BY_COMMAND.get(verb, verb) if is_over else verb} {rest}"
+
+
+def shorten_message(message: AlertMessage) -> AlertMessage | None:
+    """Return the next shorter form, if there is one. No field becomes empty, which receivers refuse, too."""
+    for output, reason, summary in _SHORTER_LENGTHS:
+        shorter = replace(
+            message,
+            output=_cut(message.output, tail=output),
+            reason=_cut(message.reason, head=reason),
+            summary=_cut(message.summary, head=summary // 2, tail=summary // 2),
+        )
+        if shorter != message:
+            return shorter
+    return None
+
+
+def _cut(text: str, *, head: int = 0, tail: int = 0) -> str:
+    is_short = len(text) <= head + len(_OMISSION) + tail
+    return text if is_short else text[:head] + _OMISSION + text[len(text) - tail :]
 
 
 def build_test_message(*, cluster: str, host: str, link: str = "", at: float) -> AlertMessage:

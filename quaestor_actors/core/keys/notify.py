@@ -16,6 +16,7 @@ from quaestor_actors.core.keys.value_types import (
     NestedConfigSection,
     Password,
     Port,
+    PositiveSeconds,
     Seconds,
     UserName,
     WebAddress,
@@ -127,4 +128,10 @@ class NotifyKeys(SectionKeys):
         60.0,
         "how long a member, a host or etcd must be down before that is an incident",
         fills={ReceiverSpec: "unhealthy_s"},
+    )
+    repeat_seconds: ConfigKey[PositiveSeconds | None] = ConfigKey(
+        None,
+        "the time after which the alert about an open incident is [repeated](alerts.md#repeats)",
+        default_text="no repeats",
+        fills={ReceiverSpec: "repeat_s"},
     )

@@ -59,14 +59,27 @@ def server() -> Iterator[Webhook]:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory, server: Webhook, etcd: EtcdCluster) -> Iterator[Cluster]:
+def chat() -> Iterator[Webhook]:
+    with webhook() as running:
+        running.answers.append((413, {}, "too long"))
+        yield running
+
+
+@pytest.fixture(scope="module")
+def cluster(
+    tmp_path_factory: pytest.TempPathFactory, server: Webhook, chat: Webhook, etcd: EtcdCluster
+) -> Iterator[Cluster]:
     """Yield a cluster in which much goes wrong at once."""
     directory = tmp_path_factory.mktemp("cluster")
     Authority(directory).issue("localhost", file_name="own", valid_for=timedelta(minutes=3))
     found = Cluster(directory=directory, worker_ports=(), balancer_port=0, name="shop")
     ((_, port),) = etcd.spec().endpoints
     agents = AGENTS.replace("DIRECTORY", str(directory)).replace("ETCD", str(port))
-    found.write(agents, cluster_extra=f"notify: {{ops: {{webhook: {{url: '{server.url}'}}, unhealthySeconds: 5}}}}")
+    receivers = {
+        "ops": {"webhook": {"url": server.url}, "unhealthySeconds": 5},
+        "chat": {"webhook": {"url": chat.url}, "agents": ["Limited"], "repeatSeconds": 30},
+    }
+    found.write(agents, cluster_extra=f"notify: {json.dumps(receivers)}")
     try:
         found.launch(wait_for=None)
         yield found
@@ -118,6 +131,15 @@ def test__etcd_that_is_nearly_full(cluster: Cluster, server: Webhook, etcd: Etcd
     assert "with a quota of 2.9 MiB; compact and defragment it" in " ".join(cluster.run("status").stdout.split())
     findings = json.loads(cluster.run("doctor", "-c", cluster.directory, "-o", "json").stdout)["findings"]
     assert any("is nearly full" in each["what"] for each in findings)
+
+
+def test__refused_alert__arrives_shorter__and_is_repeated(cluster: Cluster, chat: Webhook) -> None:
+    wait_until(lambda: len(chat.documents) >= 3, PATIENCE_S, "a repeat")
+    full, shorter, repeat = chat.documents[:3]
+    assert len(shorter["text"]) < len(full["text"])
+    assert (repeat["id"], repeat["action"], repeat["reason"]) == (full["id"], "trigger", full["reason"])
+    assert repeat["summary"].startswith("shop: still open after ")
+    assert "in a shorter form" in cluster.run("events", "notifier").stdout
 
 
 def test__repaired_members(cluster: Cluster, server: Webhook) -> None:

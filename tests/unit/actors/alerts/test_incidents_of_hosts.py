@@ -35,6 +35,7 @@ class Hosts:
 
     def __init__(self, *floating: str) -> None:
         self.now = 1000.0
+        self.receiver = RECEIVER
         self.empty = TreeView(
             cluster="c", actors=(), agents=(), members=(), balancer_address=None, floating=floating, protocol=3
         )
@@ -67,7 +68,7 @@ class Hosts:
         for _ in range(seconds):
             self.now += 1.0
             for own in (name for name in NAMES if name not in self.died_at):
-                self.states[own], alerts = decide_alerts(self.states[own], self._observe(own), self.now, RECEIVER)
+                self.states[own], alerts = decide_alerts(self.states[own], self._observe(own), self.now, self.receiver)
                 heard += (f"{own} {one.action} {one.incident.name}" for one in alerts)
         return [each for each in heard if each.split(maxsplit=2)[2].startswith(of)]
 
@@ -176,3 +177,14 @@ def test__incident_of_a_floating_member_from_0_2_0__goes_on_under_its_id() -> No
     assert hosts.wait(100) == []
     hosts.place("a2", state="stopped", job=JOB)
     assert hosts.wait(10) == ["a2 resolve F/1@a2"]
+
+
+def test__repeats__come_from_one_host__and_from_the_next_if_that_dies_just_before_one() -> None:
+    hosts = Hosts()
+    hosts.receiver = replace(RECEIVER, repeat_s=100.0)
+    hosts.kill("a3")
+    assert hosts.wait(333) == ["a1 trigger host a3"] * 3
+    hosts.kill("a1")
+    assert hosts.wait(15, of="host a3") == ["a2 trigger host a3"]
+    del hosts.died_at["a3"]
+    assert hosts.wait(100, of="host a3") == ["a2 resolve host a3"]

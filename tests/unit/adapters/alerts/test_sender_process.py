@@ -19,7 +19,7 @@ from testbed.ports import free_port
 from testbed.waiting import PATIENCE_S
 
 from quaestor_actors.adapters.alerts import mail, sender_process
-from quaestor_actors.adapters.alerts.outcome import AlertNotSentError, DeliveryOutcome
+from quaestor_actors.adapters.alerts.outcome import AlertNotSentError, DeliveryOutcome, Refusal
 from quaestor_actors.adapters.alerts.sender_process import DeliveryAttempt
 from quaestor_actors.core.alerts.message import AlertMessage, build_test_message, to_receiver_json
 from quaestor_actors.core.spec import MailSpec, ReceiverSpec, WebhookSpec
@@ -63,7 +63,8 @@ def test__program__gets_the_message_as_json_and_in_variables(tmp_path: Path) -> 
     ],
 )
 def test__program_that_fails__says_why(command: tuple[str, ...], problem: str) -> None:
-    assert send(ReceiverSpec(name="r", program=command)) == DeliveryOutcome(problem=problem)
+    refusal = Refusal.MAYBE if command[0] == "/bin/sh" else Refusal.NO
+    assert send(ReceiverSpec(name="r", program=command)) == DeliveryOutcome(problem=problem, refusal=refusal)
 
 
 def test__program_that_hangs__is_killed_with_all_that_it_has_started(tmp_path: Path) -> None:
@@ -99,6 +100,7 @@ def test__webhook__gets_the_own_document_or_the_filled_body(tmp_path: Path) -> N
 @pytest.mark.parametrize(
     ("answer", "expected"),
     [
+        ((400, {}, "long"), DeliveryOutcome(problem="HTTP 400 Bad Request: long", refusal=Refusal.YES)),
         ((404, {}, "no_service at /hook"), DeliveryOutcome(problem="HTTP 404 Not Found: no_service at /***")),
         (
             (302, {"Location": "http://127.0.0.1:1/"}, ""),
@@ -116,7 +118,7 @@ def test__webhook__gets_the_own_document_or_the_filled_body(tmp_path: Path) -> N
         ),
         (
             (500, {"Retry-After": "soon"}, "a\x1b[31m\nb"),
-            DeliveryOutcome(problem="HTTP 500 Internal Server Error: a [31m b"),
+            DeliveryOutcome(problem="HTTP 500 Internal Server Error: a [31m b", refusal=Refusal.MAYBE),
         ),
     ],
 )
@@ -221,6 +223,26 @@ def test__mail__arrives_with_all_letters_and_no_foreign_headers(tmp_path: Path) 
     assert (found["Subject"], found["Bcc"]) == ("Grüße Bcc: all@example.org", None)
     assert (found["From"], found["To"], found["Auto-Submitted"]) == ("a@b", "c@d, e@f", "auto-generated")
     assert found.get_content().replace("\r\n", "\n").strip() == message.text.replace("\r\n", "\n")
+
+
+def test__mails_of_one_incident__are_one_thread_with_own_ids_and_literal_subjects() -> None:
+    subjects = ["=?utf-8?q?Billing?=", "ü =?utf-8?q?a=0D=0ABcc:_x?= " * 9 + "end", "long " * 40 + "end"]
+    with mailbox(free_port()) as server:
+        spec = MailSpec(host="127.0.0.1", port=server.port, sender="a@b", to=("c@d",))
+        for subject in subjects:
+            mail.send_mail(spec, replace(MESSAGE, summary=subject), {})
+    assert [each["Subject"] for each in server.mails] == subjects
+    assert [len({each[name] for each in server.mails}) for name in ("Message-ID", "References")] == [3, 1]
+
+
+def test__mail__has_arrived_or_is_too_long__whatever_answers_quit() -> None:
+    with mailbox(free_port(), data_size_limit=1000) as server:
+        server.farewell = "421 closing"
+        receiver = ReceiverSpec(name="r", mail=MailSpec(host="127.0.0.1", port=server.port, sender="a@b", to=("c@d",)))
+        assert send(receiver) == DeliveryOutcome()
+        assert send(receiver, replace(MESSAGE, output="o" * 1000)).refusal is Refusal.YES
+        server.refused["c@d"] = "552 too long for this recipient"
+        assert send(receiver).refusal is Refusal.YES
 
 
 def to_values(message: AlertMessage) -> dict[str, str]:

@@ -16,6 +16,7 @@ from quaestor_actors.core.alerts.incidents import (
     SendAlert,
     decide_alerts,
 )
+from quaestor_actors.core.alerts.message import build_message
 from quaestor_actors.core.spec import IncidentKind, ReceiverSpec
 
 EPOCH = 1_700_000_000.0
@@ -223,3 +224,17 @@ def test__restart__lets_a_subject_that_has_reported_recover_at_once() -> None:
 
 def test__actions__are_those_of_pagerduty() -> None:
     assert [each.value for each in AlertAction] == ["trigger", "resolve"]
+
+
+def test__repeat__states_what_is_wrong_now__also_if_the_clock_was_set_back() -> None:
+    story = Story(ReceiverSpec(name="r", repeat_s=100.0))
+    for _ in range(2):
+        story.see(trouble("W/1"), trouble("W/2"), trouble("W/3"))
+        story.wait(100)
+    assert story.see(unsure=["W/1", "W/2"]) == []
+    for at in (EPOCH - 3600, EPOCH + 200):
+        seen = ConditionsObserved(conditions=(trouble("W/1", UNHEALTHY), trouble("W/2")), observed_at=at)
+        _, (repeat,) = decide_alerts(story.state, seen, story.now, story.receiver)
+    message = build_message(repeat, cluster="shop", host="a1", at=EPOCH + 7200)
+    assert message.summary == "shop: still open after 2 h 0 min: W/2 was given up; W/1 is unhealthy"
+    assert (message.id, message.action, message.kind) == ("shop W/1", "trigger", "given_up")

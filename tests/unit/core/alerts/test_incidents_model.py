@@ -250,7 +250,9 @@ class Hearing(RuleBasedStateMachine):
         while (notification := delivery.find_due_notification(receiver.outbox, self.now)) is not None:
             outbox = delivery.mark_in_flight(receiver.outbox, notification)
             if receiver.is_refusing:
-                receiver.outbox, _ = delivery.record_delivery_failure(outbox, "refused", self.now, at=self.now)
+                receiver.outbox, _ = delivery.record_delivery_failure(
+                    outbox, delivery.DeliveryOutcome(problem="down"), self.now, at=self.now
+                )
             else:
                 receiver.outbox = delivery.record_delivery(outbox)
                 self._hear(receiver, notification)
