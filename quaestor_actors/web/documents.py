@@ -38,6 +38,8 @@ class LogStreamRemarkDocument(LogLineMetadataFields):
 
     text: str
     """The line. Bytes that are not UTF-8 are replaced."""
+    is_error: NotRequired[bool]
+    """Only through the API, with `style=marked`: the line's level, or without one its words, name an error."""
     remarks: NotRequired[Sequence[str]]
     """Only through the API: what is missing here, such as lines that were rotated away, or a host that does not answer.
     """

@@ -57,7 +57,7 @@ This applies if two processes share the log, so that the other one may have writ
 """
 _EXCERPT_LINE_SEPARATOR = " | "
 _ELLIPSIS = "…"
-_TERMINAL_SEQUENCE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)?|[ -/]*[0-~])")
+TERMINAL_SEQUENCE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(?:\x07|\x1b\\)?|[ -/]*[0-~])")
 """The pattern of terminal escape sequences (ECMA-48), such as colours and window titles."""
 _REPLACEMENT_CHARACTER_RUN = re.compile("\ufffd{2,}")
 
@@ -134,7 +134,7 @@ def read_last_error(
     from quaestor_actors.core.member.last_error import find_error_line  # noqa: PLC0415 - its patterns are slow to compile
 
     lines = [
-        _TERMINAL_SEQUENCE.sub("", _truncate_line(line, _MAX_LINE_CHARS))
+        TERMINAL_SEQUENCE.sub("", _truncate_line(line, _MAX_LINE_CHARS))
         for line in _try_read_tail(path, since, until, _ERROR_SEARCH_TAIL_BYTES)
     ]
     error = find_error_line(lines)
@@ -176,7 +176,7 @@ def _truncate_line(line: str, max_chars: int) -> str:
 
 
 def _make_printable(text: str) -> str:
-    plain = _TERMINAL_SEQUENCE.sub("", text)
+    plain = TERMINAL_SEQUENCE.sub("", text)
     if not plain.isprintable():
         plain = "".join(char if char.isprintable() else " " for char in plain)
     return " ".join(_REPLACEMENT_CHARACTER_RUN.sub("\ufffd", plain).split())

@@ -406,14 +406,18 @@ def _find_local_files(
     return {append_host_to_member_name(member, records.own_host): files[member] for member in chosen.members}
 
 
-def encode_json_lines(lines: OutputLines) -> str:
+def encode_json_lines(lines: OutputLines, *, errors: Iterable[int] = ()) -> str:
     """Return log lines as JSON, one object per line with the time, the member and the text.
 
     For speed, the time and the member are encoded only once, because millions of lines may share them.
+    The lines whose indexes are in `errors` get `is_error`.
     """
     fields: LogLineMetadataFields = {
         "time": None if lines.written_at is None else format_timestamp(lines.written_at),
         "member": lines.member,
     }
     begin = json.dumps(fields)[:-1]
-    return "".join([f'{begin}, "text": {json.dumps(text.decode(errors="replace"))}}}\n' for text in lines.texts])
+    encoded = [f'{begin}, "text": {json.dumps(text.decode(errors="replace"))}}}\n' for text in lines.texts]
+    for index in errors:
+        encoded[index] = encoded[index].removesuffix("}\n") + ', "is_error": true}\n'
+    return "".join(encoded)

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
     from quaestor_actors.operations.periods import ParsedTime
     from quaestor_actors.util.json_types import Json, JsonObject
+    from quaestor_actors.web.api.styled_output import OutputStyle
 
 JSON_MEDIA_TYPE = "application/json"
 
@@ -94,6 +95,7 @@ class ParameterValues(TypedDict, total=False):
     service: tuple[str, ...]
     signal: str
     since: ParsedTime | None
+    style: OutputStyle
     until: ParsedTime | None
     wait: float
 

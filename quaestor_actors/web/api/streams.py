@@ -35,7 +35,6 @@ from quaestor_actors.operations.queries.output_of_hosts import (
     AllHostsOutputReader,
     OutputFilter,
     choose_default_line_count,
-    encode_json_lines,
     select_matching_lines,
 )
 from quaestor_actors.operations.queries.records import POLL_INTERVAL_S, require_log_directory
@@ -62,6 +61,7 @@ from quaestor_actors.web.api.operations import (
 )
 from quaestor_actors.web.api.received_events import ReceivedEventTracker, parse_received_events
 from quaestor_actors.web.api.rights import limit_log_selectors_to_token
+from quaestor_actors.web.api.styled_output import MAX_JUDGED_LINES, OutputStyle, encode_styled_lines
 
 if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json
@@ -259,6 +259,7 @@ async def _stream_output(
 ) -> AsyncGenerator[StreamChunk, None]:
     is_following, limit = api_request.values["follow"], api_request.values["limit"]
     mask = OutputMasker(api_request.directory, max_line_bytes=MAX_LINE_BYTES, is_following=is_following)
+    encode = partial(_encode_output_chunks, style=api_request.values["style"])
     line_filter = None
     # A client that has reconnected gets all that it has missed.
     if known is None and (process is not None or limit is not None):
@@ -272,7 +273,7 @@ async def _stream_output(
 
     def encode_new_lines(found: list[OutputLines]) -> str:
         with collect_remarks() as remarks:
-            lines = "".join(_encode_output_chunks(select_matching_lines(process, mask.mask_secrets_in_lines(found))))
+            lines = "".join(encode(select_matching_lines(process, mask.mask_secrets_in_lines(found))))
         return _encode_remarks_as_json_lines(remarks) + lines
 
     def read_newest_output() -> tuple[AllHostsOutputReader, Iterable[OutputLines], list[str]]:
@@ -295,7 +296,7 @@ async def _stream_output(
     log_directory = await run_in_threadpool(require_log_directory, api_request.directory)
     output, found, remarks = await _run_while_connected(api_request, read_newest_output)
     yield _encode_remarks_as_json_lines(remarks)
-    async for text in iterate_in_threadpool(_encode_output_chunks(found)):
+    async for text in iterate_in_threadpool(encode(found)):
         yield text
     if not is_following:
         return
@@ -359,12 +360,12 @@ def _encode_remarks_as_json_lines(remarks: Iterable[str]) -> str:
     return "".join([f"{json.dumps(line)}\n" for line in lines])
 
 
-def _encode_output_chunks(found: Iterable[OutputLines]) -> Iterator[str]:
+def _encode_output_chunks(found: Iterable[OutputLines], style: OutputStyle) -> Iterator[str]:
     """Encode members' output as JSON lines, and yield them in chunks of about `_OUTPUT_CHUNK_CHARS` characters."""
     ready: list[str] = []
     length = 0
     for lines in found:
-        ready.append(encode_json_lines(lines))
+        ready.append(encode_styled_lines(lines, style))
         length += len(ready[-1])
         if length > _OUTPUT_CHUNK_CHARS:
             yield "".join(ready)
@@ -497,6 +498,12 @@ def _parse_line_count(value: Json) -> int:
     return int(str(value))
 
 
+def _parse_style(value: Json) -> OutputStyle:
+    if value not in list(OutputStyle):
+        raise ValueError(f"{value!r} is none of {', '.join(OutputStyle)}")
+    return OutputStyle(str(value))
+
+
 FOLLOW_QUERY_PARAMETER = define_flag("follow", "Keep sending new data until the client closes the connection.")
 _TIME_PARAMETERS = (
     ApiParameter(
@@ -559,6 +566,14 @@ OPERATIONS = (
             ),
             define_flag("ignore_case", "With `grep`: ignore the case of letters."),
             define_flag("fixed_strings", "With `grep`: search for its text as it stands."),
+            ApiParameter(
+                name="style",
+                description="`plain` removes escape codes, and all but the last state of a progress bar. `marked` does "
+                f"the same, but keeps colours, and adds `is_error` in the last {MAX_JUDGED_LINES} lines of a burst.",
+                schema={"type": "string", "enum": list(OutputStyle)},
+                parse=_parse_style,
+                default=OutputStyle.RAW,
+            ),
             *_TIME_PARAMETERS,
         ),
         schema_name="logs",
