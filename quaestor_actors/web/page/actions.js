@@ -104,9 +104,10 @@ export async function sendChange(title, path, values, askAgain) {
  * @param {string} effect
  * @param {string} path
  * @param {Record<string, unknown>} values
+ * @param {string} [kind] That of the button that confirms.
  */
-export async function confirmAndSend(command, subject, effect, path, values) {
-  if (await askUser(`${command} ${subject}?`, h("p", {}, effect), buildAnswerButton(command, "yes"))) {
+export async function confirmAndSend(command, subject, effect, path, values, kind) {
+  if (await askUser(`${command} ${subject}?`, h("p", {}, effect), buildAnswerButton(command, "yes", kind))) {
     await sendChange(`${command} ${subject}`, path, values);
   }
 }

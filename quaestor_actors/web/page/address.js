@@ -3,6 +3,7 @@
 
 import { cluster, qualifyAgent } from "./cluster.js";
 import { requestDraw } from "./dom.js";
+import { escapePattern } from "./text.js";
 
 /** Return the values in the page's address. */
 export function getAddress() {
@@ -47,11 +48,24 @@ export function buildDeployUrl(host, number) {
 }
 
 /**
- * Return the names in a field for members and agents.
+ * Return the names in a field for members and agents. Spaces and commas separate them, except within quotes, and
+ * within the name of one of the cluster's agents.
  * @param {string | null} text
  */
 export function splitSelectors(text) {
-  return (text ?? "").split(/[\s,]+/).filter(Boolean);
+  const agents = new Set(Array.from(cluster.agents.values(), ({ agent }) => agent));
+  const longestFirst = [...agents].sort((one, other) => other.length - one.length);
+  const known = longestFirst.map((agent) => String.raw`${escapePattern(agent)}(?:[/@][^\s,]*|(?![^\s,]))`);
+  const selector = new RegExp([...known, '"([^"]+)"', String.raw`[^\s,]+`].join("|"), "g");
+  return Array.from((text ?? "").matchAll(selector), ([whole, quoted]) => quoted ?? whole);
+}
+
+/**
+ * Return a name so that `splitSelectors` keeps it whole, even if the cluster no longer has its agent.
+ * @param {string} name
+ */
+export function quoteSelector(name) {
+  return /[\s,]/.test(name) && !name.includes('"') ? `"${name}"` : name;
 }
 
 /**

@@ -1,7 +1,7 @@
 // A chart of one of a member's measurements over the last hour.
 
 import { h, requestDraw } from "./dom.js";
-import { formatTime, getServerTime } from "./text.js";
+import { formatNumber, formatTime, getServerTime } from "./text.js";
 
 /** @typedef {[at: number, value: number]} Point */
 
@@ -10,6 +10,8 @@ const SPAN_MS = 3600_000;
 const MAX_GAP_MS = 150_000;
 /** With fewer points in the last hour, a chart would be empty. */
 const MIN_POINTS = 3;
+/** The top of a scale is one of these times a power of ten, so that its half is a round number, too. */
+const ROUND_TOPS = [1, 2, 3, 4, 6, 8, 10];
 const WIDTH = 240;
 const HEIGHT = 56;
 
@@ -22,10 +24,11 @@ let pointerTime = /** @type {number | null} */ (null);
  * @param {string} figure.title
  * @param {Point[]} figure.history
  * @param {number | null | undefined} figure.current
- * @param {(value: number | null | undefined) => string} figure.format
+ * @param {number} figure.digits Those after the point.
  * @param {number} figure.minTop The top of the chart is at least this, so that noise stays small.
  */
-export function buildChart({ title, history, current, format, minTop }) {
+export function buildChart({ title, history, current, digits, minTop }) {
+  const format = (/** @type {typeof current} */ value) => formatNumber(value, digits);
   const end = getServerTime();
   /** @type {Point[]} */
   const points = history.filter(([at]) => end - SPAN_MS <= at && at < end);
@@ -33,7 +36,8 @@ export function buildChart({ title, history, current, format, minTop }) {
   if (typeof current === "number") points.push([end, current]);
   const spanMs = end - points[0][0];
   const peak = Math.max(...points.map(([, value]) => value));
-  const top = Math.max(minTop, 1.1 * peak);
+  const top = roundUp(Math.max(minTop, peak));
+  const ticks = [top, top / 2, 0].map((value) => h("span", {}, formatNumber(value, Number.isInteger(value) ? 0 : 1)));
   const toX = (/** @type {number} */ at) => (WIDTH * (1 - (end - at) / spanMs)).toFixed(1);
   const toY = (/** @type {number} */ value) => (HEIGHT * (1 - value / top)).toFixed(1);
   const segments = splitAtGaps(points).map((segment) => ({
@@ -58,6 +62,7 @@ export function buildChart({ title, history, current, format, minTop }) {
       h("span", { class: "muted" }, title),
       h("b", {}, format(hoveredPoint ? hoveredPoint[1] : current)),
     ),
+    h("p", { class: "scale muted", "aria-hidden": "true" }, ticks),
     h(
       "svg",
       {
@@ -68,6 +73,7 @@ export function buildChart({ title, history, current, format, minTop }) {
         onpointermove: onPointer,
         onpointerleave: onPointer,
       },
+      h("path", { class: "grid", d: `M0 0H${WIDTH}M0 ${HEIGHT / 2}H${WIDTH}` }),
       h("path", { class: "area", d: segments.map(({ line, foot }) => line + foot).join("") }),
       h("path", { class: "curve", d: segments.map(({ line }) => line).join("") }),
       hoveredPoint && h("path", { class: "pointer", d: `M${toX(hoveredPoint[0])} 0V${HEIGHT}` }),
@@ -75,10 +81,16 @@ export function buildChart({ title, history, current, format, minTop }) {
     h(
       "p",
       { class: "line muted axis", "aria-hidden": "true" },
-      h("span", {}, hoveredPoint ? formatTime(hoveredPoint[0]) : `last ${Math.round(spanMs / 60_000)} min`),
-      h("span", {}, `peak ${format(peak)}`),
+      h("span", {}, hoveredPoint ? formatTime(hoveredPoint[0]) : `${Math.round(spanMs / 60_000)} min ago`),
+      !hoveredPoint && h("span", {}, "now"),
     ),
   );
+}
+
+/** @param {number} value */
+function roundUp(value) {
+  const power = 10 ** Math.floor(Math.log10(value));
+  return Math.min(...ROUND_TOPS.map((each) => each * power).filter((each) => each >= value));
 }
 
 /** @param {Point[]} points */

@@ -63,15 +63,25 @@ function listRevertibleChanges() {
   return listChanges().filter(({ change }) => change.result === "good" && change.number > 1);
 }
 
+/**
+ * Return a remark on a change, unless the panel of problems has it.
+ * @param {string} text
+ */
+function buildRemark(text) {
+  const isProblem = cluster.problems.some((each) => each.is_configuration && each.title.includes(text));
+  return !isProblem && h("p", { class: "muted" }, text);
+}
+
 /** @param {Change} change The last change of this host. */
 function buildInForceCard(change) {
   const isRolledBack = change.result === "rolled_back" || change.result === "aborted";
   const origin = `${change.how} by ${change.by}, ${formatAge(change.at)} ago`;
+  const remark = change.differs || (isRolledBack ? `${change.number}: ${change.reason}` : origin);
   return h(
     "div",
     { key: "in force", class: "change" },
     h("p", { class: "title" }, `Configuration ${isRolledBack ? change.former : change.number} is in force`),
-    h("p", { class: "muted" }, change.differs || (isRolledBack ? `${change.number}: ${change.reason}` : origin)),
+    buildRemark(remark),
     h(
       "p",
       { class: "buttons" },
@@ -95,9 +105,7 @@ function buildDeployCard(each) {
       buildToneIcon(TONES[change.result]),
       `Configuration ${change.number} ${state}${host && ` on ${host}`}`,
     ),
-    h(
-      "p",
-      { class: "muted" },
+    buildRemark(
       change.result === "paused" ? change.reason : `${change.how} by ${change.by}, ${formatAge(change.at)} ago`,
     ),
     buildProgress(each),
@@ -121,7 +129,7 @@ export function buildProgress(each) {
   const isElsewhere = mayPromote(change) && host !== cluster.host;
   return [
     change.step !== "" && h("p", { key: "step" }, change.step),
-    h("span", { key: "bar", class: "bar busy", part: change.affected && change.changed / change.affected }),
+    h("span", { key: "bar", class: "bar busy", "--part": change.affected && change.changed / change.affected }),
     h("p", { key: "count" }, leftS > 0 ? `${progress}; the first must serve for ${leftS} s more` : progress),
     buildComparison(each),
     isElsewhere && h("p", { class: "muted" }, `To promote it, open the web page of ${host}.`),

@@ -4,8 +4,8 @@
 import { escapeUnprintable } from "./text.js";
 
 /**
- * @typedef {Record<string, any>} Props Attributes, handlers (`onclick`), a `key` among siblings, and `part`: a number
- *   from 0 to 1 for the style sheet.
+ * @typedef {Record<string, any>} Props Attributes, handlers (`onclick`), a `key` among siblings, and variables
+ *   for the style sheet (`--part`).
  * @typedef {{tag: string, props: Props, children: (View | string)[]}} View
  * @typedef {View | string | false | null | undefined} Item
  * @typedef {Item | Item[]} Child
@@ -152,7 +152,7 @@ function patchNode(node, view) {
  */
 function setProp(element, name, value) {
   if (name.startsWith("on")) Object.assign(element, { [name]: value ?? null });
-  else if (name === "part") element.style.setProperty("--part", String(Math.min(1, value ?? 0)));
+  else if (name.startsWith("--")) element.style.setProperty(name, value ?? null);
   else if (value === undefined || value === null || value === false) element.removeAttribute(name);
   else element.setAttribute(name, value === true ? "" : escapeUnprintable(String(value)));
 }

@@ -15,17 +15,27 @@ import { buildToneIcon } from "./parts.js";
 import { buildProblem } from "./problems.js";
 import { RecordReader } from "./records.js";
 import { buildSilence, buildSilenceButton, findSilences } from "./silences.js";
-import { compareNames, formatDay, formatIsoTime, formatNumber, formatState, formatTimeOfDay } from "./text.js";
+import {
+  compareNames,
+  formatDay,
+  formatIsoTime,
+  formatNumber,
+  formatState,
+  formatTimeOfDay,
+  getServerTime,
+} from "./text.js";
 
 /**
  * @typedef {{at: string, kind: string, subject: string, after: string, reason: string, failed: boolean | null,
- *   cluster_host?: string}} ClusterEvent
+ *   pid: number | null, incarnation: number | null, cluster_host?: string}} ClusterEvent
  * @typedef {{key: string, events: ClusterEvent[]}} Entry Equal events, the newest first.
  */
 
 const MAX_EVENTS = 1000;
 /** The time within which equal events are one entry. */
 const ENTRY_SPAN_MS = 10_000;
+/** The time after a change of a member in which its event may still be written. */
+const EVENT_DELAY_MS = 3000;
 const MAX_NAMED_SUBJECTS = 3;
 /** @type {[import("./cluster.js").Tone, string[]][]} */
 const STATES_BY_TONE = [
@@ -116,6 +126,17 @@ function buildHostSummary(host) {
     problems.map(buildProblem),
     findSilences("", host).map(buildSilence),
   );
+}
+
+/**
+ * Return a text that changes when these members may have new events, about once a second at most.
+ * @param {string[]} names
+ */
+export function computeEventsVersion(names) {
+  const members = names.flatMap((name) => cluster.members.get(name) ?? []);
+  const now = getServerTime();
+  const isChanging = members.some(({ since }) => now - Date.parse(since) < EVENT_DELAY_MS);
+  return isChanging ? String(Math.floor(now / 1000)) : JSON.stringify(members);
 }
 
 /** @param {ClusterEvent} event */

@@ -162,8 +162,9 @@ function buildActions(name, { agent, cluster_host, state }, { paused }) {
     buildActionButton("Start", () => sendChange(`Start ${title}`, "start", { select }), {
       isUsable: isKnown && paused,
     }),
-    buildActionButton("Stop", () => confirmAndSend("Stop", title, stopEffect, "stop", { select }), {
+    buildActionButton("Stop", () => confirmAndSend("Stop", title, stopEffect, "stop", { select }, "stop"), {
       isUsable: isKnown && !paused,
+      kind: "stop",
     }),
     buildSilenceButton(agent, cluster_host),
   ];

@@ -1,12 +1,12 @@
 // The view of the logs: the merged output of members, with a search, a time range and a download.
 
 import { notify } from "./actions.js";
-import { bindFormToAddress, buildUrl, getAddress, splitSelectors } from "./address.js";
+import { bindFormToAddress, buildUrl, getAddress, quoteSelector, splitSelectors } from "./address.js";
 import { ApiError, getLines } from "./api.js";
 import { cluster } from "./cluster.js";
-import { getElement, h, saveFile } from "./dom.js";
-import { cleanLine, LogPane } from "./log.js";
-import { formatIsoTime, formatNumber, formatTime, getServerTime } from "./text.js";
+import { getElement, saveFile } from "./dom.js";
+import { LogPane } from "./log.js";
+import { escapePattern, formatIsoTime, formatNumber, getServerTime } from "./text.js";
 
 const MAX_DOWNLOADED_LINES = 100_000;
 /** The time after a found line up to which its link shows the log. */
@@ -37,15 +37,17 @@ export function showLogs() {
   getElement("follow").toggleAttribute("disabled", Boolean(query.until));
   // A stream has only the members of its start. Nobody who reads further up loses the place for a new one.
   if (isLive && pane.isAtEnd) memberCount = cluster.members.size;
-  const longestName = Math.max(...cluster.names.map((each) => each.length), 0);
-  getElement("merged-log").style.setProperty("--name", `${longestName}ch`);
   pane.show(query, {
     isLive,
     version: String(memberCount),
     emptyText: query.grep ? "No line matches." : "There are no lines.",
-    buildPrefix: (line) => buildPrefix(line, Boolean(query.grep)),
+    hasNames: true,
+    buildContextUrl: query.grep ? buildContextUrl : undefined,
     // A browser may take for ever over a regular expression that the server does not.
-    highlight: query.grep && query.fixed_strings ? buildTextPattern(query.grep, query.ignore_case) : undefined,
+    highlight:
+      query.grep && query.fixed_strings
+        ? new RegExp(escapePattern(query.grep), query.ignore_case ? "gi" : "g")
+        : undefined,
   });
 }
 
@@ -54,23 +56,12 @@ export function closeLogs() {
 }
 
 /**
- * @param {string} text
- * @param {boolean} ignoresCase
+ * Return the URL of the lines around a found one.
+ * @param {string} member
+ * @param {number} at
  */
-function buildTextPattern(text, ignoresCase) {
-  return new RegExp(`(${text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")})`, ignoresCase ? "i" : "");
-}
-
-/**
- * Return the time and the member of a line. The time of a found line leads to the lines around it.
- * @param {import("./log.js").Line} line
- * @param {boolean} isFound
- */
-function buildPrefix({ time, member }, isFound) {
-  const text = time && formatTime(time);
-  const href = time && buildUrl({ view: "logs", select: member, until: formatIsoTime(Date.parse(time) + CONTEXT_MS) });
-  const link = isFound && href && h("a", { href, title: "Show all lines of this member up to here" }, text);
-  return [h("time", {}, link || text), h("b", {}, member)];
+function buildContextUrl(member, at) {
+  return buildUrl({ view: "logs", select: quoteSelector(member), until: formatIsoTime(at + CONTEXT_MS) });
 }
 
 async function download() {
@@ -78,13 +69,13 @@ async function download() {
   if (button.ariaDisabled) return;
   button.ariaDisabled = "true";
   try {
-    const values = { ...readQuery(), limit: MAX_DOWNLOADED_LINES };
+    const values = { ...readQuery(), limit: MAX_DOWNLOADED_LINES, style: "plain" };
     /** @type {import("./log.js").Line[]} */
     const all = (await getLines("logs", values)).map((each) => JSON.parse(each));
     const lines = all.filter((each) => !each.remarks);
     saveFile(
       `${cluster.name}-${formatIsoTime(getServerTime()).slice(0, 19).replaceAll(":", "")}.log`,
-      lines.map(({ time, member, text }) => `${time ?? "-"} ${member} | ${cleanLine(text)}\n`),
+      lines.map(({ time, member, text }) => `${time ?? "-"} ${member} | ${text}\n`),
     );
     const limit = `the file has the newest ${formatNumber(MAX_DOWNLOADED_LINES)} lines; a time range gets earlier ones`;
     const remarks = [...all.flatMap((each) => each.remarks ?? []), ...(lines.length < values.limit ? [] : [limit])];

@@ -1,11 +1,11 @@
 // The view of a member: its reason, actions, last hour, events and log.
 
 import { askUser, buildActionButton, buildAnswerButton, confirmAndSend, sendChange } from "./actions.js";
-import { buildMemberUrl, buildUrl, getAddress } from "./address.js";
+import { buildMemberUrl, buildUrl, getAddress, quoteSelector } from "./address.js";
 import { buildChart } from "./chart.js";
 import { chooseTone, cluster, getDisplayState, getUsage, mayOperate, qualifyAgent, selectMembers } from "./cluster.js";
 import { getElement, h, render } from "./dom.js";
-import { chooseEventTone } from "./events.js";
+import { chooseEventTone, computeEventsVersion } from "./events.js";
 import { FetchedDocument } from "./fetched.js";
 import { LogPane } from "./log.js";
 import { buildFactList, buildMemberLink, buildToneIcon, highlightCommands } from "./parts.js";
@@ -26,8 +26,6 @@ import {
 const INITIAL_LINES = 200;
 const MAX_EVENTS = 50;
 const REFRESH_INTERVAL_MS = 30_000;
-/** The time after a change of the member in which its event may still be written. */
-const EVENT_DELAY_MS = 3000;
 
 const log = new LogPane("log");
 // Events are polled, not streamed: a browser opens only six connections to one server.
@@ -41,11 +39,8 @@ export function showMember() {
     return;
   }
   if (cluster.disconnectedSince === null) {
-    const now = getServerTime();
-    const version = `${Math.floor(now / REFRESH_INTERVAL_MS)} ${member?.state === "unknown"}`;
-    const isChanging = member && now - Date.parse(member.since) < EVENT_DELAY_MS;
-    const change = isChanging ? Math.floor(now / 1000) : JSON.stringify(member);
-    events.refresh("events", { select: name, lines: MAX_EVENTS }, `${version} ${change}`);
+    const version = `${Math.floor(getServerTime() / REFRESH_INTERVAL_MS)} ${member?.state === "unknown"}`;
+    events.refresh("events", { select: name, lines: MAX_EVENTS }, `${version} ${computeEventsVersion([name])}`);
     if (member) usage.refresh("usage", { select: name }, version);
   }
   log.show({ select: name, lines: INITIAL_LINES }, { isLive: true, emptyText: "It has written nothing yet." });
@@ -57,8 +52,8 @@ export function showMember() {
   );
   render(getElement("member-facts"), member ? buildFacts(name, member) : buildMissingMember(name));
   render(getElement("events"), buildEventList());
-  getElement("member-events").setAttribute("href", buildUrl({ view: "events", select: name }));
-  getElement("member-search").setAttribute("href", buildUrl({ view: "logs", select: name }));
+  getElement("member-events").setAttribute("href", buildUrl({ view: "events", select: quoteSelector(name) }));
+  getElement("member-search").setAttribute("href", buildUrl({ view: "logs", select: quoteSelector(name) }));
 }
 
 export function closeMember() {
@@ -122,10 +117,11 @@ function buildActions(name, { agent, cluster_host, state }) {
   const [select, agentSelector] = [[name], qualifyAgent(agent, cluster_host)];
   const isKnown = state !== "unknown";
   const isDown = ["stopped", "failed", "done"].includes(state);
-  /** @type {(command: string, effect: string, isUsable: boolean) => import("./dom.js").Item} */
-  const buildCommandButton = (command, effect, isUsable) =>
-    buildActionButton(command, () => confirmAndSend(command, name, effect, command.toLowerCase(), { select }), {
+  /** @type {(command: string, effect: string, isUsable: boolean, kind?: string) => import("./dom.js").Item} */
+  const buildCommandButton = (command, effect, isUsable, kind) =>
+    buildActionButton(command, () => confirmAndSend(command, name, effect, command.toLowerCase(), { select }, kind), {
       isUsable: isKnown && isUsable,
+      kind,
     });
   const rollingEffect = "Its members restart one after the other. Each waits until the one before it serves.";
   return h(
@@ -136,7 +132,12 @@ function buildActions(name, { agent, cluster_host, state }) {
     }),
     buildCommandButton("Restart", "It finishes its requests, stops, and starts again.", true),
     buildCommandButton("Drain", "It stays up and gets no new requests, until you start it.", state === "serving"),
-    buildCommandButton("Stop", "It finishes its requests and stops. It stays stopped until you start it.", !isDown),
+    buildCommandButton(
+      "Stop",
+      "It finishes its requests and stops. It stays stopped until you start it.",
+      !isDown,
+      "stop",
+    ),
     buildActionButton(
       "Restart agent",
       () =>
@@ -172,16 +173,19 @@ async function scaleAgent(agent, host) {
 function buildCharts(name) {
   /** @type {({at: string} & import("./cluster.js").Usage)[]} */
   const samples = usage.document?.samples ?? [];
-  /** @type {(field: keyof import("./cluster.js").Usage, title: string, minTop: number, format: (value: any) => string) => import("./dom.js").Item} */
-  const buildUsageChart = (field, title, minTop, format) => {
+  /** @type {(field: keyof import("./cluster.js").Usage, title: string, scale: {unit?: number, digits: number, minTop: number}) => import("./dom.js").Item} */
+  const buildUsageChart = (field, title, { unit = 1, digits, minTop }) => {
     /** @type {import("./chart.js").Point[]} */
-    const history = samples.flatMap((each) => (each[field] === null ? [] : [[Date.parse(each.at), each[field]]]));
-    return buildChart({ title, history, current: getUsage(name)?.[field], format, minTop });
+    const history = samples.flatMap((each) =>
+      each[field] === null ? [] : [[Date.parse(each.at), each[field] / unit]],
+    );
+    const current = getUsage(name)?.[field];
+    return buildChart({ title, history, current: current && current / unit, digits, minTop });
   };
   return [
-    buildUsageChart("load", "Load", 1, (value) => formatNumber(value, 2)),
-    buildUsageChart("memory_bytes", "Memory, MiB", 2 ** 20, formatMebibytes),
-    buildUsageChart("cpu_percent", "CPU, %", 10, (value) => formatNumber(value, 1)),
+    buildUsageChart("load", "Load", { digits: 2, minTop: 1 }),
+    buildUsageChart("memory_bytes", "Memory, MiB", { unit: 2 ** 20, digits: 1, minTop: 1 }),
+    buildUsageChart("cpu_percent", "CPU, %", { digits: 1, minTop: 10 }),
   ].filter(Boolean);
 }
 

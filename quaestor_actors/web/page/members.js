@@ -5,14 +5,15 @@ import { chooseTone, cluster, getDisplayState, getUsage, selectMembers } from ".
 import { countMembers, formatAllCounts } from "./counts.js";
 import { getElement, h, measureWidestText, render } from "./dom.js";
 import { buildErrorsCell, buildLoadBar, buildMemberLink, buildToneIcon, explainState } from "./parts.js";
+import { listExplainedMembers } from "./problems.js";
 import { compareNames, formatAge, formatMebibytes, formatNumber, formatState, MISSING_VALUE } from "./text.js";
 
 /**
  * @typedef {{name: string, member: import("./cluster.js").Member}} Row
  * @typedef {{id: string, title: string, isNumber?: boolean, value?: (row: Row) => number | string}} Column
  * @typedef {[name: string, member: Row["member"], usage: ReturnType<typeof getUsage>,
- *   tone: ReturnType<typeof chooseTone>, since: string, reason: string, columnIds: string,
- *   isCurrent: boolean]} Facts All values that a row shows.
+ *   tone: ReturnType<typeof chooseTone>, since: string, reason: string | null, columnIds: string,
+ *   isCurrent: boolean]} Facts All values that a row shows. The reason is null if the panel of problems has it.
  */
 
 /** The time for which the rows keep their order after a move of the pointer or an arrow key. */
@@ -74,11 +75,8 @@ export function showMembers() {
   const columns = COLUMNS.filter(({ id }) => !emptyColumns.includes(id));
   const columnIds = columns.map(({ id }) => id).join(" ");
   fitColumnsToNames();
-  // A failing member may need a second row for its reason.
-  getElement("members-panel").style.setProperty(
-    "--rows",
-    String(cluster.members.size + cluster.problemsByMember.size + 1),
-  );
+  const explained = listExplainedMembers();
+  getElement("members-panel").style.setProperty("--rows", String(cluster.members.size + 1));
   render(getElement("counts"), formatAllCounts(countMembers(rows)));
   render(
     pane,
@@ -89,7 +87,7 @@ export function showMembers() {
       h(
         "tbody",
         {},
-        rows.map((each) => getRowView(each, columnIds)),
+        rows.map((each) => getRowView(each, columnIds, explained.has(each.name))),
       ),
     ),
     !rows.length && h("p", { class: "empty" }, filter.value ? "No member matches the filter." : "There is no member."),
@@ -168,8 +166,9 @@ function buildHeading(column) {
  * Return a row; the same view as last time if nothing in it has changed, which `render` then skips.
  * @param {Row} entry
  * @param {string} columnIds
+ * @param {boolean} isExplained
  */
-function getRowView({ name, member }, columnIds) {
+function getRowView({ name, member }, columnIds, isExplained) {
   const tone = chooseTone(name);
   const duration = formatAge(getDisplayState(name, member).since);
   // Hundreds of members start together, and their seconds would make the table flicker.
@@ -181,7 +180,7 @@ function getRowView({ name, member }, columnIds) {
     getUsage(name),
     tone,
     since,
-    explainState(name, member),
+    isExplained ? null : explainState(name, member),
     columnIds,
     name === tabStopName,
   ];
@@ -213,7 +212,7 @@ function buildRow([name, member, usage, tone, since, reason, columnIds, isCurren
     h("td", { class: "memory number" }, memory ?? MISSING_VALUE),
     columnIds.includes("load") && h("td", { class: "load number" }, buildLoadBar(usage?.load)),
     columnIds.includes("errors") && buildErrorsCell(usage?.error_rate),
-    h("td", { class: "why" }, reason),
+    h("td", { class: reason === null ? "why muted" : "why" }, reason ?? "see Problems"),
   );
 }
 

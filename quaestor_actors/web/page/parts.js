@@ -51,7 +51,8 @@ export function buildFactList(facts) {
  * @param {number | null | undefined} load
  */
 export function buildLoadBar(load) {
-  const bar = typeof load === "number" && h("span", { key: "bar", class: load >= 1 ? "bar warn" : "bar", part: load });
+  const bar =
+    typeof load === "number" && h("span", { key: "bar", class: load >= 1 ? "bar warn" : "bar", "--part": load });
   return h("span", { class: "load" }, bar, h("span", { key: "number" }, formatNumber(load, 2)));
 }
 

@@ -13,11 +13,22 @@ const MAX_RECENT_FAILURES = 20;
 /** @type {Record<string, import("./cluster.js").Tone>} */
 const TONES = { error: "bad", warning: "warn", note: "idle" };
 
-export function showProblems() {
+/** Return the members that have failed in the last hour and run again, the latest first. */
+function listRecentFailures() {
   const recentFailures = selectMembers((_, name) => chooseTone(name) === "warn" && !cluster.problemsByMember.has(name));
-  recentFailures.sort(
+  return recentFailures.sort(
     (one, other) => Date.parse(other.member.failed_at ?? "") - Date.parse(one.member.failed_at ?? ""),
   );
+}
+
+/** Return the names of the members whose reason this panel has. The others do not repeat it. */
+export function listExplainedMembers() {
+  const recent = listRecentFailures().slice(0, MAX_RECENT_FAILURES);
+  return new Set([...cluster.problemsByMember.keys(), ...recent.map(({ name }) => name)]);
+}
+
+export function showProblems() {
+  const recentFailures = listRecentFailures();
   const hasNoProblem = !cluster.problems.length && !recentFailures.length;
   render(
     getElement("problems"),

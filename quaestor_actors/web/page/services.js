@@ -179,12 +179,13 @@ function buildEndpointRow({ name, location }, weights) {
 }
 
 /**
- * Return the address of a location, and why clients do not get it.
+ * Return the address of a location, and why clients do not get it, unless its member has a problem that says so.
  * @param {Location | undefined} location
  * @param {import("./cluster.js").Tone} tone
  */
 function describeLocation(location, tone) {
   if (!location) return tone === "unknown" ? "" : "not registered";
+  if (cluster.problemsByMember.has(location.member)) return location.address;
   if (location.ejected_at) return `${location.address}: ${location.ejection}`;
   return location.standing === "offered" ? location.address : `${location.address}: ${location.reason}`;
 }

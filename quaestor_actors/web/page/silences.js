@@ -64,7 +64,7 @@ export function buildSilence(silence) {
  * @param {string} host
  */
 export function buildSilenceButton(agent, host, label = "Silence") {
-  return mayChange(agent) && buildActionButton(label, () => askForSilence(agent, host));
+  return mayChange(agent) && buildActionButton(label, () => askForSilence(agent, host), { kind: "silence" });
 }
 
 /**

@@ -138,5 +138,13 @@ export function formatState(state) {
   return state.replaceAll("_", " ");
 }
 
+/**
+ * Return the regular expression that matches just this text.
+ * @param {string} text
+ */
+export function escapePattern(text) {
+  return text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
+}
+
 /** Compare names so that `Worker/2` comes before `Worker/10`. */
 export const compareNames = new Intl.Collator("en", { numeric: true }).compare;

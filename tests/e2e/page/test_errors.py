@@ -22,11 +22,12 @@ def test__ejected_member__stands_out_with_its_error_rate(browser: Browser, tmp_p
         expect(page.locator("#members .errors")).to_have_count(0)
         (tmp_path / f"{ports[1]}.fails").touch()
         with calling("Cart", ports):
-            expect(row(page, "Cart/2")).to_contain_text(re.compile("ejected.*100%.*calls failed"))
+            expect(row(page, "Cart/2")).to_contain_text(re.compile("ejected.*100%.*see Problems"))
             expect(row(page, "Cart/1").locator(".errors")).to_have_text("0%")
             expect(page.locator("#verdict")).to_contain_text("1 of 2 members is failing")
             expect(page.locator("#services tr", has_text="Cart/2")).to_contain_text(re.compile("ejected.*100%"))
             expect(page.locator("#services tr", has_text="Cart/2").locator(".share")).to_have_text(re.compile(r"^\d\."))
+            expect(page.locator("#overview-view").get_by_text("calls failed")).to_have_count(1)
             member = open_member(page, "Cart/2")
             expect(member.locator(".state")).to_contain_text("ejected for")
             expect(member.locator("dl")).to_contain_text("100% of its recent calls")

@@ -148,6 +148,9 @@ def look_at_member(views: Views) -> None:
         panel = open_member(page, name)
         expect(panel.get_by_role("log")).to_contain_text("answered")
         expect(panel.locator("#events")).to_contain_text("serving")
+        stop, silence = (panel.get_by_role("button", name=label) for label in ("Stop", "Silence"))
+        for style in ("color", "font-weight", "border-style"):
+            expect(stop).not_to_have_css(style, silence.evaluate("(one, name) => getComputedStyle(one)[name]", style))
         expect(panel.locator(".curve").first).to_have_attribute("d", re.compile(r"(L[\d. ]+){50}"))
 
 

@@ -109,7 +109,7 @@ def test__token_for_one_agent__sees_it_alone(browser: Browser, shop: Shop) -> No
 def test__member_that_fails__comes_first_with_its_reason_and_is_started_again(page: Page, shop: Shop) -> None:
     shop.make_fail("Invoices/1", "KeyError: 'EUR'")
     first = page.locator("#members tbody tr").first
-    expect(first).to_contain_text(re.compile("Invoices/1.*failed.*KeyError: 'EUR'"))
+    expect(first).to_contain_text(re.compile("Invoices/1.*failed.*see Problems"))
     expect(page.locator("#verdict")).to_have_text(re.compile(r"1 of \d+ members is failing"))
     assert "is failing" in page.title()
     problem = page.locator("#problems li").first
@@ -131,7 +131,7 @@ def test__rows__keep_their_places_under_the_pointer(page: Page, shop: Shop) -> N
 
     def has_crashed() -> bool:
         page.clock.run_for(17)
-        return "SIGKILL" in crashing.inner_text()
+        return "see Problems" in crashing.inner_text()
 
     wait_until(has_crashed, what="the crash in its row")
     assert names(page) == before
@@ -290,6 +290,7 @@ def test__charts__appear_with_their_points_and_answer_the_pointer(browser: Brows
         load(page)
         expect(page.locator(".chart figcaption .muted")).to_have_text(["Memory, MiB", "CPU, %"])
         memory = page.locator(".chart", has_text="Memory")
+        expect(memory.locator(".scale span")).to_have_text(["2,000", "1,000", "0"])
         memory.get_by_role("img", name=re.compile(r"Memory.* at .*peak 1,024")).hover(position={"x": 1, "y": 10})
         expect(memory.locator("b")).to_have_text("1,024.0")
         expect(memory.locator(".axis")).to_contain_text(re.compile(r"\d\d:\d\d:\d\d"))

@@ -64,7 +64,7 @@ def test__host_is_lost__its_members_are_unknown_and_the_others_live(browser: Bro
         expect(page.locator("#problems li").first).to_contain_text(re.compile("host a2 is lost.*last answer"))
         expect(page.locator("#members tbody tr").first).to_contain_text(re.compile("a2.*unknown.*was serving"))
         shop.kill("Mailer/1@a1")
-        expect(row(page, "Mailer/1@a1")).to_contain_text("SIGKILL")
+        expect(page.locator("#problems li", has_text="Mailer/1@a1")).to_contain_text("SIGKILL")
         load(page)
         panel = open_member(page, "Mailer/1@a2")
         expect(panel.get_by_role("button", name="Restart", exact=True)).to_be_disabled()
@@ -84,7 +84,7 @@ def test__host_without_an_api__has_its_members_without_figures(browser: Browser,
     with running_shop(tmp_path, agents, hosts=2, without_api=1) as shop, opened(browser, shop.url) as page:
         expect(page.locator(".host.panel", has_text="a2")).to_contain_text(re.compile("1 of 1 serving.*not measured"))
         shop.kill("Mailer/1@a2")
-        expect(row(page, "Mailer/1@a2")).to_contain_text("SIGKILL")
+        expect(page.locator("#problems li", has_text="Mailer/1@a2")).to_contain_text("SIGKILL")
         panel = open_member(page, "Mailer/1@a2")
         expect(panel).to_contain_text("a2 records no usage of members")
         expect(panel.get_by_role("log")).to_contain_text("started")

@@ -22,7 +22,7 @@ TICK_NS = 10_000_000
 def shop(tmp_path_factory):
     """Yield a cluster in which each test has members of its own."""
     directory = tmp_path_factory.mktemp("shop")
-    agents = "".join(program(name, 1, directory) for name in ("Database", "Orders", "Billing", "Failing"))
+    agents = "".join(program(name, 1, directory) for name in ("Database", "Orders", "Billing", "Cache", "Failing"))
     agents += program("Web", 2, directory, keys="dependsOn: [Database]\n  strategy: rest_for_one\n  intensity: 7")
     agents += sleepers(5, ["Crawler"]) + sleepers(1, ["Sleeper"])
     actor = "actors: {Echo: {class: 'support.user_actors:Echo', intensity: 0, hosts: [a2]}}"
@@ -110,10 +110,27 @@ def test__logs__are_merged_searched_followed_and_downloaded(page, shop):
     expect(lines).to_have_count(1)
 
 
+def test__logs__mark_restarts_as_they_happen_and_in_a_search(page, shop):
+    view = open_view(page, "Logs")
+    search(view, Members="Cache@a2")
+    say(shop, "Cache", "before")
+    texts = view.locator(".log :is(span, em)")
+    expect(texts).to_have_text(["started", "before"])
+    shop.kill("Cache/1@a2")
+    expect(texts).to_contain_text(["before", "Restart: killed by SIGKILL"])
+    assert shop.apis[0].post("/v1/restart", select="Cache@a2", wait=60).status == 200
+    expect(texts.filter(has_text=re.compile("^started"))).to_have_count(3)
+    with (shop.hosts[1].directory / "log" / "shop" / "Cache-1.log").open("a") as log:
+        log.write("after\n")
+    view.get_by_label("Regular expression").check()
+    search(view, Search="before|after")
+    expect(texts).to_have_text(["before", re.compile("2 restarts, the last: restarted by deploy-bot"), "after"])
+
+
 def test__logs__time_range_and_wrong_input(page, shop):
     view = open_view(page, "Logs")
     search(view, Members="Web", From="1h")
-    expect(view.locator(".log b")).to_have_count(4)
+    expect(view.locator(".log p b")).to_have_count(4)
     view.get_by_label("Follow").uncheck()
     expect(view.locator("#merged-log-state")).to_be_empty()
     say(shop, "Web", "after the first reading")
