@@ -61,7 +61,7 @@ from quaestor_actors.web.api.operations import (
 )
 from quaestor_actors.web.api.received_events import ReceivedEventTracker, parse_received_events
 from quaestor_actors.web.api.rights import limit_log_selectors_to_token
-from quaestor_actors.web.api.styled_output import MAX_JUDGED_LINES, OutputStyle, encode_styled_lines
+from quaestor_actors.web.api.styled_output import MAX_MARKED_LINES, OutputStyle, encode_styled_lines
 
 if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json
@@ -569,7 +569,8 @@ OPERATIONS = (
             ApiParameter(
                 name="style",
                 description="`plain` removes escape codes, and all but the last state of a progress bar. `marked` does "
-                f"the same, but keeps colours, and adds `is_error` in the last {MAX_JUDGED_LINES} lines of a burst.",
+                "the same, but keeps colours, and adds `is_error`. Of the lines that a member writes at one time, "
+                f"it sends only the last {MAX_MARKED_LINES}.",
                 schema={"type": "string", "enum": list(OutputStyle)},
                 parse=_parse_style,
                 default=OutputStyle.RAW,

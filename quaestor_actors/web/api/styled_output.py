@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from dataclasses import replace
 from enum import StrEnum
 from functools import lru_cache
@@ -12,14 +13,13 @@ from quaestor_actors.core.member.last_error import find_error_line
 from quaestor_actors.core.member.newest_lines import OutputLines
 from quaestor_actors.operations.queries.output_of_hosts import encode_json_lines
 
-MAX_JUDGED_LINES = 1000
-"""Of those that a member has written at one time. Judging a line takes far longer than sending it."""
+MAX_MARKED_LINES = 1000
+"""Of those that a member has written at one time. The page shows no more, and marking takes far longer than sending."""
 _MAX_JUDGED_BYTES = 1000
 _BEGINNING_CHARS = 200
 """A line's level stands within these, except in JSON."""
 _DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"000000000")
-_CODE_WITHOUT_COLOUR = re.compile(TERMINAL_SEQUENCE.pattern.replace(r"\x1b", r"\x1b(?!\[[0-9;:]*m)", 1))
-"""A lookahead before the first character would take several times as long."""
+_CODE_WITHOUT_COLOUR = re.compile(rf"(?!\x1b\[[0-9;:]*m){TERMINAL_SEQUENCE.pattern}")
 _CHARACTER_SET_SHIFTS = b"\x0e\x0f"
 """`tput` writes them for some terminals."""
 
@@ -33,13 +33,16 @@ class OutputStyle(StrEnum):
 def encode_styled_lines(lines: OutputLines, style: OutputStyle) -> str:
     if style is OutputStyle.RAW or not lines.texts:
         return encode_json_lines(lines)
-    text = b"\n".join(lines.texts).translate(None, _CHARACTER_SET_SHIFTS).decode(errors="replace")
-    text = (TERMINAL_SEQUENCE if style is OutputStyle.PLAIN else _CODE_WITHOUT_COLOUR).sub("", text)
-    if "\r" in text:
-        text = "\n".join(map(_drop_overwritten_text, text.split("\n")))
-    lines = replace(lines, texts=text.encode().split(b"\n"))
-    judged = range(len(lines.texts))[-MAX_JUDGED_LINES:] if style is OutputStyle.MARKED else ()
-    return encode_json_lines(lines, errors=[index for index in judged if _is_error(lines.texts[index])])
+    if style is OutputStyle.PLAIN:
+        return encode_json_lines(replace(lines, texts=_remove_codes(lines.texts, TERMINAL_SEQUENCE)))
+    texts = _remove_codes(lines.texts[-MAX_MARKED_LINES:], _CODE_WITHOUT_COLOUR)
+    errors = [index for index, text in enumerate(texts) if _is_error(text)]
+    return encode_json_lines(replace(lines, texts=texts), errors=errors)
+
+
+def _remove_codes(lines: Sequence[bytes], code: re.Pattern[str]) -> list[bytes]:
+    text = code.sub("", b"\n".join(lines).translate(None, _CHARACTER_SET_SHIFTS).decode(errors="replace"))
+    return [(_drop_overwritten_text(line) if "\r" in line else line).encode() for line in text.split("\n")]
 
 
 def _drop_overwritten_text(line: str) -> str:
@@ -55,6 +58,6 @@ def _is_error(line: bytes) -> bool:
     return _names_error(TERMINAL_SEQUENCE.sub("", text)[:_BEGINNING_CHARS])
 
 
-@lru_cache(maxsize=MAX_JUDGED_LINES)
+@lru_cache(maxsize=MAX_MARKED_LINES)
 def _names_error(text: str) -> bool:
     return bool(find_error_line([text]))

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from quaestor_actors.core.member.newest_lines import OutputLines
-from quaestor_actors.web.api.styled_output import MAX_JUDGED_LINES, OutputStyle, encode_styled_lines
+from quaestor_actors.web.api.styled_output import MAX_MARKED_LINES, OutputStyle, encode_styled_lines
 
 
 def send(style: OutputStyle, *texts: str) -> list[dict[str, Any]]:
@@ -47,6 +47,6 @@ def test__error__is_marked_only_on_request(text: str, *, is_error: bool) -> None
     assert [send(style, text)[0].get("is_error", False) for style in OutputStyle] == [False, False, is_error]
 
 
-def test__burst__has_only_its_newest_lines_judged() -> None:
-    sent = send(OutputStyle.MARKED, *["ERROR no stock"] * (MAX_JUDGED_LINES + 1))
-    assert ["is_error" in each for each in sent] == [False, *[True] * MAX_JUDGED_LINES]
+def test__burst__is_cut_to_its_newest_lines_only_if_marked() -> None:
+    texts = list(map(str, range(MAX_MARKED_LINES + 1)))
+    assert [[each["text"] for each in send(style, *texts)] for style in OutputStyle] == [texts, texts, texts[1:]]
