@@ -91,6 +91,11 @@ function computeKey(view, index) {
  * @param {(View | string)[]} views
  */
 function updateChildren(parent, views) {
+  // A fast log makes thousands of new elements, which have nothing to compare.
+  if (!parent.hasChildNodes()) {
+    for (const view of views) patchNode(parent.appendChild(createNode(view, parent)), view);
+    return;
+  }
   const children = parent.childNodes;
   const hasSameKey = (/** @type {View | string} */ view, /** @type {number} */ index) =>
     computeKey(view, index) === computeKey(viewsByNode.get(children[index]), index);
