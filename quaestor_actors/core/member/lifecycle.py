@@ -89,6 +89,9 @@ FIRST_CHECK_S = 5.0
 RECYCLING_JITTER = 0.1
 """A fraction of the interval. quaestor-mini-cluster varies it, too."""
 
+CHECK_MARGIN_S = 10.0
+"""Beyond its timeout, before a check without a result is begun anew. One that is cut off never counts as failed."""
+
 _NOT_OURS = "its process is not this cluster's and keeps running"
 
 
@@ -540,7 +543,8 @@ class _Transition:
             if member.failed_checks >= self.rules.failure_threshold:
                 self.on_unhealthy(f"{member.reason}; unhealthy")
                 return
-        member.check_pending, member.deadline = True, self.now + self.rules.probe_interval_s
+        member.check_pending = True
+        member.deadline = self.now + max(self.rules.probe_interval_s, self.rules.response_timeout_s + CHECK_MARGIN_S)
         self.recheck()
 
     def recheck(self) -> None:

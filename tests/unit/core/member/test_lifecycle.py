@@ -231,6 +231,12 @@ def test__failure_threshold__below_it__is_not_discoverable_and_checked_again() -
     assert (story.state, story.member.failed_checks) == (MemberState.DEGRADED, 1)
 
 
+def test__failure_threshold__interval_below_the_timeout__lets_each_check_end() -> None:
+    story = Story(replace(PATIENT, probe_interval_s=1, response_timeout_s=5)).serving().health(Health.TIMEOUT)
+    assert story.time(1).kinds == [StopProbe, StartProbe]
+    assert story.time(7).kinds == []
+
+
 def test__failure_threshold__serving_in_between__clears_the_count() -> None:
     story = Story(PATIENT).serving()
     for verdict in (Health.NOT_SERVING, Health.TIMEOUT, Health.SERVING, Health.NOT_SERVING, Health.TIMEOUT):
