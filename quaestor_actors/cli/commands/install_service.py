@@ -30,7 +30,7 @@ from quaestor_actors.core.diagnosis.limit_rights import (
     list_configured_limits,
 )
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.errors import ConfigError, ConflictError, OperationError
 from quaestor_actors.operations.views.systemd_unit import (
     SERVICE_SEARCH_PATH,
     SystemdService,
@@ -73,7 +73,9 @@ def _find_own_program() -> Path:
     )
 
 
-def _load_configuration(directory: Path | None, environ: Mapping[str, str]) -> tuple[str, Path, LoadedClusterConfig]:
+def _load_configuration(
+    directory: Path | None, environ: Mapping[str, str], run_as: str | None
+) -> tuple[str, Path, LoadedClusterConfig]:
     """Return the subcommand, the directory and the loaded configuration, as the service will find them.
 
     Raises:
@@ -85,7 +87,28 @@ def _load_configuration(directory: Path | None, environ: Mapping[str, str]) -> t
     found = _require_printable_path(Path(os.path.abspath(found)))  # noqa: PTH100 - resolve() would follow links
     # The service runs in this directory, and executables may be relative to it.
     with contextlib.chdir(found):
-        return "cluster" if is_cluster else "load-balancer", found, load(found, environ=environ)
+        try:
+            loaded = load(found, environ=environ)
+        except ConfigError:
+            if run_as is None or os.geteuid() != 0:
+                raise
+            # Secret files must belong to their reader. Root tries first, because the user may get the files later.
+            with _acting_as(pwd.getpwnam(run_as)):
+                loaded = load(found, environ=environ)
+    return "cluster" if is_cluster else "load-balancer", found, loaded
+
+
+@contextlib.contextmanager
+def _acting_as(user: pwd.struct_passwd) -> Iterator[None]:
+    """Exchange root's rights for those of a user, until the block ends."""
+    with contextlib.ExitStack() as undo:
+        undo.callback(os.setgroups, os.getgroups())
+        undo.callback(os.setresgid, *os.getresgid())
+        undo.callback(os.setresuid, *os.getresuid())
+        os.initgroups(user.pw_name, user.pw_gid)
+        os.setresgid(user.pw_gid, user.pw_gid, -1)
+        os.setresuid(user.pw_uid, user.pw_uid, -1)
+        yield
 
 
 def _describe_shell_variables(service: SystemdService, loaded: LoadedClusterConfig) -> str:
@@ -236,7 +259,7 @@ def install_service(
     # A system service has another home and other settings. `{env:NAME}` needs the other variables, and gets a remark.
     others = {name: value for name, value in os.environ.items() if not name.startswith(("QUAESTOR_", "XDG_", "HOME"))}
     environ = os.environ if per_user else {**others, "PATH": SERVICE_SEARCH_PATH}
-    subcommand, directory, loaded = _load_configuration(config_directory, environ)
+    subcommand, directory, loaded = _load_configuration(config_directory, environ, run_as)
     service = SystemdService(
         name=name or "quaestor-" + re.sub(r"[^A-Za-z0-9:_.-]", "-", loaded.spec.name)[:100],
         spec=loaded.spec,

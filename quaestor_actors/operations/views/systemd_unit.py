@@ -13,10 +13,8 @@ import pwd
 import re
 from pathlib import Path
 
-from quaestor_actors.core.diagnosis.limit_rights import (
-    SYSTEMD_DELEGATE_SETTING,
-    list_configured_limits,
-)
+from quaestor_actors.core.changes.plan import with_members_killed_at_shutdown
+from quaestor_actors.core.diagnosis.limit_rights import SYSTEMD_DELEGATE_SETTING, list_configured_limits
 from quaestor_actors.core.spec import ClusterSpec, ShutdownAction
 from quaestor_actors.core.tree.readiness import (
     TREE_START_ALLOWANCE_S,
@@ -108,6 +106,8 @@ def _render_unit_section(service: SystemdService) -> UnitLines:
             "# Members may need names and addresses of the network when they start.",
             "Wants=network-online.target",
             "After=network-online.target",
+            "# ExecStop asks systemd over D-Bus, which therefore has to stop later.",
+            "After=dbus.service",
             "# It starts after the disk with the program is mounted. Agents wait for the files that members need.",
             f"RequiresMountsFor={quote_program(str(service.program))}",
         ]
@@ -170,15 +170,19 @@ def _render_user_settings(service: SystemdService) -> UnitLines:
 
 
 def _render_stop_settings(service: SystemdService) -> UnitLines:
-    stopped_s = compute_max_member_stop_s(service.spec)
+    all_stopping = with_members_killed_at_shutdown(service.spec)
+    stopped_s = compute_max_member_stop_s(all_stopping)
+    down = " ".join(map(quote_argument, (str(service.program), "down", "--members", "--cluster", service.spec.name)))
     ended = [agent.agent_type for agent in service.spec.agents if agent.shutdown_action is ShutdownAction.KILL]
     return [
         "# Only the launcher gets the signal. It stops, in order, the members whose clusterShutdownAction is Kill",
         f"# ({', '.join(ended) or 'none here'}); the others keep running, and the next start adopts them.",
         "KillMode=process",
+        "# When the machine shuts down, all members stop in order. systemd would signal all their processes at once.",
+        f"ExecStop=-/bin/sh -c '{format_systemctl(service)} is-system-running | grep -q stopping && \"$$@\"' sh {down}",
         f"# With this configuration members have {stopped_s:g} s to finish requests and to end. Then the launcher",
         "# kills them; systemd kills the launcher only if that hangs.",
-        f"TimeoutStopSec={math.ceil(compute_max_shutdown_s(service.spec) + SYSTEMD_TIMEOUT_MARGIN_S)}",
+        f"TimeoutStopSec={math.ceil(compute_max_shutdown_s(all_stopping) + SYSTEMD_TIMEOUT_MARGIN_S)}",
         "# Exit code 0 means that the cluster has done its work (autoShutdown), or was stopped: no restart.",
         "Restart=on-failure",
         f"RestartSec={RESTART_DELAY_S}",

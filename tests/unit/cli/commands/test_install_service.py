@@ -17,7 +17,7 @@ import pytest
 from testbed.cluster import QUAESTOR, Cluster, make_cluster
 
 from quaestor_actors.cli.commands.install_service import list_next_steps
-from quaestor_actors.core.spec import AgentSpec, ClusterSpec, ShutdownAction, StopSpec
+from quaestor_actors.core.spec import AgentSpec, ClusterSpec, StopSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.views.systemd_unit import (
     SystemdService,
@@ -190,7 +190,6 @@ def test__deadlines__exceed_those_of_the_configuration() -> None:
         agent_type="Worker",
         executable="/bin/w",
         startup_deadline_s=300.0,
-        shutdown_action=ShutdownAction.KILL,
         stop=StopSpec(drain_s=60.0, deadline_s=120.5),
     )
     unit = settings(render_unit_file(replace(BASE, spec=ClusterSpec(name="slow", agents=(worker,)))))
