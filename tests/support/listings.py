@@ -15,7 +15,6 @@ from quaestor_actors.actors.messages.view import (
     RegistryView,
     TreeView,
 )
-from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
 from quaestor_actors.adapters.members.usage import Usage
 from quaestor_actors.cli.commands.discover import DiscoveryQuery, FoundLocation, build_discover_listing
 from quaestor_actors.cli.commands.doctor import build_doctor_listing
@@ -23,6 +22,7 @@ from quaestor_actors.cli.commands.health import HealthAnswer, build_health_listi
 from quaestor_actors.cli.commands.load import ServiceLoadRow, build_load_listing
 from quaestor_actors.cli.commands.notify import NotifyRow, build_notify_listing
 from quaestor_actors.cli.commands.version import build_version_listing
+from quaestor_actors.core.alerts.delivery import DeliveryOutcome
 from quaestor_actors.core.alerts.silences import SilenceView
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction

@@ -12,9 +12,9 @@ from typing import Any
 from support.simple_environment import World
 
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
 from quaestor_actors.adapters.alerts.sender_process import DeliveryAttempt
 from quaestor_actors.adapters.records.alert_file import ALERT_FILE_NAME
+from quaestor_actors.core.alerts.delivery import DeliveryOutcome
 from quaestor_actors.core.alerts.message import AlertMessage, to_receiver_json
 
 

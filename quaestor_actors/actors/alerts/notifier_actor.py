@@ -32,12 +32,11 @@ from quaestor_actors.actors.messages.status import (
 )
 from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.tree_versions import TreeCopy, apply_hosts_reply, list_versions
-from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
 from quaestor_actors.adapters.alerts.sender_process import DELIVERY_ATTEMPT_TIMEOUT_S, DeliveryAttempt
 from quaestor_actors.adapters.output.member_output import build_log_path, read_log_excerpt
 from quaestor_actors.adapters.records import alert_file, kept_secrets, refused_configuration
 from quaestor_actors.core.alerts import delivery, incidents
-from quaestor_actors.core.alerts.delivery import NotificationOutbox, PendingNotification
+from quaestor_actors.core.alerts.delivery import DeliveryOutcome, NotificationOutbox, PendingNotification
 from quaestor_actors.core.alerts.incidents import AlertCondition, ConditionsObserved, IncidentState, SendAlert
 from quaestor_actors.core.alerts.message import (
     MAX_OUTPUT_CHARACTERS,

@@ -14,7 +14,8 @@ from email.policy import SMTP
 from email.utils import formatdate, make_msgid
 from hashlib import sha256
 
-from quaestor_actors.adapters.alerts.outcome import AlertNotSentError, Refusal
+from quaestor_actors.adapters.alerts.outcome import AlertNotSentError
+from quaestor_actors.core.alerts.delivery import Refusal
 from quaestor_actors.core.alerts.message import AlertMessage
 from quaestor_actors.core.alerts.placeholders import fill_placeholders
 from quaestor_actors.core.spec import MailSpec

@@ -1,10 +1,8 @@
-"""Offers the result and the error with which an alert's sender reports an attempt to deliver it."""
+"""The error with which an alert's sender reports the outcome of a failed attempt."""
 
 from __future__ import annotations
 
 from quaestor_actors.core.alerts.delivery import DeliveryOutcome, Refusal
-
-__all__ = ["AlertNotSentError", "DeliveryOutcome", "Refusal"]
 
 
 class AlertNotSentError(Exception):

@@ -8,9 +8,10 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from quaestor_actors.adapters.alerts.outcome import AlertNotSentError, Refusal
+from quaestor_actors.adapters.alerts.outcome import AlertNotSentError
 from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.members.launching import drop_risky_pwd, drop_uninherited
+from quaestor_actors.core.alerts.delivery import Refusal
 from quaestor_actors.core.alerts.message import AlertMessage, to_receiver_json
 from quaestor_actors.util import system_calls
 

@@ -16,9 +16,10 @@ from dataclasses import replace
 from typing import NoReturn, TextIO
 
 from quaestor_actors.adapters.alerts.mail import send_mail
-from quaestor_actors.adapters.alerts.outcome import AlertNotSentError, DeliveryOutcome
+from quaestor_actors.adapters.alerts.outcome import AlertNotSentError
 from quaestor_actors.adapters.alerts.program import run_alert_program
 from quaestor_actors.adapters.alerts.webhook import list_webhook_secrets, post_to_webhook
+from quaestor_actors.core.alerts.delivery import DeliveryOutcome
 from quaestor_actors.core.alerts.message import AlertMessage
 from quaestor_actors.core.alerts.placeholders import parse_secrets
 from quaestor_actors.core.secrets.masking import SecretMasker

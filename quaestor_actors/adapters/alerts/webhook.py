@@ -15,8 +15,9 @@ from typing import Any
 from urllib.error import HTTPError, URLError
 from urllib.parse import quote, unquote_to_bytes, urlsplit
 
-from quaestor_actors.adapters.alerts.outcome import AlertNotSentError, Refusal
+from quaestor_actors.adapters.alerts.outcome import AlertNotSentError
 from quaestor_actors.adapters.machine.package_version import get_package_version
+from quaestor_actors.core.alerts.delivery import Refusal
 from quaestor_actors.core.alerts.message import AlertMessage, to_receiver_json
 from quaestor_actors.core.alerts.placeholders import fill_placeholders
 from quaestor_actors.core.secrets.secret_values import select_credentials

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
 from quaestor_actors.adapters.records import alert_file, runtime_directory, silence_file
 from quaestor_actors.cli.options import add_config_and_cluster_options, host_option
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
+from quaestor_actors.core.alerts.delivery import DeliveryOutcome
 from quaestor_actors.core.alerts.silences import SilenceView, list_silences_in_force
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.spec import ClusterSpec, ReceiverSpec
@@ -114,12 +114,15 @@ def _inspect_receivers(directory: Path | None, host: str | None, *, is_test: boo
     trials = _send_test_messages(spec) if is_test else {}
     rows = [_build_row(receiver, known, trials.get(receiver.name)) for receiver in spec.notify]
     listing = build_notify_listing(rows, _read_silences(logs), time.time())
-    return replace(listing, remarks=(*listing.remarks, *_describe_unlisted_receivers(spec, known)))
+    return replace(listing, remarks=(*listing.remarks, *_describe_differences(spec, known)))
 
 
-def _describe_unlisted_receivers(spec: ClusterSpec, known: alert_file.SavedAlerts) -> Iterator[str]:
-    """Yield the open incidents of receivers that the files lack, as happens before `apply`."""
-    for name in sorted(known.receivers.keys() - {receiver.name for receiver in spec.notify}):
+def _describe_differences(spec: ClusterSpec, known: alert_file.SavedAlerts) -> Iterator[str]:
+    """Yield how the files' receivers differ from the cluster's, as before `apply`, or after a rollback."""
+    listed = {receiver.name for receiver in spec.notify}
+    for name in sorted(listed - known.receivers.keys()):
+        yield f"the cluster has no record of {name} yet; it gets alerts only when these files are in force"
+    for name in sorted(known.receivers.keys() - listed):
         if subjects := _list_open_subjects(known, name):
             yield f"{name} is not in the files, and has open incidents: {format_member_list(subjects)}"
 

@@ -19,8 +19,9 @@ from testbed.ports import free_port
 from testbed.waiting import PATIENCE_S
 
 from quaestor_actors.adapters.alerts import mail, sender_process
-from quaestor_actors.adapters.alerts.outcome import AlertNotSentError, DeliveryOutcome, Refusal
+from quaestor_actors.adapters.alerts.outcome import AlertNotSentError
 from quaestor_actors.adapters.alerts.sender_process import DeliveryAttempt
+from quaestor_actors.core.alerts.delivery import DeliveryOutcome, Refusal
 from quaestor_actors.core.alerts.message import AlertMessage, build_test_message, to_receiver_json
 from quaestor_actors.core.spec import MailSpec, ReceiverSpec, WebhookSpec
 

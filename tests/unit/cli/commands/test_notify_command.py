@@ -31,7 +31,7 @@ def test__trial__shows_who_gets_messages(tmp_path: Path) -> None:
     assert (tmp_path / "got").read_text() == f"trigger {cluster.name} trial\nresolve {cluster.name} trial\n"
 
 
-def test__receiver_that_the_files_lack__has_its_open_incidents_named(tmp_path: Path) -> None:
+def test__receivers_that_only_the_files_or_only_the_cluster_have__are_named(tmp_path: Path) -> None:
     cluster = Cluster(directory=tmp_path, worker_ports=(), balancer_port=0)
     cluster.write("- {agentType: A, executablePath: sh}", cluster_extra="notify: {new: {program: /bin/true}}")
     incident = Incident(
@@ -39,4 +39,6 @@ def test__receiver_that_the_files_lack__has_its_open_incidents_named(tmp_path: P
     )
     (logs := tmp_path / "log" / cluster.name).mkdir(parents=True)
     save_alerts(logs, SavedAlerts(receivers={"ops": SavedReceiver(incidents=(incident,))}))
-    assert "ops is not in the files, and has open incidents: A/1" in cluster.run("notify", "-c", str(tmp_path)).stderr
+    remarks = cluster.run("notify", "-c", str(tmp_path)).stderr
+    assert "ops is not in the files, and has open incidents: A/1" in remarks
+    assert "the cluster has no record of new" in remarks

@@ -10,8 +10,8 @@ from support.alert_receivers import webhook
 from testbed.cluster import ROOT
 
 from quaestor_actors.adapters.alerts import sender_process
-from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
+from quaestor_actors.core.alerts.delivery import DeliveryOutcome
 from quaestor_actors.core.alerts.incidents import AlertAction, AlertCondition, Incident, SendAlert
 from quaestor_actors.core.alerts.message import AlertMessage, build_message, to_receiver_json
 from quaestor_actors.core.alerts.placeholders import PLACEHOLDER_NAMES
