@@ -12,6 +12,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.output.log_parts import LogLineQuery, build_read_error, read_inode, read_lines_in_order
 from quaestor_actors.adapters.output.rotation import build_rotated_path
+from quaestor_actors.core.member.log_search import TERMINAL_SEQUENCE
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util import bounded, paths
@@ -57,8 +58,6 @@ This applies if two processes share the log, so that the other one may have writ
 """
 _EXCERPT_LINE_SEPARATOR = " | "
 _ELLIPSIS = "…"
-TERMINAL_SEQUENCE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(?:\x07|\x1b\\)?|[ -/]*[0-~])")
-"""The pattern of terminal escape sequences (ECMA-48), such as colours and window titles."""
 _REPLACEMENT_CHARACTER_RUN = re.compile("\ufffd{2,}")
 
 

@@ -18,7 +18,7 @@ MAX_PATTERN_CHARS: Final = 1000
 MAX_CONCURRENT_SEARCHES: Final = 16
 """Of one actor."""
 
-_INVISIBLE_TEXT: Final = re.compile(r"\x1b(?:\[[0-?]*+[ -/]*+[@-~]|\][^\x07\x1b\n]*+(?:\x07|\x1b\\)?|[ -/]*+[0-~])")
+TERMINAL_SEQUENCE: Final = re.compile(r"\x1b(?:\[[0-?]*+[ -/]*+[@-~]|\][^\x07\x1b\n]*+(?:\x07|\x1b\\)?|[ -/]*+[0-~])")
 """Terminal escape sequences (ECMA-48) within one line, such as colours."""
 _POSIX_CLASS: Final = re.compile(
     r"(?<!\\)\[:(?:al(?:num|pha)|blank|cntrl|x?digit|graph|lower|print|punct|space|upper):\]"
@@ -90,7 +90,7 @@ class LineMatcher:
     def select_matching_lines(self, lines: Sequence[bytes]) -> list[bytes]:
         text = b"\n".join(lines).decode(errors=self._decoding_errors)
         if "\x1b" in text:
-            text = _INVISIBLE_TEXT.sub("", text)
+            text = TERMINAL_SEQUENCE.sub("", text)
         if not self._may_match(text):
             return []
         visible_lines = text.replace("\r\n", "\n").removesuffix("\r").split("\n")

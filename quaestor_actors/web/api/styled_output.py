@@ -8,8 +8,8 @@ from dataclasses import replace
 from enum import StrEnum
 from functools import lru_cache
 
-from quaestor_actors.adapters.output.member_output import TERMINAL_SEQUENCE
 from quaestor_actors.core.member.last_error import find_error_line
+from quaestor_actors.core.member.log_search import TERMINAL_SEQUENCE
 from quaestor_actors.core.member.newest_lines import OutputLines
 from quaestor_actors.operations.queries.output_of_hosts import encode_json_lines
 

@@ -41,11 +41,9 @@ export function placeRestarts(restarts, lines) {
     const last = lines.findLastIndex(({ member, at }) => at <= restart.at && member === restart.member);
     if (last < 0) continue;
     let index = last + 1;
-    while (lines[index]?.at <= Date.parse(restart.event.at) && lines[index].member !== restart.member) index++;
+    while (lines[index]?.at <= restart.at && lines[index].member !== restart.member) index++;
     const count = (marksByLastLine.get(last)?.count ?? 0) + 1;
     marksByLastLine.set(last, { ...restart, index, count });
   }
-  return [...marksByLastLine.values()].sort(
-    (one, other) => one.index - other.index || Date.parse(one.event.at) - Date.parse(other.event.at),
-  );
+  return [...marksByLastLine.values()].sort((one, other) => one.index - other.index || one.at - other.at);
 }
