@@ -39,7 +39,7 @@ export PYTHONHASHSEED := 0
 test: $(TEST_READY) $(GRPCURL)  ## Run the quick tests
 	$(BIN)/python -m $(PYTEST) -n $(CPUS) -m "not long"
 
-test-long: $(TEST_READY) $(GRPCURL) $(RELEASE_READY) $(PROGRAMS_READY) $(NEW_NGINX) $(CLIENTS_READY) $(NODE_READY)  ## Run all other tests
+test-long: $(TEST_READY) $(GRPCURL) $(RELEASE_READY) $(PROGRAMS_READY) $(NEW_NGINX) $(CADDY) $(CLIENTS_READY) $(NODE_READY)  ## Run all other tests
 	PATH="$$PATH:$(abspath $(BIN)):$(abspath $(NODE_BIN))" $(BIN)/python -m $(PYTEST_WITH_PROCESSES) --not-quick tests
 
 # The tests that touch a library: gRPC and protobuf; etcd's stubs, xDS and DNS; YAML and pydantic; click; and the others.
@@ -114,7 +114,7 @@ bench: $(if $(NAME),$(if $(filter balance,$(NAME)),$(CLIENTS_READY),$(TEST_READY
 	@test -n '$(filter $(NAME),$(BENCHMARKS))' || { echo "choose one with NAME=: $(BENCHMARKS)" >&2; exit 2; }
 	$(BIN)/python benchmarks/$(NAME).py $(ARGS)
 
-figures: $(CLIENTS_READY)  ## Measure the figures of the manual again, in about an hour
+figures: $(CLIENTS_READY)  ## Measure the figures of the manual again, in about 80 minutes
 	$(BIN)/python benchmarks/record.py
 	$(BIN)/python benchmarks/publish.py
 

@@ -2,7 +2,7 @@
 
 python benchmarks/record.py [NAME ...]
 
-A whole run takes about an hour, and needs root. Each file begins with the command, the version and the machine.
+A whole run takes about 80 minutes, and needs root. Each file begins with the command, the version and the machine.
 
 Exit code: 0 if all of them have measured, also if a target is missed; 2 if one could not: its file stays as it is.
 """
@@ -31,6 +31,7 @@ COMMANDS: Final = {
     "supervisors": "supervisors.py --measure restart,scale,memory,crash,idle -o short --quick",
     "services": "supervisors.py --measure agents,services -o short --quick",
     "balance": "balance.py --cases sdk-equal,stock-equal,stock-unequal,failing,slow --clients 4",
+    "pool": "balance.py --cases sdk-heavy,sdk-single,stock-single --clients 4",
     "discover": "discover.py --quick",
     "xds_clients": "xds_clients.py --measure calls,server",
     "leaders": "leaders.py --quick",

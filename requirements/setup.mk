@@ -16,6 +16,7 @@ DEBIAN_ETCD := $(VENV)/debian-etcd
 # The same for every VENV: tests look for it there.
 GRPCURL := .venv/grpcurl/bin/grpcurl
 NEW_NGINX := .venv/nginx/sbin/nginx
+CADDY := .venv/caddy/bin/caddy
 NODE_BIN := $(VENV)/node/node_modules/.bin
 
 # The versions that everything is set up with. What the package accepts is in pyproject.toml.
@@ -79,6 +80,11 @@ $(GRPCURL): | $(RUN_READY)
 $(NEW_NGINX): | $(RUN_READY)
 	@if command -v micromamba > /dev/null; then \
 	  micromamba create -qy -p $(abspath $(dir $@)..) --override-channels -c conda-forge 'nginx>=1.27.3'; fi
+
+# Debian 12's Caddy has no grace_period for SRV records.
+$(CADDY): | $(RUN_READY)
+	@if command -v micromamba > /dev/null; then \
+	  micromamba create -qy -p $(abspath $(dir $@)..) --override-channels -c conda-forge 'caddy>=2.8'; fi
 
 CLIENTS := $(VENV)/clients
 

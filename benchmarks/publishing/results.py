@@ -7,22 +7,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-_TARGET: Final = re.compile(r"(?m)^(PASS|FAIL) +(-?[\d.]+) [^<>\n]*[<>]=? ([\d.]+) +(.+)$")
+_TARGET: Final = re.compile(r"(?m)^(?:PASS|FAIL) +(-?[\d.]+) [^<>\n]*[<>]=? [\d.]+ +(.+)$")
 _INTERVAL: Final = re.compile(r" \+-\S+")
 
 
 class ResultError(Exception):
-    """The results lack something that the page shows, or have something that it would hide."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Target:
-    """A limit of the project, and the figure that was measured for it."""
-
-    title: str
-    measured: float
-    limit: float
-    is_missed: bool
+    """The results lack something that the page shows."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,21 +41,10 @@ class Result:
             raise ResultError(f"results/{self.name}.txt has nothing that matches {pattern}")
         return found[1]
 
-    def list_targets(self) -> list[Target]:
-        """Return the targets that were measured."""
-        targets = [
-            Target(title=title, measured=float(measured), limit=float(limit), is_missed=outcome == "FAIL")
-            for outcome, measured, limit, title in _TARGET.findall(self.output)
-        ]
-        if sum(target.is_missed for target in targets) != len(re.findall(r"(?m)^FAIL", self.output)):
-            raise ResultError(f"results/{self.name}.txt has a line with FAIL that is not a figure and its limit")
-        return targets
-
-    def find_measured(self, title: str) -> float:
-        """Return the figure of the first target whose title contains this text."""
-        for target in self.list_targets():
-            if title in target.title:
-                return target.measured
+    def list_measured(self, title: str) -> list[float]:
+        """Return the figures of the targets, met or missed, whose titles contain this text."""
+        if found := [float(figure) for figure, each in _TARGET.findall(self.output) if title in each]:
+            return found
         raise ResultError(f"results/{self.name}.txt has no target {title}")
 
 

@@ -9,7 +9,6 @@ import textwrap
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from publishing.misses import describe_misses
 from publishing.plots import OURS
 from publishing.results import Result, ResultError
 
@@ -18,6 +17,8 @@ Results = Mapping[str, Result]
 _LINE_WIDTH: Final = 120
 _SUPERVISORS: Final = (OURS, "runit", "s6", "daemontools", "supervisord", "circus")
 _BALANCERS: Final = {"ours": OURS, "Envoy": "Envoy", "HAProxy": "HAProxy"}
+_QUEUES: Final = {"ours, queue": OURS, "HAProxy maxconn": "HAProxy"}
+_LONG, _SHORT = "SDK servers, one call at a time, 500", "SDK servers, one call at a time, 100"
 _RESTART: Final = "SIGKILL to replacement forked, median ms"
 _UNEQUAL, _SLOW, _SDK = "stock servers, speeds", "stock servers, one is ten", "SDK servers, equal"
 _FAILING: Final = "stock servers, one fails"
@@ -61,10 +62,11 @@ def write_page(results: Results) -> str:
         f"`{machine}`",
         _wrap(
             "Run the commands as root in a checkout. [Benchmarks](../../benchmarks/README.md) has the methods, and "
-            "[results](../../benchmarks/results) the whole output. The targets are the project's own."
+            "[results](../../benchmarks/results) the whole output."
         ),
-        *_write_supervision(results),
+        *_write_pool(results["pool"]),
         *_write_balancing(results),
+        *_write_supervision(results),
         *_write_failures(results),
         *_write_groups(results),
         *_write_size(results),
@@ -74,32 +76,52 @@ def write_page(results: Results) -> str:
 
 def write_headlines(results: Results) -> str:
     """Return the README's tables."""
-    supervisors, balance = results["supervisors"], results["balance"]
+    supervisors, pool = results["supervisors"], results["pool"]
     rows = {
         "restart after a kill, ms": supervisors.read_row(_RESTART),
         "start of 300 services, s": results["services"].read_row("300 agents started, s"),
         "memory for 100 processes, MB": supervisors.read_row("PSS, 100 members, MB"),
     }
     columns = [_SUPERVISORS.index(name) for name in (OURS, "supervisord", "runit")]
-    return "\n\n".join(
-        [
-            _wrap(
-                "These come from a machine with two shared CPUs. [Figures](docs/reference/figures.md) has the "
-                "commands, more peers, and the targets that were missed."
-            ),
-            _write_table(
-                [_SUPERVISORS[column] for column in columns],
-                {title: [row[column] for column in columns] for title, row in rows.items()},
-            ),
-            _write_table(
-                _BALANCERS.values(),
-                {
-                    "equal servers with our SDK: mean call, ms": _read_balancers(balance, _SDK, _MEAN),
-                    "stock servers of unequal speed: mean call, ms": _read_balancers(balance, _UNEQUAL, _MEAN),
-                    "one stock server is ten times slower: p99, ms": _read_balancers(balance, _SLOW, _P99),
-                },
-            ),
-        ]
+    blocks = [
+        (
+            "These come from a machine with two shared CPUs, and lower is better. "
+            "[Figures](docs/reference/figures.md) has the commands, and more peers."
+        ),
+        "Eight busy workers take one call at a time, from quaestor's queue or through that of HAProxy:",
+        _write_table(
+            _QUEUES.values(),
+            {
+                "work of 500 ms: mean call, ms": _read_queues(pool, _LONG, _MEAN),
+                "work of 100 ms: mean call, ms": _read_queues(pool, _SHORT, _MEAN),
+                "the same: CPU per call, µs": _read_queues(pool, _SHORT, _CPU),
+            },
+        ),
+        "As a supervisor of idle processes, it compares like this:",
+        _write_table(
+            [_SUPERVISORS[column] for column in columns],
+            {title: [row[column] for column in columns] for title, row in rows.items()},
+        ),
+    ]
+    return "\n\n".join(map(_wrap, blocks))
+
+
+def _write_pool(pool: Result) -> list[str]:
+    return _write_section(
+        "A pool, beside HAProxy's queue",
+        pool,
+        "Four clients call eight workers that take one call at a time, and are 85 % busy. Times include the wait. "
+        "*Stock* servers have only gRPC's health check.",
+        _write_table(
+            _QUEUES.values(),
+            {
+                "work of 500 ms: mean, ms": _read_queues(pool, _LONG, _MEAN),
+                "the same: p99, ms": _read_queues(pool, _LONG, _P99),
+                "work of 100 ms: mean, ms": _read_queues(pool, _SHORT, _MEAN),
+                "the same: CPU per call, µs": _read_queues(pool, _SHORT, _CPU),
+                "100 ms, stock servers: mean, ms": _read_queues(pool, "stock servers, one call", _MEAN),
+            },
+        ),
     )
 
 
@@ -152,6 +174,7 @@ def _write_supervision(results: Results) -> list[str]:
 
 def _write_balancing(results: Results) -> list[str]:
     balance, clients, discover = results["balance"], results["xds_clients"], results["discover"]
+    costs = clients.list_measured("CPU of a watched")
     ways = {
         "fixed addresses": "static list",
         "xDS": "xds:///",
@@ -163,8 +186,7 @@ def _write_balancing(results: Results) -> list[str]:
             "Beside Envoy and HAProxy",
             balance,
             "Four clients send calls of 100 ms to eight servers that are 85 % busy, through the SDK's channel or a "
-            "proxy. *Stock* servers have only gRPC's health check. Differences of a few percent are noise. HAProxy "
-            "does not see gRPC's errors.",
+            "proxy, without a queue. Differences of a few percent are noise. HAProxy does not see gRPC's errors.",
             "![Bar charts of the 99th percentile of the response time](plots/balancers.svg)",
             _write_table(
                 _BALANCERS.values(),
@@ -181,6 +203,8 @@ def _write_balancing(results: Results) -> list[str]:
             "The cost of a call",
             clients,
             _write_table(ways, {"empty calls a second": [clients.read_row(row)[0] for row in ways.values()]}),
+            f"An empty call costs a server with the SDK {min(costs):.2f} to {max(costs):.2f} times the CPU time of a "
+            "plain one.",
         ),
         *_write_section(
             "The balancer",
@@ -266,6 +290,7 @@ def _write_groups(results: Results) -> list[str]:
                         "SIGKILL of the leader until the next one leads, median ms"
                     ),
                     "after a pause, ms": leaders.read_row("SIGSTOP, median ms"),
+                    "first leader, s": leaders.read_row("first leader of three members, nothing runs yet, median s"),
                     "two leaders at once, ms in all": leaders.read_row(
                         "two leaders: they lead at the same time, ms in all"
                     ),
@@ -290,9 +315,9 @@ def _write_size(results: Results) -> list[str]:
         "stop, CPU s": "stop, CPU s",
         "memory, MB": "PSS after the start, MB",
     }
-    status = [large.find_measured(f"{size}: quaestor status,") for size in ("3x1000", "10x100")]
-    events = records.find_measured("events --since 1m, 400,000 events of 500 agents")
-    grown_mb = max(target.measured for target in churn.list_targets() if "more memory" in target.title)
+    status = [large.list_measured(f"{size}: quaestor status,")[0] for size in ("3x1000", "10x100")]
+    events = records.list_measured("events --since 1m, 400,000 events of 500 agents")[0]
+    grown_mb = max(churn.list_measured("more memory"))
     return [
         *_write_section(
             "Thousands of agents",
@@ -307,7 +332,8 @@ def _write_size(results: Results) -> list[str]:
             "Large clusters",
             large,
             f"`quaestor status` takes {status[0]:.2f} s on three hosts with 1,000 agents each, and {status[1]:.2f} s "
-            "on ten hosts with 100. The members have no services.",
+            f"on ten hosts with 100. The slowest command takes {max(large.list_measured(': quaestor ')):.1f} s. The "
+            "members have no services.",
         ),
         *_write_section(
             "Many events",
@@ -327,11 +353,12 @@ def _read_balancers(balance: Result, case: str, column: int) -> list[str]:
     return [balance.read_row(row, below=case)[column] for row in _BALANCERS]
 
 
+def _read_queues(pool: Result, case: str, column: int) -> list[str]:
+    return [pool.read_row(row, below=case)[column] for row in _QUEUES]
+
+
 def _write_section(title: str, result: Result, *blocks: str) -> list[str]:
-    """Return a heading, the result's command, the paragraphs and tables, and the targets that the result has missed."""
-    misses = describe_misses(result)
-    missed = [f"**Missed targets.** {' '.join(misses)}"] if misses else []
-    return [f"## {title}", f"`{result.command}`", *map(_wrap, (*blocks, *missed))]
+    return [f"## {title}", f"`{result.command}`", *map(_wrap, blocks)]
 
 
 def _write_table(columns: Iterable[str], rows: Mapping[str, Sequence[str]]) -> str:

@@ -106,12 +106,15 @@ class Shell:
 
 
 @contextmanager
-def shell(folder: Path, environment: Mapping[str, str], *, state: Path, prefix: Sequence[str] = ()) -> Iterator[Shell]:
+def shell(
+    folder: Path, environment: Mapping[str, str], *, state: Path | None, prefix: Sequence[str] = ()
+) -> Iterator[Shell]:
     """Run a shell in a folder until the block ends, and then stop its cluster, whose files are below `state`.
 
-    `prefix` is a command that runs the shell, for example in the network of another host.
+    `prefix` is a command that runs the shell, for example in the network of another host. Without `state`, the
+    cluster is a service, which outlives the shell.
     """
-    directories = {"QUAESTOR_RUNTIME_DIR": str(state / "run"), "QUAESTOR_LOG_DIR": str(state / "log")}
+    directories = {"QUAESTOR_RUNTIME_DIR": str(state / "run"), "QUAESTOR_LOG_DIR": str(state / "log")} if state else {}
     terminal, its_side = pty.openpty()
     fcntl.ioctl(its_side, termios.TIOCSWINSZ, struct.pack("HHHH", LINES, COLUMNS, 0, 0))
     with subprocess.Popen(
@@ -130,7 +133,8 @@ def shell(folder: Path, environment: Mapping[str, str], *, state: Path, prefix: 
             yield opened
         finally:
             try:
-                opened.run("quaestor down --members")
+                if state:
+                    opened.run("quaestor down --members")
             finally:
                 process.communicate(timeout=PATIENCE_S)
                 reader.join()
@@ -149,7 +153,8 @@ def follow(page: Path | str, in_shell: Shell, *, folder: Path, given: Mapping[st
     Args:
         page: commands are blocks in `sh`, and the next block without a language has lines of their output. Any other
             block is a file, if the paragraph before it ends with the file's name. It is written if that paragraph says
-            "save", and must be there already otherwise. Only blocks in `yaml` and `text` may be mere illustrations.
+            "save", and must be there already otherwise. A block in `diff` edits it. Only blocks in `yaml` and `text`
+            may be mere illustrations.
         in_shell: runs the commands.
         folder: where the files belong.
         given: texts of the page, and what a reader writes in their place.
@@ -169,11 +174,32 @@ def follow(page: Path | str, in_shell: Shell, *, folder: Path, given: Mapping[st
             done += zip(commands, outputs, strict=True)
         elif not language or name is None:
             assert language in {"", "yaml", "text"}, f"no file name before: {content}"
+        elif language == "diff":
+            _edit(folder / name[1], replaced(content, given))
         elif SAVED.search(paragraph):
             (folder / name[1]).write_text(replaced(content, given))
         else:
             assert (folder / name[1]).read_text() == content
     return done
+
+
+def _edit(file: Path, diff: str) -> None:
+    """Apply the parts of a diff, which lines of `...` separate. Each must fit in exactly one place."""
+    text = file.read_text()
+    for part in diff.split("...\n"):
+        old, new = ("".join(line[1:] for line in part.splitlines(keepends=True) if line[0] != sign) for sign in "+-")
+        assert text.count(old) == 1, old
+        text = text.replace(old, new)
+    file.write_text(text)
+
+
+def split_into_steps(text: str) -> Iterator[str]:
+    """Yield each block with the text before it. A block of output stays with its commands."""
+    blocks, begin = list(BLOCK.finditer(text)), 0
+    for block, after in zip(blocks, [*blocks[1:], None], strict=True):
+        if after is None or after[1]:
+            yield text[begin : block.end()]
+            begin = block.end()
 
 
 def replaced(text: str, given: Mapping[str, str]) -> str:
@@ -187,6 +213,7 @@ def replaced(text: str, given: Mapping[str, str]) -> str:
 def type_in(in_shell: Shell, command: str) -> str:
     """Run a command that must succeed; return its output."""
     code, output = in_shell.run(command)
+    print(f"$ {command}\n{output}")  # noqa: T201 - pytest shows the session if the test fails
     assert code == 0, f"{command} ended with {code}: {output}"
     return output
 

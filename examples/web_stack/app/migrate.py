@@ -1,10 +1,9 @@
-"""Applies the files in migrations/ that the database does not have yet, each wholly or not at all."""
+"""Applies the scripts in migrations/ that the database has not had yet. Each must be harmless to run twice."""
 
-from shop import RELEASE, open_database
+from shop import RELEASE, database
 
-with open_database() as database:
-    database.execute("PRAGMA journal_mode = WAL")
-    (applied,) = database.execute("PRAGMA user_version").fetchone()
-    for number, file in enumerate(sorted(RELEASE.glob("migrations/*.sql"))[applied:], start=applied + 1):
-        database.executescript(f"BEGIN IMMEDIATE; {file.read_text()}; PRAGMA user_version = {number}; COMMIT")
-        print(f"applied {file.name}")
+for file in sorted(RELEASE.glob("migrations/*.lua")):
+    if not database.sismember("migrations", file.name):
+        database.eval(file.read_text(), 0)
+        database.sadd("migrations", file.name)
+print(f"the data fit release {RELEASE.name}")

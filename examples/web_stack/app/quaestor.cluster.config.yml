@@ -1,30 +1,35 @@
 clusterConfig:
-  name: web-stack
+  name: shop
   applyChanges: manual
+  memberMaxStartupRetries: never
 
 agentDefaults:
-  clusterShutdownAction: Kill
-  hostName: 127.0.0.1
   startupWaitSeconds: 30
+  probeIntervalSeconds: 5
+  failureThreshold: 3
+
+include: conf.d/*.yml
 
 agents:
   Redis:
     executablePath: redis-server
-    commandLineArguments: --bind {HostName} --port {Port} --appendonly yes --supervised systemd
+    commandLineArguments: --bind 127.0.0.1 --port {Port} --appendonly yes --supervised systemd
     workingDirectory: ../shared
     ports: [6380]
     probe: notify
     neverRunTwice: true
 
   Migrate:
-    executablePath: python
+    executablePath: ../shared/venv/bin/python
     commandLineArguments: migrate.py
     workingDirectory: .
+    envFile: ../shared/secrets.env
     probe: none
     restart: temporary
+    dependsOn: {Redis: serving}
 
   Web:
-    executablePath: gunicorn
+    executablePath: ../shared/venv/bin/gunicorn
     commandLineArguments: --bind {HostName}:{Port} --workers 2 --no-control-socket web:application
     workingDirectory: .
     envFile: ../shared/secrets.env
@@ -33,22 +38,23 @@ agents:
     serviceNames: [web]
     drainSeconds: 3
     stopSignalTarget: main
-    dependsOn: {Redis: serving, Migrate: completed}
+    dependsOn: {Migrate: completed}
 
   Worker:
-    executablePath: celery
+    executablePath: ../shared/venv/bin/celery
     commandLineArguments: --app tasks worker --loglevel info --concurrency 4 --without-mingle --without-gossip
     workingDirectory: .
     envFile: ../shared/secrets.env
     probe: notify
     stopSignalTarget: main
     maxShutdownTimeSeconds: 120
-    dependsOn: {Redis: serving, Migrate: completed}
+    dependsOn: {Migrate: completed}
 
   Report:
-    executablePath: python
+    executablePath: ../shared/venv/bin/python
     commandLineArguments: report.py
     workingDirectory: .
+    envFile: ../shared/secrets.env
     schedule: "30 2 * * *"
     maxRunSeconds: 600
 

@@ -1,7 +1,5 @@
 """The nightly job, which counts the orders and their receipts."""
 
-from shop import RELEASE, open_database
+from shop import RELEASE, database
 
-with open_database() as database:
-    orders, receipts = database.execute("SELECT count(*), (SELECT count(*) FROM receipts) FROM orders").fetchone()
-print(f"release {RELEASE.name}: {orders} orders, {receipts} receipts")
+print(f"release {RELEASE.name}: {database.llen('orders')} orders, {database.xlen('receipts')} receipts")

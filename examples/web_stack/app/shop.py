@@ -2,20 +2,18 @@
 
 import hmac
 import os
-import sqlite3
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
 from pathlib import Path
+from urllib.parse import quote
+
+from redis import Redis
 
 RELEASE = Path(__file__).resolve().parent
-SHARED = RELEASE.parents[1] / "shared"
 
+# redis-cli reads its password from the same variable.
+_PASSWORD = quote(os.environ.get("REDISCLI_AUTH", ""), safe="")
+REDIS_URL = f"redis://:{_PASSWORD}@{os.environ.get('REDIS_HOST', '127.0.0.1')}:6380"
 
-@contextmanager
-def open_database() -> Iterator[sqlite3.Connection]:
-    """Connect to the database, and commit at the end of the block."""
-    with closing(sqlite3.connect(SHARED / "shop.db", timeout=20)) as database, database:
-        yield database
+database = Redis.from_url(REDIS_URL)
 
 
 def sign(text: str) -> str:

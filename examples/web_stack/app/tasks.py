@@ -5,9 +5,9 @@ import socket
 import time
 
 from celery import Celery, signals
-from shop import RELEASE, open_database, sign
+from shop import REDIS_URL, RELEASE, database, sign
 
-app = Celery(broker="redis://127.0.0.1:6380")
+app = Celery(broker=REDIS_URL)
 
 # Without its key, a worker must fail at its start. Once it is ready, it takes real tasks.
 sign("")
@@ -17,8 +17,7 @@ sign("")
 def write_receipt(order: int) -> None:
     """Write the receipt of an order, slowly. Celery does not repeat a task that is cut off."""
     time.sleep(3)
-    with open_database() as database:
-        database.execute("INSERT INTO receipts VALUES (?, ?, ?)", [order, RELEASE.name, sign(str(order))])
+    database.xadd("receipts", {"order": order, "release": RELEASE.name, "signature": sign(str(order))})
 
 
 @signals.worker_ready.connect

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from shop import RELEASE, open_database, sign
+from shop import RELEASE, database, sign
 from tasks import write_receipt
 
 
@@ -21,8 +21,7 @@ def application(request: dict[str, Any], start_response: Callable[..., object]) 
         case "GET", "/slow":
             time.sleep(2)
         case "POST", "/orders":
-            with open_database() as database:
-                answer["order"] = database.execute("INSERT INTO orders (item) VALUES (?)", [item]).lastrowid
+            answer["order"] = database.rpush("orders", item)
             write_receipt.delay(answer["order"])
         case _:
             status = "404 Not Found"

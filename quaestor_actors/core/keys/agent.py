@@ -400,7 +400,7 @@ class AgentKeys(SectionKeys):
     )
     drain_seconds: ConfigKey[Seconds] = ConfigKey(
         10.0,
-        "the longest wait for running requests before the stop signal",
+        "the longest wait for running requests before the stop signal. Without load reports, only if you set it",
         details="If you set it, a member with `serviceNames` and no load reports stays for all of that time after it "
         "has left discovery",
         fills={StopSpec: "drain_s"},

@@ -211,7 +211,7 @@ def _describe_symptom(problem: Problem) -> str:
 
 def _suggest_remedy(problem: Problem, agent: AgentView | None, host: str) -> str:
     if problem.member is not None and problem.member.is_excused:
-        return "nothing after a rollback, else see its output; it has succeeded before, so nothing waits for it"
+        return "unless you have rolled back, read its output; it has succeeded before, so nothing waits for it"
     if agent is not None and agent.dependencies_away and problem.kind is not ProblemKind.JOB_FAILED:
         other = agent.dependencies_away[-1]
         explain = format_advised_command("explain", append_host_to_member_name(other, host))

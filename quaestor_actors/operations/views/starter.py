@@ -16,6 +16,14 @@ FIRST_EXAMPLE_MEMBER_PORT = 5161
 
 _YAML_KEYWORDS = frozenset({"true", "false", "yes", "no", "on", "off", "null", "y", "n"})
 
+_NOTIFY_PROBE = "    probe: notify  # the program itself reports when it is ready"
+_STARTUP_WAIT = "    startupWaitSeconds: 30  # a new member must serve within this time, also on a busy machine"
+_CHECK_TIMING = (
+    _STARTUP_WAIT,
+    "    probeIntervalSeconds: 5",
+    "    failureThreshold: 3  # a member is replaced after this many failed checks in a row",
+)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InitialConfig:
@@ -76,11 +84,12 @@ def list_initial_config_warnings(starter: InitialConfig) -> list[str]:
 def render_initial_config(starter: InitialConfig) -> str:
     """Return the text of `quaestor.cluster.config.yml`."""
     lines = [
-        "# `quaestor cluster` runs this file, and applies each change to it while it runs. `quaestor check` finds",
-        "# errors in it. Commented keys show their defaults, or an example.",
+        "# `quaestor cluster` runs this file, and `quaestor check` finds errors in it.",
+        "# Commented keys show their defaults, or an example.",
         "",
         "clusterConfig:",
         f"  name: {_format_yaml_scalar(starter.cluster)}",
+        "  applyChanges: manual  # a change waits for `quaestor apply`; by default, saving this file deploys it",
         "  memberMaxStartupRetries: never  # keep trying, however long an outage lasts; by default 25 failed starts",
         "",
         "agents:",
@@ -96,11 +105,10 @@ def render_initial_config(starter: InitialConfig) -> str:
         *_render_probe_and_ports(starter),
         *_render_surge_setting(starter),
         *([] if starter.needs is None else _render_stop_settings(starter.needs)),
-        "    clusterShutdownAction: Kill  # members stop with the cluster; with None they keep running",
+        "    # clusterShutdownAction: None  # members keep serving while quaestor is down; Kill stops them with it",
         *([] if starter.environment_variables else ["    # environmentVariables: {LOG_LEVEL: debug}"]),
-        "    # startupWaitSeconds: 8  # a new member must serve within this time",
         *(
-            ["    # drainSeconds: 10  # time for open requests before a member gets its stop signal"]
+            ["    drainSeconds: 10  # time for open calls before the stop signal; keep it above your longest call"]
             if starter.services
             else []
         ),
@@ -131,7 +139,7 @@ def _render_environment_variables(variables: Sequence[tuple[str, str]]) -> list[
 
 def _render_probe_and_ports(starter: InitialConfig) -> list[str]:
     """Return the YAML lines that configure the members' ports and health probe."""
-    notify = ["    probe: notify  # the program itself reports when it is ready"] if starter.has_notify_probe else []
+    notify = [_NOTIFY_PROBE, _STARTUP_WAIT] if starter.has_notify_probe else []
     if not starter.has_port_placeholder:
         return notify or [
             "    probe: none  # a member is healthy as long as it runs. To check its port, write {Port} where the",
@@ -147,11 +155,13 @@ def _render_probe_and_ports(starter: InitialConfig) -> list[str]:
         return [
             f"    serviceNames: [{names}]  # gRPC services: their health is checked, and clients find them",
             "    # probe: tcp  # if the program does not answer gRPC's health checks",
+            *_CHECK_TIMING,
             fixed,
         ]
     return [
         "    probe: tcp  # healthy if it accepts connections; or http with probePath, exec with probeCommand",
         "    # serviceNames: [Greeter]  # gRPC services, in place of `probe`; then the balancer below can name them",
+        *_CHECK_TIMING,
         fixed,
     ]
 

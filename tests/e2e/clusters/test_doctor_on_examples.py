@@ -45,7 +45,7 @@ def is_runnable(document: Document) -> bool:
     return "name" in cluster and "agents" in document and not cluster.keys() & {"notify", "actors"}
 
 
-GUIDES_WITH_PROGRAMS = {"deploying", "model-servers", "several-machines", "troubleshooting"}
+GUIDES_WITH_PROGRAMS = {"model-servers", "troubleshooting", "worker-pool"}
 """Their configurations need the programs in their other blocks, so only the tests of the guides run them."""
 
 RUNNABLE = [

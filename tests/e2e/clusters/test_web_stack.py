@@ -5,26 +5,25 @@ from __future__ import annotations
 import hmac
 import json
 import os
-import sqlite3
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
+from typing import Any
 
 import psutil
 import pytest
 import yaml
 from e2e.clusters.http_load import PATH, Client, Load, require_programs, run_load
+from e2e.guides.web_stack import EXAMPLE, INSTALLED, install_example
 from support.followed_page import BLOCK, Shell, follow, read_sections, replaced, shell, type_in
-from support.project_files import project_files
 from testbed.cluster import ROOT, Cluster
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
-EXAMPLE = ROOT / "examples" / "web_stack"
 GUIDE = ROOT / "docs" / "guides" / "web-stack.md"
 
 CLIENTS = (
@@ -42,12 +41,11 @@ def read_blocks(language: str) -> list[str]:
     return [block for kind, block in BLOCK.findall(GUIDE.read_text()) if kind == language]
 
 
-def test__guide__shows_the_files_of_the_example() -> None:
-    assert read_blocks("haproxy") == [(EXAMPLE / "shared" / "haproxy.cfg").read_text()]
+def test__guide__shows_the_configuration_of_the_example() -> None:
     shown: dict[str, dict] = {}
     for block in read_blocks("yaml"):
         for section, keys in yaml.safe_load(block).items():
-            shown.setdefault(section, {}).update(keys)
+            shown[section] = shown[section] | keys if section in shown else keys
     assert shown == yaml.safe_load((EXAMPLE / "app" / "quaestor.cluster.config.yml").read_text())
 
 
@@ -59,6 +57,7 @@ class Site:
     reader: Shell
     cluster: Cluster
     port: int
+    database: Any
 
     def type_in(self, *commands: str, code: int = 0) -> str:
         """Type commands of the guide, with any number for the release. Return the output of the last one."""
@@ -85,9 +84,8 @@ class Site:
     def find_children(self, agent: str) -> set[int]:
         return {child.pid for pid in self.find_pids(agent) for child in psutil.Process(pid).children()}
 
-    def query(self, statement: str) -> list:
-        with closing(sqlite3.connect(self.directory / "shared" / "shop.db", timeout=20)) as database:
-            return [value for (value,) in database.execute(statement)]
+    def read_receipts(self, field: str) -> list[str]:
+        return [receipt[field] for _, receipt in self.database.xrange("receipts")]
 
 
 @pytest.fixture
@@ -96,17 +94,14 @@ def site(tmp_path: Path) -> Iterator[Site]:
     require_programs("haproxy", "redis-server", "gunicorn", "celery", "curl")
     directory, environment = tmp_path / "shop", tmp_path / "venv"
     ports = {port: str(free_port()) for port in ("5150", "6380", "8053", "8080")}
-    for file in (ROOT / name for name in project_files()):
-        if file.is_relative_to(EXAMPLE):
-            copy = environment / "share" / "quaestor-actors" / file.relative_to(ROOT)
-            copy.parent.mkdir(parents=True, exist_ok=True)
-            copy.write_text(replaced(file.read_text(), ports))
-    cluster = Cluster(directory=tmp_path, worker_ports=(), balancer_port=int(ports["5150"]), name="web-stack")
+    install_example(environment, ports)
+    cluster = Cluster(directory=tmp_path, worker_ports=(), balancer_port=int(ports["5150"]), name="shop")
     with shell(tmp_path, os.environ | {"PATH": PATH, "VIRTUAL_ENV": str(environment)}, state=tmp_path) as reader:
-        given = {"sudo apt-get install": "true", "pip install": "true", **ports}
+        given = INSTALLED | ports
         _, answer = follow(read_sections(GUIDE, "Start the example"), reader, folder=directory, given=given)[-1]
         assert json.loads(answer.splitlines()[-1])["order"] == 1
-        yield Site(directory, reader, cluster, int(ports["8080"]))
+        with pytest.importorskip("redis").Redis("127.0.0.1", int(ports["6380"]), decode_responses=True) as database:
+            yield Site(directory, reader, cluster, int(ports["8080"]), database)
 
 
 def collect(load: Load, key: str) -> set:
@@ -123,37 +118,37 @@ def assert_replaced(site: Site, load: Load, former: set[int]) -> None:
 
 def deploy_good_release(site: Site, load: Load) -> None:
     former = site.find_pids("Web", "Worker")
-    (site.directory / "app" / "migrations" / "002-notes.sql").write_text("ALTER TABLE orders ADD COLUMN note TEXT")
+    (site.directory / "app" / "migrations" / "002-coffee.lua").write_text("redis.call('HSET', 'prices', 'coffee', 4)")
     site.deploy(2, {})
     assert_replaced(site, load, former)
     assert collect(load, "release") == {"2"}
-    assert site.query("PRAGMA user_version") == [2]
-    wait_until(lambda: "2" in site.query("SELECT written_by FROM receipts"), what="a task of the new release")
+    assert site.database.hgetall("prices") == {"tea": "3", "coffee": "4"}
+    wait_until(lambda: "2" in site.read_receipts("release"), what="a task of the new release")
 
 
 def deploy_bad_release(site: Site, load: Load) -> None:
     former = site.find_pids("Web", "Worker")
     output = site.deploy(3, {"web.py": "import a_forgotten_library\n"}, code=1)
     assert "failed, and 2 is in force again: Web/" in output
-    assert "No module named 'a_forgotten_library'" in (site.cluster.directory / "log/web-stack/Web-1.log").read_text()
+    assert "No module named 'a_forgotten_library'" in (site.cluster.directory / "log/shop/Web-1.log").read_text()
     assert site.find_pids("Web", "Worker") == former
     assert collect(load, "release") == {"2"}
 
 
 def deploy_bad_migration(site: Site, load: Load) -> None:
     former = site.find_pids("Web", "Worker")
-    output = site.deploy(4, {"migrations/003-typo.sql": "DROP TABLE receipts; DROP TABLE odrers"}, code=1)
-    assert "no such table: odrers" in output
+    output = site.deploy(4, {"migrations/003-typo.lua": "redis.call('RENAME', 'odrers', 'sales')"}, code=1)
+    assert "no such key" in output
     assert site.find_pids("Web", "Worker") == former
     assert collect(load, "release") == {"2"}
-    assert site.query("PRAGMA user_version") == [2]
+    assert site.database.scard("migrations") == 2
     site.type_in("ln -sfn releases/2 current")
 
 
 def change_secret(site: Site, load: Load) -> None:
     former = site.find_pids("Web", "Worker")
     site.type_in(
-        """echo "SIGNING_KEY=$(python -c 'import secrets; print(secrets.token_hex())')" > shared/secrets.env""",
+        'sed -i "/^SIGNING_KEY=/s/=.*/=$(openssl rand -hex 32)/" shared/secrets.env',
         "quaestor apply --yes",
     )
     assert_replaced(site, load, former)
@@ -164,7 +159,7 @@ def change_secret(site: Site, load: Load) -> None:
 
     assert collect(load, "signature") == {sign("shop")}
     wait_until(
-        lambda: set(map(sign, site.query("SELECT id FROM orders"))) & set(site.query("SELECT signature FROM receipts")),
+        lambda: set(map(sign, site.read_receipts("order"))) & set(site.read_receipts("signature")),
         what="a task with the new secret",
     )
 
@@ -228,10 +223,10 @@ def test__releases_reloads_and_restarts__fail_no_request_and_cut_no_task(
     answered = [each for each in load.exchanges if not each.failure]
     orders = {json.loads(each.body)["order"]: each for each in answered if each.client.path == "/orders"}
     with suppress(TimeoutError):
-        wait_until(lambda: set(orders) <= set(site.query("SELECT order_id FROM receipts")))
+        wait_until(lambda: set(orders) <= set(map(int, site.read_receipts("order"))))
     # A task that runs a second time ends before its worker does.
     type_in(site.reader, "quaestor stop Worker")
-    receipts = Counter(site.query("SELECT order_id FROM receipts"))
+    receipts = Counter(map(int, site.read_receipts("order")))
 
     lines = [f"{'web stack':<22} seconds  requests  failed  tasks  not once"]
     for step, (begin, end) in zip(STEPS, pairwise(times), strict=True):

@@ -99,17 +99,11 @@ def await_leader(groups: Groups, version: str) -> int:
 def build_given(folder: Path, old: str) -> dict[str, str]:
     # The environment of the tests is the new one. The test of the first service installs from git.
     return {
-        "python3 -m venv /opt/quaestor-0.3": "true",
-        "/opt/quaestor-0.3/bin/pip install -q git+URL": "true",
-        "/opt/shop/.venv/bin/pip install -q --upgrade git+URL": f"ln -sfn {ROOT} sdk",
-        "/opt/quaestor-0.3": sys.prefix,
-        "/opt/quaestor-0.2/bin/quaestor": old,
-        "quaestor doctor": "quaestor doctor; test $? = 3",
-        # The unit goes to a file of the test, and this machine's systemd is left alone.
-        "sudo systemctl": "true",
-        "sudo ": "",
-        "--force": "--force --output shop.service",
-        "/etc/quaestor": str(folder),
+        "python3 -m venv": "true",
+        "~/quaestor-2/bin/pip": "true",
+        "~/quaestor-2": sys.prefix,
+        "~/quaestor-1/bin/quaestor": old,
+        "current": str(folder),
     }
 
 
@@ -139,31 +133,33 @@ def test__backup_and_restore__bring_the_data_back_after_a_total_loss(
     assert await_leader(groups, VERSION) > token
 
 
-def test__upgrade_from_0_2_0_and_downgrade__keep_members_leader_and_data(
-    groups: Groups, reader: Shell, tmp_path: Path
+@pytest.mark.parametrize("version", ["0.2.0", "0.3.0"])
+def test__upgrade_and_downgrade__keep_members_leader_and_data(
+    version: str, groups: Groups, reader: Shell, tmp_path: Path
 ) -> None:
-    released, sdk = unpack_release("0.2.0", tmp_path / "released"), tmp_path / "sdk"
+    released, sdk = unpack_release(version, tmp_path / "released"), tmp_path / "sdk"
     sdk.symlink_to(released)
     old = f"PYTHONPATH={released} quaestor"
-    assert reader.run(f"{old} backup file")[0] == 2, "that release has no such command"
     start_storing(reader, tmp_path, old, sdk=sdk)
-    before, token, given = pids(reader), await_leader(groups, "0.2.0"), build_given(tmp_path, old)
-    for command in ("signal CONT Lasting", "silence Lasting --for 1h", "exec Lasting -- true", "hosts rotate-cookie"):
+    before, token, given = pids(reader), await_leader(groups, version), build_given(tmp_path, old)
+    newer = ("signal CONT Lasting", "silence Lasting --for 1h", "exec Lasting -- true", "hosts rotate-cookie")
+    for command in newer if version == "0.2.0" else ():
         code, output = reader.run(f"quaestor {command}")
         assert (code, "was launched by an earlier version" in output) == (5, True), output
     lasting, stored = {"Lasting/1", "Lasting/2", "Billing/1"}, ({"starts": 1}, True, 1)
 
-    steps = read_sections(GUIDE, "Upgrade one machine", "Upgrade your services")
-    follow(steps.replace("0.3.0 is", f"{VERSION} is"), reader, folder=tmp_path, given=given)
+    follow(read_sections(GUIDE, "Upgrade"), reader, folder=tmp_path, given=given)
+    code, output = reader.run(f"ln -sfn {ROOT} sdk && quaestor doctor")
+    assert (code, f"the peers daemon is quaestor {version}, and {VERSION} is installed" in output) == (3, True)
+    type_in(reader, "kill " + re.findall(r"pid (\d+)", output)[0])
 
-    assert f"ExecStart={sys.prefix}" in (tmp_path / "shop.service").read_text()
     assert await_leader(groups, VERSION) == token
     assert (list_kept(reader, before), read_stored(reader)) == (lasting, stored)
 
     follow(read_sections(GUIDE, "Downgrade"), reader, folder=tmp_path, given=given)
     type_in(reader, f"ln -sfn {released} sdk && kill {groups.daemon()}")
 
-    assert await_leader(groups, "0.2.0") == token
+    assert await_leader(groups, version) == token
     assert (list_kept(reader, before), read_stored(reader)) == (lasting, stored)
 
 
@@ -174,10 +170,9 @@ def test__upgrade_from_0_1_0_and_downgrade__keep_the_members(reader: Shell, tmp_
     type_in(reader, f"{old} cluster -c . --detach")
     before = pids(reader)
     # The first release stores nothing that a backup has.
-    given = {"/opt/quaestor-0.3/bin/quaestor backup": "true"} | build_given(tmp_path, old)
+    given = {"~/quaestor-2/bin/quaestor backup": "true"} | build_given(tmp_path, old)
 
-    follow(read_sections(GUIDE, "Upgrade one machine"), reader, folder=tmp_path, given=given)
-    assert f"ExecStart={sys.prefix}" in (tmp_path / "shop.service").read_text()
+    follow(read_sections(GUIDE, "Upgrade"), reader, folder=tmp_path, given=given)
     assert list_kept(reader, before) == {"Lasting/1", "Lasting/2"}
 
     follow(read_sections(GUIDE, "Downgrade"), reader, folder=tmp_path, given=given)

@@ -11,7 +11,7 @@ from testbed.ports import free_port
 
 
 @pytest.mark.long
-def test__guide__deploys_and_scales_with_one_process_on_each_gpu(reader: Shell, tmp_path: Path) -> None:
+def test__guide__deploys_and_grows_with_one_process_on_each_gpu(reader: Shell, tmp_path: Path) -> None:
     ports = {port: str(free_port()) for port in ("8001", "8002", "8003")}
     done = follow(ROOT / "docs" / "guides" / "model-servers.md", reader, folder=tmp_path, given=ports)
     _, adding = (output for command, output in done if command.startswith("quaestor apply"))

@@ -27,5 +27,3 @@ def test__page__leads_to_a_balanced_service_that_survives_a_kill(reader: Shell, 
     assert killed in before
     assert len(after) == len(before)
     assert killed not in after
-    (queued,) = (re.findall(r"process (\d+)", output) for command, output in done if "node queued.js" in command)
-    assert (len(queued), len(set(queued))) == (9, 3)

@@ -66,7 +66,8 @@ def test__documentation__shows_valid_commands() -> None:
     shown += re.findall(r"^quaestor ([^$|&;<>#\\\n]+)$", typed, re.MULTILINE)
     assert len(shown) > 10
     for line in shown:
-        parse(shlex.split(line.partition(" | ")[0]))
+        # The guide's user does not exist here.
+        parse(shlex.split(line.partition(" | ")[0].replace("--run-as shop", "--run-as root")))
     assert [word for word in ALIASES if f"`{word}`" not in page] == []
 
 

@@ -11,7 +11,9 @@ import click
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.followed_page import read_sections
 from support.profiles import examples
+from testbed.cluster import ROOT
 from testbed.command_line import Answer, quaestor
 
 from quaestor_actors.cli.commands.init import build_initial_config
@@ -130,6 +132,15 @@ def test__member_number__is_kept_and_names_no_agent() -> None:
     assert refused("--force", "GPU={MemberValue}", "server").startswith("{MemberValue} needs the list memberValues")
 
 
+@pytest.mark.parametrize("options", [(), ("--service", "Greeter")])
+def test__values__are_those_of_the_guide_to_production(folder: Path, options: tuple[str, ...]) -> None:
+    written(quaestor("init", *options, "server", "{Port}"))
+    lines = {line.partition("#")[0].strip() for line in (folder / CLUSTER_FILE).read_text().splitlines()}
+    section = read_sections(ROOT / "docs" / "guides" / "production.md", "Change the defaults")
+    *safe, unsafe = re.findall(r"`(\w+: \w+)`", section)
+    assert (len(safe), set(safe) - lines, unsafe in lines) == (5, set(), False)
+
+
 def test__service__is_balanced_on_free_ports(folder: Path) -> None:
     answer = quaestor("init", "--service", "shop.v1.Greeter", "--count", "3", "--", "python", "server.py", "{Port}")
     assert answer.out == f"wrote {CLUSTER_FILE}\n"
@@ -140,6 +151,8 @@ def test__service__is_balanced_on_free_ports(folder: Path) -> None:
     agent = spec.agents[0]
     assert (agent.agent_type, agent.process_count, agent.ports) == ("Greeter", 3, ())
     assert agent.service_names == ("shop.v1.Greeter",)
+    # A server without load reports is drained only if the key is set.
+    assert "\n    drainSeconds: 10" in (folder / CLUSTER_FILE).read_text()
     assert agent.working_directory == str(folder)
 
 

@@ -1,0 +1,1 @@
+redis.call("HSETNX", "prices", "tea", 3)

@@ -1,0 +1,115 @@
+"""Follows "Going to production" and the recipes under a real systemd, through an upgrade, a reboot and a power cut."""
+
+import json
+import re
+import sys
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+from e2e.clusters.http_load import require_programs
+from e2e.guides.systemd_machine import boot
+from e2e.guides.web_stack import INSTALLED, install_example, repeating
+from support.followed_page import follow, split_into_steps, type_in
+from support.other_user import needs_root
+from testbed.cluster import ROOT
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900), needs_root]
+
+GUIDES = ROOT / "docs" / "guides"
+CADDY = ROOT / ".venv" / "caddy" / "bin" / "caddy"
+POSTGRES = max(Path("/usr/lib/postgresql").glob("*/bin/postgres"), default=Path("/usr/lib/postgresql/N/bin/postgres"))
+USER = re.compile(r"As \*\*(\w+)\*\*")
+"""Says who types, until the guide names another user."""
+GIVEN = {
+    **{f"python3 -m venv /opt/quaestor-{each}": f"ln -s {sys.prefix}/bin /opt/quaestor-{each}" for each in "12"},
+    **{f"/opt/quaestor-{each}/bin/pip install": "true" for each in "12"},
+    "/usr/lib/postgresql/15/bin": str(POSTGRES.parent),
+    "$(date +%u)": "1",
+    "WEBHOOK": "http://127.0.0.1:8099/",
+    "python3 prune.py": f"{sys.executable} prune.py",
+    **INSTALLED,
+}
+CHAT = f"""
+[Service]
+ExecStart={CADDY} respond --listen 127.0.0.1:8099
+[Install]
+WantedBy=multi-user.target
+"""
+ORDER = "curl -fsS -m 60 -d tea http://127.0.0.1:8080/orders"
+"""Its task takes three seconds."""
+
+
+@pytest.fixture
+def machine(tmp_path):
+    require_programs("systemd-nspawn", "haproxy", "redis-server", "celery", "alembic", str(CADDY), str(POSTGRES))
+    with boot(tmp_path) as booted:
+        for name in ("quaestor-1", "quaestor-2"):
+            install_example(booted.root / "opt" / name, {"agentDefaults:": "agentDefaults:\n  settleSeconds: 0.2"})
+        (booted.root / "usr/local/bin/caddy").symlink_to(CADDY)
+        (booted.root / "etc/systemd/system/chat.service").write_text(CHAT)
+        booted.systemctl("enable", "--now", "chat")
+        yield booted
+
+
+def follow_on(machine, text):
+    """Follow a part of a guide. Return the output of all its commands."""
+    user, outputs = "shop", []
+    for step in split_into_steps(text):
+        user = [user, *USER.findall(step)][-1]
+        with machine.log_in(user) as reader:
+            outputs += (output for _, output in follow(step, reader, folder=machine.root / "srv/shop", given=GIVEN))
+    return "".join(outputs)
+
+
+def read_pids(shop):
+    """Return the pids of the launcher, and of the members."""
+    status = json.loads(type_in(shop, "quaestor status -o json 2> /dev/null | cat"))
+    return status["launcher_pid"], {each["member"]: each["pid"] for each in status["members"]}
+
+
+@contextmanager
+def requesting_from_both_proxies(machine):
+    with ExitStack() as stack:
+        for port in (8080, 8081):
+            client = stack.enter_context(machine.log_in("shop"))
+            type_in(client, "cd $(mktemp -d)")
+            stack.enter_context(repeating(client, f"curl -fsS -m 60 -d tea http://127.0.0.1:{port}/"))
+        yield
+
+
+def test__production__upgrade_fails_no_request__and_reboot_cuts_no_task(machine):
+    setup, upgrade, rehearsal = re.split(r"## (?:Upgrade|Rehearse)", (GUIDES / "production.md").read_text())
+    assert "arrived" in follow_on(machine, setup)
+    home = machine.root / "srv/shop"
+    assert {each.name for each in (home / "releases").iterdir()} == {"alerts", "backup"}
+    assert {each.suffix for each in (home / "shared/backups").iterdir()} == {".rdb", ".backup"}
+    assert "(head)" in follow_on(machine, (GUIDES / "recipes.md").read_text())
+
+    with machine.log_in("shop") as shop:
+        launcher, members = read_pids(shop)
+        with requesting_from_both_proxies(machine):
+            follow_on(machine, upgrade)
+            new_launcher, adopted = read_pids(shop)
+            assert (new_launcher != launcher, adopted) == (True, members)
+            # After this rollback, alembic does not know the database's revision.
+            type_in(shop, "cp -r app releases/next && (cd releases/next && ~/shared/venv/bin/alembic revision)")
+            type_in(shop, "ln -sfn releases/next current && quaestor apply --yes && quaestor rollback --yes")
+        assert json.loads(type_in(shop, ORDER))["order"] == 3, "the first order has survived the restore"
+
+    machine.reboot()
+
+    follow_on(machine, rehearsal)
+    with machine.log_in("shop") as shop:
+        report = type_in(shop, "quaestor run-now Report && quaestor logs Report")
+        assert "release caddy: 3 orders, 3 receipts" in report
+        assert "received fast shutdown request" in type_in(shop, "quaestor logs Db")
+        assert "Can't locate revision" in type_in(shop, "quaestor logs Migrate")
+        assert "no record" not in type_in(shop, "quaestor notify")
+        type_in(shop, "echo garbage > shared/postgres/postmaster.pid")
+
+    machine.reboot("--force", "--force")
+
+    follow_on(machine, rehearsal)
+    with machine.log_in("shop") as shop:
+        type_in(shop, ORDER.replace("8080", "8081"))
