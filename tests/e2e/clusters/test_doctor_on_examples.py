@@ -50,7 +50,7 @@ GUIDES_WITH_PROGRAMS = {"model-servers", "troubleshooting", "worker-pool"}
 
 RUNNABLE = [
     (page, number, document)
-    for page in sorted((ROOT / "docs").rglob("*.md"))
+    for page in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
     for number, document in enumerate(read_blocks(page))
     if is_runnable(document)
 ]
@@ -163,9 +163,7 @@ def is_up(host: Cluster) -> bool:
 def test__search__finds_the_examples_and_the_manual() -> None:
     assert WEB_STACK in EXAMPLES
     assert len(EXAMPLES) >= 7
-    assert len(RUNNABLE) >= 8
-    assert len(MANUAL) >= 4
-    assert {page.stem for page, _, _ in RUNNABLE} >= GUIDES_WITH_PROGRAMS
+    assert {page.stem for page, _, _ in RUNNABLE} >= {*GUIDES_WITH_PROGRAMS, "README", "configuration", "etcd", "jobs"}
 
 
 @pytest.mark.parametrize("example", [each for each in EXAMPLES if each != WEB_STACK], ids=lambda each: each.name)
