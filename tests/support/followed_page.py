@@ -8,6 +8,7 @@ import pty
 import re
 import struct
 import subprocess
+import sys
 import termios
 import threading
 import time
@@ -22,6 +23,14 @@ LINES, COLUMNS = 50, 160
 
 COMMAND_S = 600.0
 """On a busy machine, pip takes minutes to install everything."""
+
+INSTALLED = {
+    "sudo apt-get install": "true",
+    "apt-get install": "true",
+    "python3 -m venv": f"ln -s {sys.prefix}",
+    "shared/venv/bin/pip install": "true",
+}
+"""The environment of the tests has all that a reader installs."""
 
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 FILE_NAME = re.compile(r"`([\w./-]+\.\w+)`[^`]*$")

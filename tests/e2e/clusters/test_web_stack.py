@@ -18,8 +18,8 @@ import psutil
 import pytest
 import yaml
 from e2e.clusters.http_load import PATH, Client, Load, require_programs, run_load
-from e2e.guides.web_stack import EXAMPLE, INSTALLED, install_example
-from support.followed_page import BLOCK, Shell, follow, read_sections, replaced, shell, type_in
+from e2e.guides.web_stack import EXAMPLE, install_example
+from support.followed_page import BLOCK, INSTALLED, Shell, follow, read_sections, replaced, shell, type_in
 from testbed.cluster import ROOT, Cluster
 from testbed.ports import free_port
 from testbed.waiting import wait_until

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from e2e.clusters.http_load import require_programs
 from e2e.guides.systemd_machine import boot
-from e2e.guides.web_stack import INSTALLED, install_example, repeating
-from support.followed_page import follow, split_into_steps, type_in
+from e2e.guides.web_stack import install_example, repeating
+from support.followed_page import INSTALLED, follow, split_into_steps, type_in
 from support.other_user import needs_root
 from testbed.cluster import ROOT
 

@@ -5,8 +5,7 @@ from collections import Counter
 
 import pytest
 from e2e.clusters.http_load import require_programs
-from e2e.guides.web_stack import INSTALLED
-from support.followed_page import follow, type_in
+from support.followed_page import INSTALLED, follow, type_in
 from testbed.cluster import ROOT
 from testbed.ports import free_port
 

@@ -1,6 +1,5 @@
 """What the guides that use examples/web_stack share."""
 
-import sys
 from contextlib import contextmanager
 
 from support.followed_page import replaced, type_in
@@ -8,14 +7,6 @@ from support.project_files import project_files
 from testbed.cluster import ROOT
 
 EXAMPLE = ROOT / "examples" / "web_stack"
-
-INSTALLED = {
-    "sudo apt-get install": "true",
-    "apt-get install": "true",
-    "python3 -m venv": f"ln -s {sys.prefix}",
-    "shared/venv/bin/pip install": "true",
-}
-"""The environment of the tests has all that a reader installs."""
 
 
 def install_example(environment, given):
