@@ -202,6 +202,8 @@ def _write_balancing(results: Results) -> list[str]:
         *_write_section(
             "The cost of a call",
             clients,
+            "The four clients take turns of half a second. That is the worst case for the SDK's channel, which "
+            "[asks the balancer](clients.md#who-chooses) in the first second of a burst.",
             _write_table(ways, {"empty calls a second": [clients.read_row(row)[0] for row in ways.values()]}),
             f"An empty call costs a server with the SDK {min(costs):.2f} to {max(costs):.2f} times the CPU time of a "
             "plain one.",
