@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import click
 
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
@@ -64,7 +66,8 @@ def _describe_changed_files(entry: HistoryEntry) -> list[str]:
     changed, links = list_changed_files(entry.configuration), entry.configuration.links
     if not changed:
         return []
-    lines = [f"to keep the rollback, point the link {link} at {links[link]}" for link in changed if link in links]
-    if files := [name for name in changed if name not in links]:
+    moved = [name for name in changed if name in links]
+    lines = [f"to keep the rollback, point the link {link} at {links[link]}" for link in moved]
+    if files := [name for name in changed if not any(map(Path(name).is_relative_to, moved))]:
         lines.append(f"to keep the rollback, restore {', '.join(files)} from `quaestor history {entry.number} --files`")
     return ["a rollback changes no files, so the next `quaestor apply` or edit of a file can undo it", *lines]

@@ -284,6 +284,10 @@ _OUTPUT_REMEDIES = (
         "probably a path in `commandLineArguments` of {agent} is wrong; a relative one starts at `workingDirectory`",
     ),
     (
+        r"\bconnect(ion|ing)? to .*no such file|\bconnect:? (ENOENT|no such file)",
+        "start the server that {agent} connects to, or correct the path of its socket",
+    ),
+    (
         r"no such file|FileNotFoundError|ENOENT|Cannot find module",
         "create the file that the program needs, or correct the path that {agent} gets",
     ),

@@ -58,7 +58,7 @@ _INFORMATIONAL_LEVELS = "TRACE|DEBUG|INFO|NOTICE|LOG"
 _LEVEL = re.compile(
     rf"(?:[^\s\[(<]++\s[\s|-]*+|\[[^\]]*+\]\s*+){{0,3}}?"
     rf"(?:[\[(<](?i:(?P<quoted>{_ERROR_LEVELS}|{_INFORMATIONAL_LEVELS}|WARN|WARNING))[\])>]"
-    rf"|(?P<plain>{_ERROR_LEVELS}|{_INFORMATIONAL_LEVELS}|WARN|WARNING)(?=[\s:|]|$))[\s:|-]*"
+    rf"|(?P<plain>{_ERROR_LEVELS}|{_INFORMATIONAL_LEVELS}|WARN|WARNING|HINT|DETAIL)(?=[\s:|]|$))[\s:|-]*"
 )
 """It may follow up to three words, such as the logger's name."""
 _LOGFMT_FIELD = re.compile(r'(?:^|\s)(level|lvl|severity|msg|message|err|error)=("(?:[^"\\]|\\.)*"|[^\s"]+)')

@@ -120,7 +120,7 @@ class Reconfigurer:
             root.launcher.send(
                 AgentScaled(plan=plan, agent=agent, count=count, received_config_count=self._received, scaled_by=by)
             )
-            self._apply(scaled.desired, scaled.change, scaled_by=by)
+            self._apply(scaled.desired, scaled.change, scaled_by=by or "hand")
         return ScaleReply(request_id=request.request_id, plan=plan)
 
     def include_all_members_in_stop(self) -> None:

@@ -87,12 +87,14 @@ def test__release_that_fails__leaves_the_members_in_the_one_before(cluster: Clus
     os.kill(former, signal.SIGKILL)
     wait_until(lambda: cluster.member("App/1")["pid"] not in {None, former}, what="the next process")
     wait_for_release(cluster, 1)
+    (current.parent / "releases/3/quaestor.cluster.config.yml").write_text(f"{CONFIGURATION}    settleSeconds: 0.5\n")
     point_at(current, "releases/3")
     wait_for_release(cluster, 3)
     answer = cluster.run("rollback", "1", "--yes")
     assert answer.returncode == 0, answer.stderr
     wait_for_release(cluster, 1)
     assert f"to keep the rollback, point the link {current} at " in answer.stderr
+    assert "restore" not in answer.stderr, "the link brings the old file back"
     shutil.rmtree(gone := current.with_name("releases") / "2")
     answer = cluster.run("rollback", "2", "--yes")
     assert (answer.returncode, f"{gone}, the release of configuration 2, is gone" in answer.stderr) == (5, True)

@@ -57,6 +57,7 @@ def test__apply__on_a_terminal__asks_and_accepts_no(cluster: Cluster) -> None:
     cluster.write(JOBS.format(seconds=100000))
     cluster.launch()
     assert cluster.run("scale", "Job", "3").returncode == 0
+    assert cluster.member("Job/3")["reason"] == "added by hand"
     with terminal(str(QUAESTOR), "apply", environment=cluster.environment) as asked:
         asked.expect(
             lambda text: (

@@ -296,6 +296,20 @@ Bad directive or wrong number of arguments
             "Reading the configuration file, at line 4, >>> 'nosuch \"1\"')"
         ),
     ),
+    "PostgreSQL, with a hint": (
+        """
+2026-05-04 14:00:00.120 UTC [812] FATAL:  lock file "postmaster.pid" already exists
+2026-05-04 14:00:00.120 UTC [812] HINT:  Is another postmaster (PID 97) running in data directory "/srv/db"?
+""",
+        'lock file "postmaster.pid" already exists',
+    ),
+    "PostgreSQL, with a detail": (
+        """
+2026-05-04 14:00:00.120 UTC [812] FATAL:  data directory "/srv/db" has invalid permissions
+2026-05-04 14:00:00.120 UTC [812] DETAIL:  Permissions should be u=rwx (0700) or u=rwx,g=rx (0750).
+""",
+        'data directory "/srv/db" has invalid permissions',
+    ),
     "Java, a small heap": (
         """
 Error occurred during initialization of VM
