@@ -91,6 +91,14 @@ def test__few_calls__the_change_waits_until_they_are_enough(simulate):
     assert ("its new process failed" in site.wait(12), site.count_lost()) == (True, 0)
 
 
+@pytest.mark.parametrize(("rate", "result"), [(1, "Web/1: its new process failed"), (0.35, "good")])
+def test__slow_pool_that_misses_deadlines__rejects_a_release_that_fails_every_call(simulate, rate, result):
+    site = Site(simulate, WEB | {"processCount": 2, "settleSeconds": 20}, calls_per_s=0.6, old={"": 0.35})
+    site.new = {"": rate}
+    site.change()
+    assert site.wait(30).startswith(result)
+
+
 @pytest.mark.parametrize(("web", "lost"), [(WEB, 1), (STOPS_FIRST, 2)], ids=["successor", "stops first"])
 def test__errors_in_the_step_replace__fail_the_change(simulate, web, lost):
     site = Site(simulate, web | {"processCount": 4})

@@ -25,6 +25,7 @@ from quaestor_actors.core.agent.trial import Trial
 from quaestor_actors.core.balancing.ejection import (
     AFFINITY_MARGIN,
     ERROR_MARGIN,
+    EVIDENCE,
     FIRST_EJECTION_S,
     MIN_FAILURES_TO_EJECT,
     CallCounts,
@@ -46,6 +47,11 @@ REPORT_DELAY_S = 1.0
 """The longest time from the end of a call until a balancer learns of it."""
 SUSPECT_EVIDENCE = 4.0
 """Pure chance reaches this in about one of 400 comparisons."""
+EVIDENCE_WITHOUT_SUCCESS = 7.0
+"""Enough against a process that has failed every call. Slow calls may not yield `EVIDENCE` within a trial.
+
+If both versions fail often, chance reaches this in less than one of 1,000 comparisons.
+"""
 SUSPECT_SILENCE_S = FIRST_EJECTION_S + 2 * REPORT_DELAY_S
 """Then a suspect without further calls is judged by those that it has had. An ejected one gets its probation first."""
 MAX_SUSPECT_WAIT_S = 10.0
@@ -307,7 +313,8 @@ def _is_suspect(comparison: _Comparison, baseline: _Baseline) -> bool:
 def _explain_failure(comparison: _Comparison, baseline: _Baseline, service: str, now: float) -> str:
     new, old = comparison.new, max(comparison.old, baseline.former)
     since, later = comparison.suspected_since, comparison.later
-    if since is None or not is_clearly_worse(new, old, margin=baseline.margin):
+    evidence = EVIDENCE if new.failed_calls < new.ended else EVIDENCE_WITHOUT_SUCCESS
+    if since is None or not is_clearly_worse(new, old, evidence=evidence, margin=baseline.margin):
         return ""
     keeps_failing = _fails_more(later, old, baseline.margin) if later.ended else now >= since + SUSPECT_SILENCE_S
     failed = f"its new process failed {new.failed_calls} of {new.ended} calls of {service}"
