@@ -211,7 +211,8 @@ def _find_file_flaws(name: str, status: os.stat_result, rules: SecretFileRules) 
     quoted, mode = shlex.quote(name), status.st_mode
     if status.st_uid != os.geteuid():
         flaw = SecretFileFlaw.FOREIGN_OWNER if status.st_uid else SecretFileFlaw.ROOT_OWNER
-        yield flaw, f"{name} belongs to another user; run as root: chown {os.geteuid()} {quoted}"
+        remedy = f"if the cluster is theirs, work as that user; if not, run as root: chown {os.geteuid()} {quoted}"
+        yield flaw, f"{name} belongs to another user; {remedy}"
     for flaw, bits, access in (
         (SecretFileFlaw.GROUP_ACCESS, stat.S_IRWXG, "access"),
         (SecretFileFlaw.PUBLIC_READ, stat.S_IROTH, "read"),

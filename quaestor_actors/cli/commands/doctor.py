@@ -23,6 +23,7 @@ from quaestor_actors.operations.queries.configuration import (
 from quaestor_actors.operations.views.command_documents import DoctorCommandDocument
 from quaestor_actors.operations.views.fields import build_document
 from quaestor_actors.operations.views.listing import Colour, Column, OutputListing, TextSpan
+from quaestor_actors.transport.running_clusters import list_running_clusters
 
 _COLOURS = {Severity.ERROR: Colour.RED, Severity.WARNING: Colour.YELLOW}
 
@@ -96,6 +97,8 @@ def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Findi
     programs = list(check_etcd_programs(None if reading is None else reading.spec))
     findings += (each for each in programs if isinstance(each, Finding))
     remarks += tuple(each for each in programs if isinstance(each, str))
+    if not findings and not any(map(list_running_clusters, (base, *others))):
+        remarks += ("no cluster of yours is running, so no members were checked",)
     # Groups may use the etcd of the configuration.
     return build_doctor_listing(list(dict.fromkeys(findings)), remarks=remarks)
 

@@ -85,7 +85,8 @@ def clock() -> Iterator[tuple[int, list[float]]]:
 
 def test__output_for_people__has_problem_place_and_remedy(cluster: Cluster) -> None:
     answer = cluster.run("doctor", "-c", str(cluster.directory))
-    assert (answer.returncode, answer.stdout, answer.stderr) == (0, "", "nothing is wrong\n")
+    assert (answer.returncode, answer.stdout) == (0, "")
+    assert answer.stderr == "no cluster of yours is running, so no members were checked\nnothing is wrong\n"
     with socket.create_server(("127.0.0.1", cluster.balancer_port)):
         answer = cluster.run("doctor", "-c", str(cluster.directory))
     assert answer.returncode == 3
