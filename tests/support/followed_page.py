@@ -227,6 +227,20 @@ def type_in(in_shell: Shell, command: str) -> str:
     return output
 
 
+@contextmanager
+def repeating(in_shell: Shell, command: str) -> Iterator[None]:
+    """Repeat a command in the background until the block ends. Each run must succeed."""
+    type_in(in_shell, "rm -f enough; : > failures")
+    loop = f"until [ -e enough ] || ! kill -0 $$; do {command} || echo failed >&2; sleep 0.1; done"
+    type_in(in_shell, f"{loop} > answers 2> failures &")
+    try:
+        yield
+    finally:
+        failures = type_in(in_shell, "touch enough; wait $!; cat failures")
+    assert failures == ""
+    type_in(in_shell, "test -s answers")
+
+
 def _compared(in_shell: Shell, commands: list[str], outputs: list[str], *, expected: str) -> dict[str, str]:
     """Wait until the output is that of the page; repeat commands that only show something. Return its numbers."""
     deadline = time.monotonic() + PATIENCE_S

@@ -173,13 +173,16 @@ def _render_stop_settings(service: SystemdService) -> UnitLines:
     all_stopping = with_members_killed_at_shutdown(service.spec)
     stopped_s = compute_max_member_stop_s(all_stopping)
     down = " ".join(map(quote_argument, (str(service.program), "down", "--members", "--cluster", service.spec.name)))
+    at_shutdown = f"-/bin/sh -c '{format_systemctl(service)} is-system-running | grep -q stopping && \"$$@\"' sh {down}"
     ended = [agent.agent_type for agent in service.spec.agents if agent.shutdown_action is ShutdownAction.KILL]
     return [
         "# Only the launcher gets the signal. It stops, in order, the members whose clusterShutdownAction is Kill",
         f"# ({', '.join(ended) or 'none here'}); the others keep running, and the next start adopts them.",
         "KillMode=process",
         "# When the machine shuts down, all members stop in order. systemd would signal all their processes at once.",
-        f"ExecStop=-/bin/sh -c '{format_systemctl(service)} is-system-running | grep -q stopping && \"$$@\"' sh {down}",
+        f"ExecStop={at_shutdown}",
+        "# systemd skips ExecStop while the service starts. Otherwise this finds no cluster, and says so.",
+        f"ExecStopPost={at_shutdown}",
         f"# With this configuration members have {stopped_s:g} s to finish requests and to end. Then the launcher",
         "# kills them; systemd kills the launcher only if that hangs.",
         f"TimeoutStopSec={math.ceil(compute_max_shutdown_s(all_stopping) + SYSTEMD_TIMEOUT_MARGIN_S)}",

@@ -10,8 +10,8 @@ from contextlib import ExitStack
 
 import pytest
 from e2e.clusters.http_load import PATH, require_programs
-from e2e.guides.web_stack import install_example, repeating
-from support.followed_page import INSTALLED, follow, replaced, shell, split_into_steps, type_in
+from e2e.guides.web_stack import install_example
+from support.followed_page import INSTALLED, follow, repeating, replaced, shell, split_into_steps, type_in
 from testbed.cluster import ROOT
 from testbed.firewall import load_rules, why_impossible
 from testbed.host_networks import host_networks

@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 from e2e.clusters.http_load import require_programs
 from e2e.guides.systemd_machine import boot
-from e2e.guides.web_stack import install_example, repeating
-from support.followed_page import INSTALLED, follow, split_into_steps, type_in
+from e2e.guides.web_stack import install_example
+from support.followed_page import INSTALLED, follow, repeating, split_into_steps, type_in
 from support.other_user import needs_root
 from testbed.cluster import ROOT
+from testbed.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900), needs_root]
 
@@ -82,7 +83,7 @@ def test__production__upgrade_fails_no_request__and_reboot_cuts_no_task(machine)
     setup, upgrade, rehearsal = re.split(r"## (?:Upgrade|Rehearse)", (GUIDES / "production.md").read_text())
     assert "arrived" in follow_on(machine, setup)
     home = machine.root / "srv/shop"
-    assert {each.name for each in (home / "releases").iterdir()} == {"alerts", "backup"}
+    assert {each.name for each in (home / "releases").iterdir()} == {"1", "alerts", "backup"}, "the launcher is in 1"
     assert {each.suffix for each in (home / "shared/backups").iterdir()} == {".rdb", ".backup"}
     assert "(head)" in follow_on(machine, (GUIDES / "recipes.md").read_text())
 
@@ -106,6 +107,7 @@ def test__production__upgrade_fails_no_request__and_reboot_cuts_no_task(machine)
         assert "received fast shutdown request" in type_in(shop, "quaestor logs Db")
         assert "Can't locate revision" in type_in(shop, "quaestor logs Migrate")
         assert "no record" not in type_in(shop, "quaestor notify")
+        assert type_in(shop, f"{sys.executable} prune.py && ls releases").split() == ["caddy", "next"]
         type_in(shop, "echo garbage > shared/postgres/postmaster.pid")
 
     machine.reboot("--force", "--force")
@@ -113,3 +115,16 @@ def test__production__upgrade_fails_no_request__and_reboot_cuts_no_task(machine)
     follow_on(machine, rehearsal)
     with machine.log_in("shop") as shop:
         type_in(shop, ORDER.replace("8080", "8081"))
+        # Caddy lacks its file, so the service is still starting at the next reboot, which mends that.
+        type_in(shop, "quaestor down --members && mv shared/shop.caddyfile .")
+        mend = "L /srv/shop/shared/shop.caddyfile - - - - ../shop.caddyfile"
+        (machine.root / "etc/tmpfiles.d/mend.conf").write_text(mend)
+        machine.systemctl("restart", "--no-block", "quaestor-shop")
+        wait_until(lambda: shop.run("quaestor wait Proxy Worker")[0] == 0, 180, "the site")
+        assert machine.systemctl("is-active", "quaestor-shop") == "activating\n"
+        type_in(shop, f"{ORDER} --retry 5")
+
+    machine.reboot()
+
+    with machine.log_in("shop") as shop:
+        assert "5 orders, 5 receipts" in type_in(shop, "quaestor run-now Report && quaestor logs Report")

@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 from e2e.clusters.http_load import require_programs
-from support.followed_page import INSTALLED, follow, type_in
+from support.followed_page import INSTALLED, follow, repeating, type_in
 from testbed.cluster import ROOT
 from testbed.ports import free_port
 
@@ -33,6 +33,15 @@ def test__pool__survives_overload__and_loses_no_call_to_a_deploy(reader, tmp_pat
     assert deployed.total() == 60
     assert [answer for answer in overloaded + deployed if not answer.endswith(": hello world")] == []
     assert any("release 2" in answer for answer in deployed)
+
+    # Each call of this release is stuck, and its limit is a second.
+    stuck = "s/model.process_raw.*/threading.Event().wait()/; s/later(20 [^,]*/later(1/"
+    type_in(reader, f"cp -r app releases/3 && sed -i '{stuck}' releases/3/worker.py && ln -sfn releases/3 current")
+    with repeating(reader, "python app/client.py 3 60"):
+        assert reader.run("quaestor apply --yes")[0] == 1
+    type_in(reader, "! grep -v 'release 2: hello world' answers && ln -sfn releases/2 current")
+    assert "in Transcribe" in type_in(reader, "quaestor logs Speech -n 500")
+
     # A header without samples, and then no file of that kind.
     for size in (44, 3):
         assert type_in(reader, f"truncate -s {size} sample.wav; python app/client.py 1 60") == "INVALID_ARGUMENT\n"

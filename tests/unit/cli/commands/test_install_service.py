@@ -332,7 +332,8 @@ def test__agent_with_a_limit__gets_delegation_in_the_place_of_protected_groups()
         for agent in (plain, replace(plain, cpu_limit=0.5))
     )
     assert without.keys() - limited.keys() == {"ProtectControlGroups"}
-    assert limited.keys() - without.keys() == {"Delegate", "ExecStopPost"}
+    assert limited.keys() - without.keys() == {"Delegate"}
+    assert ["subtree_control" in each["ExecStopPost"] for each in (without, limited)] == [False, True]
     assert limited["Delegate"] == "cpu memory"
 
 
