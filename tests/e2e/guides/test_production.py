@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from e2e.clusters.http_load import require_programs
 from e2e.guides.systemd_machine import boot
-from e2e.guides.web_stack import install_example
+from e2e.guides.web_stack import POSTPONED_JOBS, install_example
 from support.followed_page import INSTALLED, follow, repeating, split_into_steps, type_in
 from support.other_user import needs_root
 from testbed.cluster import ROOT
@@ -30,6 +30,7 @@ GIVEN = {
     "WEBHOOK": "http://127.0.0.1:8099/",
     "python3 prune.py": f"{sys.executable} prune.py",
     **INSTALLED,
+    **POSTPONED_JOBS,
 }
 CHAT = f"""
 [Service]
