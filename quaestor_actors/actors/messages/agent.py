@@ -95,7 +95,7 @@ class StartAgent:
 class ConfigureAgent:
     plan: AgentPlan
     scaled_by: str = ""
-    """The API's client, if one has scaled the agent."""
+    """If the agent was scaled: the API's client, or "hand" for a command."""
 
 
 class MemberCommand(StrEnum):

@@ -136,4 +136,4 @@ class AgentScaled:
     count: int
     received_config_count: int
     """Of `ApplyClusterSpec`, at the scaling. If the launcher has sent more, the newer configuration overrides it."""
-    scaled_by: str = ""
+    scaled_by: str

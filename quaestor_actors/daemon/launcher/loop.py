@@ -252,7 +252,7 @@ class LauncherLoop:
                 self._narrator.reloaded(self._deploys.spec, message.plan)
                 self._service_manager.notify_reloaded(self._deploys.spec)
             case AgentScaled():
-                self._narrator.say(f"scaled by {message.scaled_by or 'hand'}")
+                self._narrator.say(f"scaled by {message.scaled_by}")
                 self._narrator.reloaded(self._deploys.spec, message.plan)
                 self._service_manager.notify_reloaded(self._deploys.spec)
             case ForwardedRequest(request=LauncherRequest()):

@@ -106,7 +106,7 @@ class RootEvents(EventRecorder):
             self.record(EventKind.CONFIGURATION, self._cluster, "refused", plan.refusal)
 
     def record_scaling(self, agent: str, plan: ChangePlan, *, by: str) -> None:
-        self._record_actions(agent, f"scaled by {by or 'hand'}", plan)
+        self._record_actions(agent, f"scaled by {by}", plan)
 
     def _record_actions(self, subject: str, after: str, plan: ChangePlan) -> None:
         self.write(

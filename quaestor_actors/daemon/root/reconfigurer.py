@@ -111,7 +111,7 @@ class Reconfigurer:
         return PlanReply(request_id=request.request_id, plan=planned.plan)
 
     def scale(self, request: ScaleRequest) -> ScaleReply:
-        root, agent, count, by = self._root, request.agent, request.count, request.by
+        root, agent, count, by = self._root, request.agent, request.count, request.by or "hand"
         scaled = root.changes.plan_scaling(agent, count)
         if isinstance(scaled, Unscalable):
             return ScaleReply(request_id=request.request_id, plan=ChangePlan(), refused=scaled)
@@ -120,7 +120,7 @@ class Reconfigurer:
             root.launcher.send(
                 AgentScaled(plan=plan, agent=agent, count=count, received_config_count=self._received, scaled_by=by)
             )
-            self._apply(scaled.desired, scaled.change, scaled_by=by or "hand")
+            self._apply(scaled.desired, scaled.change, scaled_by=by)
         return ScaleReply(request_id=request.request_id, plan=plan)
 
     def include_all_members_in_stop(self) -> None:

@@ -246,7 +246,8 @@ def test__cookie_file__of_another_user__is_a_fault(tmp_path: Path) -> None:
     (tmp_path / "secret").chmod(0o600)
     os.chown(tmp_path / "secret", 65534, 65534)
     (fault,) = complaints(tmp_path, config=f"hosts: {THREE}, cookieFile: secret", environ={"PATH": ""})
-    assert "another user; if the cluster is theirs, work as that user; if not, run as root: chown 0 " in fault
+    assert "belongs to another user; if the cluster is theirs, work as that user; " in fault
+    assert "; if not, run as root: chown 0 " in fault
 
 
 # The digest
