@@ -58,10 +58,10 @@ _BROKEN_CONNECTION_CODES = frozenset(
 The server may be healthy nevertheless.
 """
 
-_UNHELPFUL_ERROR_SUFFIX_PATTERN = re.compile(r"(?:: OK|: Invalid certificate verification context| \(\d+\))$")
+_UNHELPFUL_ERROR_SUFFIX_PATTERN = re.compile(r"(?:: OK|: Invalid certificate verification context| \(\d+\))+$")
 """The pattern of suffixes in gRPC's error messages that say nothing about the cause.
 
-Some versions add them.
+Some versions add them, even twice.
 """
 
 MAX_ERROR_DETAIL_LENGTH = 200
