@@ -214,7 +214,8 @@ def test__port_is_taken__the_error_names_the_process() -> None:
     with socket.create_server(("127.0.0.1", 0)) as holder:
         expect_conflict(holder.getsockname()[1])
     with socket.socket(type=socket.SOCK_DGRAM) as udp:
-        udp.bind(("127.0.0.1", 0))
+        # A port that the kernel chooses for UDP may be in use for TCP.
+        udp.bind(("127.0.0.1", free_port()))
         expect_conflict(udp.getsockname()[1])
 
 
