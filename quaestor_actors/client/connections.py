@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import math
 import threading
-import time
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
 from types import ModuleType
@@ -30,7 +29,6 @@ CHANNEL_OPTIONS = (
     ("grpc.max_reconnect_backoff_ms", 1000),
 )
 
-_WATCH_S = 0.001
 _STATES = {state.value[0]: state for state in grpc.ChannelConnectivity}
 
 
@@ -123,11 +121,7 @@ def read_state(channel: Any) -> grpc.ChannelConnectivity:
         channel = getattr(channel, "_channel", None)
     if channel is None:
         return grpc.ChannelConnectivity.READY
-    state = channel.check_connectivity_state(True)  # noqa: FBT003 - gRPC's
-    if _STATES[state] is not grpc.ChannelConnectivity.READY:
-        # grpcio 1.78 reads its sockets only while a thread waits in it, and otherwise every 5 s.
-        channel.watch_connectivity_state(state, time.time() + _WATCH_S)
-    return _STATES[state]
+    return _STATES[channel.check_connectivity_state(True)]  # noqa: FBT003 - gRPC's
 
 
 def open_channel(
