@@ -1,4 +1,4 @@
-"""The balancer as a user runs it: `quaestor load-balancer` with a configuration that names every location, or etcd."""
+"""The balancer as a user runs it: `quaestor load-balancer` with a configuration that names every location."""
 
 from __future__ import annotations
 
@@ -48,18 +48,7 @@ def deployed_balancer(
         "processCount": len(locations),
         "serviceNames": [SERVICE_NAME],
     }
-    return _deployed(directory, worker, environment, port=port, **keys)
-
-
-def deployed_follower(directory: Path, *, port: int, etcd_port: int) -> Deployment:
-    """Configure a balancer that finds its locations in an etcd; the rest is as in `deployed_balancer`."""
-    return _deployed(
-        directory, {"agentType": "KeyValueStore", "hostName": HOST_NAME, "ports": [etcd_port]}, {}, port=port
-    )
-
-
-def _deployed(directory: Path, agent: dict[str, Any], environment: Mapping[str, str], **balancer: Any) -> Deployment:
-    content = {"loadBalancerConfig": {"hostName": HOST_NAME, **balancer}, "agents": [agent]}
+    content = {"loadBalancerConfig": {"hostName": HOST_NAME, "port": port, **keys}, "agents": [worker]}
     (directory / BALANCER_FILE).write_text(yaml.safe_dump(content, sort_keys=False), encoding="utf-8")
     # Nothing of a cluster that runs on this machine already is touched.
     places = {"QUAESTOR_RUNTIME_DIR": str(directory / "run"), "QUAESTOR_LOG_DIR": str(directory / "log")}

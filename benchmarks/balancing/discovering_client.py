@@ -1,6 +1,6 @@
 """A client process that asks a balancer for the best location, as often as it can.
 
-Question `{"measure": ADDRESS, "callers": 16, "seconds": 2}`, perhaps with `"services": [...]` that take turns: answer
+Question `{"measure": ADDRESS, "callers": 16, "seconds": 2}`: answer
 `{"calls": , "rate": per second, "p50_ms": , "p99_ms": }`.
 Question `{"await": ADDRESS, "locations": 4, "seconds": 30}`: answered with true once so many are offered, else false.
 """
@@ -8,9 +8,7 @@ Question `{"await": ADDRESS, "locations": 4, "seconds": 30}`: answered with true
 from __future__ import annotations
 
 import asyncio
-import itertools
 import time
-from collections.abc import Sequence
 from typing import Any
 
 import grpc
@@ -26,15 +24,15 @@ _PAUSE_S = 0.05
 _MS_PER_S = 1_000
 
 
-async def _measure(stub: Any, services: Sequence[str], *, callers: int, seconds: float) -> dict[str, float]:
-    requests = itertools.cycle([DiscoverServicesRequest(service_name=name, max_count=1) for name in services])
+async def _measure(stub: Any, *, callers: int, seconds: float) -> dict[str, float]:
+    request = DiscoverServicesRequest(service_name=SERVICE_NAME, max_count=1)
     begin = time.perf_counter()
     end = begin + seconds
     times: list[float] = []
 
     async def call_again_and_again() -> None:
         while (asked := time.perf_counter()) < end:
-            response = await stub.DiscoverTopServices(next(requests))
+            response = await stub.DiscoverTopServices(request)
             times.append(time.perf_counter() - asked)
             if len(response.service_locations) != 1:
                 raise ValueError(f"one location was expected, got {len(response.service_locations)}")
@@ -73,8 +71,7 @@ async def _serve() -> None:
             stub = ServiceDiscoveryGrpcStub(channel)
             if "measure" in question:
                 await channel.channel_ready()
-                services = question.get("services", [SERVICE_NAME])
-                answer(await _measure(stub, services, callers=question["callers"], seconds=question["seconds"]))
+                answer(await _measure(stub, callers=question["callers"], seconds=question["seconds"]))
             else:
                 answer(await _await(stub, locations=question["locations"], seconds=question["seconds"]))
 

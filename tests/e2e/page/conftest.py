@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from e2e.page.browser import chromium
 from playwright.sync_api import Browser
-from testbed.browser import chromium
 
 
 # Playwright keeps an event loop running on the main thread, so it must end before the tests of another file begin.

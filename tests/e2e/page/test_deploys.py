@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from e2e.page.browser import confirm, opened, press
 from playwright.sync_api import Browser, Page, expect
-from testbed.browser import confirm, opened, press
 from testbed.shop import Shop, running_shop, service, sleepers
 
 pytestmark = pytest.mark.long

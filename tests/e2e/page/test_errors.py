@@ -6,9 +6,9 @@ import re
 from pathlib import Path
 
 import pytest
+from e2e.page.browser import open_member, opened, row
 from playwright.sync_api import Browser, expect
 from support.failing_member import calling, failing_agent
-from testbed.browser import open_member, opened, row
 from testbed.shop import running_shop
 
 from quaestor_actors.client import Balancers, balanced_channel

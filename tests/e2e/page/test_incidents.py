@@ -6,10 +6,10 @@ import re
 from contextlib import contextmanager
 
 import pytest
+from e2e.page.browser import load, opened
 from playwright.sync_api import expect
 from support.alert_receivers import PATIENCE_S, webhook
 from support.failing_member import calling, failing_agent
-from testbed.browser import load, opened
 from testbed.shop import job, program, running_shop, service
 from testbed.waiting import wait_until
 

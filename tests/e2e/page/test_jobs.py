@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 
 import pytest
+from e2e.page.browser import confirm, open_view, opened, press, row
 from playwright.sync_api import expect
-from testbed.browser import confirm, open_view, opened, press, row
 from testbed.shop import job, running_shop, sleepers
 
 pytestmark = pytest.mark.long

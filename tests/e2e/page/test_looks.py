@@ -15,8 +15,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from e2e.page.browser import MISFITS, SIZES, open_member, open_view, opened, row, set_hidden
 from playwright.sync_api import Browser, Page, expect
-from testbed.browser import MISFITS, SIZES, open_member, open_view, opened, row, set_hidden
 from testbed.cluster import ROOT
 from testbed.shop import Shop, running_shop, usual_agents
 

@@ -7,9 +7,9 @@ import time
 from collections.abc import Iterator
 
 import pytest
+from e2e.page.browser import confirm, load, open_member, open_view, opened, press, row, set_hidden
 from playwright.sync_api import Browser, Page, expect
 from testbed.api_cluster import TOKENS
-from testbed.browser import confirm, load, open_member, open_view, opened, press, row, set_hidden
 from testbed.shop import Shop, program, running_shop, service, sleepers
 from testbed.waiting import wait_until
 

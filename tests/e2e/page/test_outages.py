@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from e2e.page.browser import confirm, load, open_member, opened, press, row
 from playwright.sync_api import Browser, expect
-from testbed.browser import confirm, load, open_member, opened, press, row
 from testbed.shop import Shop, program, running_shop
 
 pytestmark = pytest.mark.long

@@ -6,12 +6,12 @@ import re
 import shutil
 
 import pytest
+from e2e.page.browser import chromium, confirm, load, open_member, open_view, opened, press
 from playwright.sync_api import expect
 from support.certificates import Authority
 from support.followed_page import BLOCK, replaced
 from support.proxies import run_nginx
 from testbed.api_cluster import TOKENS
-from testbed.browser import chromium, confirm, load, open_member, open_view, opened, press
 from testbed.cluster import ROOT
 from testbed.ports import free_port
 from testbed.shop import program, running_shop

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from e2e.page.browser import MISFITS, confirm, open_member, open_view, opened, press, row
 from playwright.sync_api import Browser, Page, expect
-from testbed.browser import MISFITS, confirm, open_member, open_view, opened, press, row
 from testbed.shop import Shop, program, running_shop
 
 pytestmark = pytest.mark.long

@@ -8,8 +8,8 @@ import signal
 from pathlib import Path
 
 import pytest
+from e2e.page.browser import confirm, load, open_member, open_view, opened, press
 from playwright.sync_api import expect
-from testbed.browser import confirm, load, open_member, open_view, opened, press
 from testbed.shop import program, running_shop, sleepers
 from testbed.waiting import wait_until
 

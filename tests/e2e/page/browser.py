@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 from playwright.sync_api import Browser, Error, Locator, Page, expect, sync_playwright
-
 from testbed.api_cluster import TOKENS
 from testbed.waiting import PATIENCE_S, wait_until
 
