@@ -72,7 +72,7 @@ def assert_no_actor_was_replaced(cluster: Cluster):
 
 def assert_down_works(cluster: Cluster):
     down = cluster.run("down", "--members", "--timeout", "40")
-    assert down.returncode == 0, down.stderr
+    assert down.returncode == 0, down.stderr + cluster.output
     assert cluster.run("status").returncode == 4
 
 

@@ -13,6 +13,8 @@ import pytest
 from testbed.cluster import Cluster, is_alive
 from testbed.waiting import wait_until
 
+from quaestor_actors.actors.agent.logs import REPAIR_DELAY_S
+
 pytestmark = pytest.mark.long
 
 UNIX_SERVER = """
@@ -116,6 +118,23 @@ def test__output__flows_without_quaestor__and_a_killed_relay_is_replaced(cluster
     relay = find_relay(member.pid)
     cluster.run("stop", "App").check_returncode()
     wait_until(lambda: not any(each.is_running() for each in relay), what="the relay to end, and to be reaped")
+
+
+def test__restarted_supervisors__keep_the_one_relay__and_lines_keep_their_order(cluster: Cluster) -> None:
+    orders = cluster.directory / "orders"
+    os.mkfifo(orders)
+    log = launch_script(cluster, f"while read first < {orders}; do seq $first $((first + 199999)); done")
+    pid = cluster.member("App/1")["pid"]
+    relay = wait_until(lambda: len(found := find_relay(pid)) == 2 and found, what="the relay")
+    for first in (1, 200_001):
+        os.kill(former := cluster.actor_pid("agents"), signal.SIGKILL)
+        wait_until(lambda former=former: cluster.actor_is_replaced("agent/App", former), what="a new supervisor")
+        # A supervisor replaces a missing reader after that delay, so the absence of a second one takes time to show.
+        with pytest.raises(TimeoutError):
+            wait_until(lambda: find_relay(pid) != relay, 2 * REPAIR_DELAY_S)
+        orders.write_text(f"{first}\n")
+        wait_until(lambda first=first: log.read_text().count("\n") == first + 199_999, what="all lines")
+    assert log.read_text().split() == [*map(str, range(1, 400_001))]
 
 
 def test__member_ends_before_its_killed_relay_is_replaced__its_last_line_is_kept(cluster: Cluster) -> None:

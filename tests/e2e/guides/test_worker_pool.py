@@ -21,13 +21,16 @@ def test__pool__survives_overload__and_loses_no_call_to_a_deploy(reader, tmp_pat
     pytest.importorskip("pocketsphinx", reason="`make test-long` installs the model")
     given = INSTALLED | {"speech/releases": "speech/releases speech/shared", "pip install": "true"}
     given["5150"] = str(free_port())
+    # The same overload for longer, because on a busy machine a single call can take five seconds.
+    given["client.py 100 5"] = "client.py 300 15"
     done = dict(follow(ROOT / "docs/guides/worker-pool.md", reader, folder=tmp_path / "speech", given=given))
 
     for client in ("python app/client.py 4 60", "node client.js"):
         processes = re.findall(r"process (\d+) of release \d: hello world", done[client])
         assert (len(processes), len(set(processes))) == (4, 2)
-    overloaded = count_answers(done["python app/client.py 100 5 | sort | uniq -c"])
-    assert overloaded.pop("DEADLINE_EXCEEDED") > 50
+    overloaded = count_answers(done["python app/client.py 300 15 | sort | uniq -c"])
+    assert overloaded.pop("DEADLINE_EXCEEDED") > 150
+    assert overloaded.keys() == set(done["python app/client.py 4 60"].splitlines()), "the same two processes answer"
     assert "Speech/3: serving" in done["quaestor scale Speech 3"]
     deployed = count_answers(done["wait && sort answers | uniq -c"])
     assert deployed.total() == 60

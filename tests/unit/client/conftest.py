@@ -28,7 +28,8 @@ DEADLINE_S = 20.0
 class EchoServer(TinyServer):
     """A worker whose answers begin with its port. It can refuse or block requests."""
 
-    def __init__(self, port: int = 0, *, is_stock: bool = False, **arguments: Any) -> None:
+    def __init__(self, port: int = 0, *, is_stock: bool = False, capacity: int = 8, **arguments: Any) -> None:
+        self.capacity = capacity
         super().__init__(port, report_load=None if is_stock else self._report_load, **arguments)
         self.foreign_requests = 0
         """The running requests in its load reports."""
@@ -52,7 +53,7 @@ class EchoServer(TinyServer):
         self._server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("Echo", kinds),))
 
     def _report_load(self) -> Any:
-        return load_response(capacity=8, current=self.foreign_requests)
+        return load_response(capacity=self.capacity, current=self.foreign_requests)
 
     def answer(self, text: str) -> bytes:
         return f"{self.port}:{text}".encode()

@@ -107,7 +107,10 @@ def test__generated_stubs_and_processes_killed_by_sigkill__the_client_goes_on(ma
         health = health_pb2_grpc.HealthStub(channel)
         for _ in range(10):
             assert (await health.Check(request, timeout=DEADLINE_S)).status == SERVING
-            assert (await health.Watch(request, timeout=DEADLINE_S).read()).status == SERVING
+            watch = health.Watch(request, timeout=DEADLINE_S)
+            assert (await watch.read()).status == SERVING
+            # Or it would keep one of the server's threads for watchers until its deadline.
+            watch.cancel()
 
     async def story(open_channel: Any) -> None:
         channel = open_channel()

@@ -14,7 +14,7 @@ import grpc
 import pytest
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.balancing.queues import GATHERING_S
+from quaestor_actors.adapters.balancing.queues import CLIENT_SILENCE_S, GATHERING_S
 from quaestor_actors.client import QueueError, aio, slots
 from quaestor_actors.core.balancing.queue import MAX_WAITING_CALLS
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
@@ -72,26 +72,54 @@ def test__call_that_waits__can_be_cancelled__ends_at_its_deadline__or_goes_to_a_
     assert (patient.result(), worker.requests) == (worker.answer("b"), [b"b"])
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("end", ["kill", "hang"])
-def test__clients_meet_at_one_balancer__and_follow_with_their_slots_when_it_is_lost(
-    make_pool, connect, monkeypatch, end
-):
+def test__call_that_runs_for_long__keeps_its_slot(make_pool, connect):
+    field = make_pool(workers=1)
+    (held,) = fill(field, connect(field.addresses))
+    with pytest.raises(QueueError, match="no member was free"):
+        connect(field.addresses).call(timeout=CLIENT_SILENCE_S + 1)
+    field.workers[0].held.set_result(None)
+    assert (held.result(), count_requests(field)) == (field.workers[0].answer("hold"), 1)
+
+
+def test__call_that_has_reached_its_deadline__keeps_its_slot_while_its_member_reports_it(make_pool, connect):
+    field = make_pool(workers=0)
+    worker = field.start_worker(capacity=1)
+    field.offer()
+    channel = connect(field.addresses)
+    channel.call(b"first")
+    late = channel.start(b"hold", timeout=2.5)
+    wait_until(lambda: b"hold" in worker.requests, what="the call at the worker")
+    worker.foreign_requests = 1
+    waiting = channel.start(b"next")
+    assert late.exception().code() is grpc.StatusCode.DEADLINE_EXCEEDED
+    with pytest.raises(QueueError, match="no member was free"):
+        channel.call(timeout=0.5)
+    assert worker.requests == [b"first", b"hold"]
+    worker.foreign_requests = 0
+    assert waiting.result() == worker.answer("next")
+
+
+@pytest.mark.parametrize("end", ["kill", pytest.param("hang", marks=pytest.mark.long)])
+def test__clients_meet_at_one_balancer__and_follow_with_their_slots_and_places_when_it_is_lost(make_pool, connect, end):
     field = make_pool(workers=2, balancers=2)
     first, second = sorted(field.balancers, key=lambda each: str(each.port))
-    one, other = connect(field.addresses, timeout_s=2), connect(field.addresses[::-1], timeout_s=4)
-    _held = fill(field, one)
-    monkeypatch.setattr(slots, "MAX_OUTAGE_WAIT_S", DEADLINE_S)
-    calls = [one.start(b"a", timeout=4 * DEADLINE_S), other.start(b"b", timeout=4 * DEADLINE_S)]
+    # A new queue waits only a moment for the holder of the slots. So the holder is connected there, and leaves first.
+    holder = connect(sorted(field.addresses, reverse=True), timeout_s=1)
+    other = connect(sorted(field.addresses), timeout_s=1.6)
+    _held = fill(field, holder)
+    calls = [other.start(b"early") for _ in range(2)]
     expect_waiting(first, 2)
-    if end == "kill":
-        # On a busy machine, it could reach the second balancer long before the client that holds the slots.
-        calls.pop().cancel()
+    # A call's age reaches the next balancer only to within the time that its client needs to connect.
+    time.sleep(1)
+    calls += [holder.start(b"late") for _ in range(2)]
+    expect_waiting(first, 4)
     getattr(first, end)()
-    expect_waiting(second, len(calls))
+    expect_waiting(second, 4)
     assert count_requests(field) == 2
-    field.workers[0].held.set_result(None)
-    assert [field.port_of(call.result()) for call in calls] == [field.workers[0].port] * len(calls)
+    free = field.workers[0]
+    free.held.set_result(None)
+    assert [field.port_of(call.result()) for call in calls] == [free.port] * 4
+    assert free.requests == [b"hold", b"early", b"early", b"late", b"late"]
 
 
 @pytest.mark.long
@@ -239,6 +267,19 @@ def test__any_grpc_client__takes_slots__and_is_refused_beyond_the_bound(make_poo
             requests.put(None)
         assert list(answers) == []
     expect_waiting(field.balancers[0], 0)
+
+
+def test__calls_from_another_balancer__stand_in_the_queue_by_how_long_they_have_waited(make_pool):
+    field, requests = make_pool(workers=1), SimpleQueue()
+    with grpc.insecure_channel(field.addresses[0]) as channel:
+        for number, waited_s in [(1, 0), (2, 100), (3, 300), (4, 200)]:
+            requests.put(SlotRequest(service_name="Worker", call=number, waited_ms=1000 * waited_s))
+        answers, order = ServiceDiscoveryGrpcStub(channel).TakeSlots(iter(requests.get, None), timeout=DEADLINE_S), []
+        for _ in range(4):
+            order.append(next(answers).call)
+            requests.put(SlotRequest(call=order[-1], end=SlotRequest.ANSWERED))
+        requests.put(None)
+    assert order == [1, 3, 4, 2]
 
 
 @pytest.mark.long

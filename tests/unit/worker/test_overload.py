@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import math
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from itertools import count
 
 import grpc
 import pytest
@@ -53,6 +54,11 @@ def test__overloaded_server__refuses_calls_that_lack_the_time__and_only_for_a_wh
     assert server.call(waited_s=1.5)
 
 
+def test__lasting_overload__is_refused_without_a_break(server):
+    while server.now < 5 * overload.REFUSING_TIMEOUTS * 2:
+        assert [server.call(waited_s=each) for each in (0.5, 1.5)] == [True, False]
+
+
 def test__calls_that_wait_inside_their_method__count_as_turns__but_streams_do_not(server):
     assert server.call(requests=9)
     with server.admit(timeout_s=None):
@@ -65,71 +71,100 @@ def test__a_miss_now_and_then__is_no_overload(monkeypatch):
     assert all(server.call(waited_s=0.5 if number % 20 else 1.5) for number in range(200))
 
 
-def overloaded_load():
-    """Return the load of a server that is full, and whose calls take far longer than the deadline of the tests."""
-    load = ServiceLoad(request_capacity=1, current_requests=2)
-    guard = load._guard
-    guard._refuses_until = math.inf
-    guard._running.append(None)
-    guard._turns[DEADLINE_S].record(1000)
-    guard._turns[DEADLINE_S / 2].record(1000)
-    return load
-
-
 def service(work):
     return (grpc.method_handlers_generic_handler("Test", {"Work": grpc.unary_unary_rpc_method_handler(work)}),)
 
 
-def call(port, **options):
-    """Return the response, or the status of a refusal that a channel repeats in a queue, even with one try."""
+def call(port, request=b"a", **options):
+    """Return the status of a call that fails. A refusal is one that a channel repeats in a queue, even with one try."""
     with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
-        future = channel.unary_unary("/Test/Work").future(b"a", **options)
-        if future.code() is grpc.StatusCode.OK:
-            return future.result()
-        once = CallTries(RetryBudget(), max_tries=1, timeout_s=None)
-        once.is_queued = True
-        assert once.should_retry(future, ServiceLocation("Test", "127.0.0.1", port)), future
+        grpc.channel_ready_future(channel).result(DEADLINE_S)
+        future = channel.unary_unary("/Test/Work").future(request, **options)
+        if future.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
+            once = CallTries(RetryBudget(), max_tries=1, timeout_s=None)
+            once.is_queued = True
+            assert once.should_retry(future, ServiceLocation("Test", "127.0.0.1", port)), future
         return future.code(), future.details()
 
 
-def test__synchronous_server__refuses_so_that_channels_know_it():
-    load, released = overloaded_load(), threading.Event()
-    handlers = service(lambda request, _: released.wait(DEADLINE_S) and request)
-    server = grpc.server(ThreadPoolExecutor(2), handlers, interceptors=[CountRequests(load)], maximum_concurrent_rpcs=1)
+class SlowWork:
+    """A call with a deadline takes a little too long, and one without lasts until it is released."""
+
+    def __init__(self):
+        self.begun, self.released = [], threading.Event()
+
+    def on_thread(self, request, context):
+        self.begun.append(request)
+        self.released.wait(DEADLINE_S if request == b"patient" else context.time_remaining() + 0.05)
+        return request
+
+    async def on_loop(self, request, context):
+        return await asyncio.to_thread(self.on_thread, request, context)
+
+
+@contextmanager
+def occupied(port, work):
+    with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
+        patient = channel.unary_unary("/Test/Work").future(b"patient")
+        try:
+            wait_until(lambda: work.begun, what="the call without a deadline")
+            yield
+        finally:
+            work.released.set()
+        assert patient.result(DEADLINE_S) == b"patient"
+
+
+def expect_misses_and_then_refusals(port, work):
+    requests = (b"%d" % number for number in count())
+
+    def find_refused():
+        return call(port, request := next(requests), timeout=0.2) == DEADLINE_REFUSAL and request
+
+    with occupied(port, work):
+        refused = wait_until(find_refused, what="the SDK's refusal")
+    assert len(work.begun) > overload.MISSES_TO_REFUSE
+    assert refused not in work.begun
+
+
+@contextmanager
+def sync_server(work, **arguments):
+    server = grpc.server(ThreadPoolExecutor(4), service(work.on_thread), **arguments)
     port = server.add_insecure_port("127.0.0.1:0")
     server.start()
-    with ThreadPoolExecutor(1) as thread:
-        try:
-            patient = thread.submit(call, port)
-            wait_until(lambda: load.current_requests == 3, what="the call without a deadline")
-            assert "Concurrent RPC limit" in call(port, timeout=DEADLINE_S)[1]
-            released.set()
-            assert patient.result() == b"a"
-            wait_until(lambda: call(port, timeout=DEADLINE_S) == DEADLINE_REFUSAL, what="the SDK's refusal")
-        finally:
-            released.set()
-            server.stop(None).wait()
+    try:
+        yield port
+    finally:
+        server.stop(None).wait()
 
 
-@pytest.mark.parametrize("is_coroutine", [True, False])
-def test__asyncio_server__refuses_too(is_coroutine):
-    begun = []
+def test__synchronous_server__refuses_after_missed_deadlines__so_that_channels_know_it():
+    work = SlowWork()
+    with sync_server(work, interceptors=[CountRequests(ServiceLoad(request_capacity=1))]) as port:
+        expect_misses_and_then_refusals(port, work)
 
-    async def work(request, _context):
-        begun.append(request)
+
+@pytest.mark.parametrize("method", ["on_loop", "on_thread"])
+def test__asyncio_server__refuses_too(method):
+    work = SlowWork()
 
     async def serve():
-        handlers = service(work if is_coroutine else lambda request, _: begun.append(request))
-        with ThreadPoolExecutor(1) as threads:
-            server = grpc.aio.server(threads, handlers, [aio.CountRequests(overloaded_load())])
+        with ThreadPoolExecutor(4) as threads:
+            interceptors = [aio.CountRequests(ServiceLoad(request_capacity=1))]
+            server = grpc.aio.server(threads, service(getattr(work, method)), interceptors)
             port = server.add_insecure_port("127.0.0.1:0")
             await server.start()
             try:
-                return await asyncio.to_thread(call, port, timeout=DEADLINE_S)
+                await asyncio.to_thread(expect_misses_and_then_refusals, port, work)
             finally:
                 await server.stop(None)
 
-    assert (asyncio.run(serve()), begun) == (DEADLINE_REFUSAL, [])
+    asyncio.run(serve())
+
+
+def test__synchronous_server_at_grpcs_own_limit__is_known_to_refuse():
+    work = SlowWork()
+    with sync_server(work, maximum_concurrent_rpcs=1) as port, occupied(port, work):
+        assert "Concurrent RPC limit" in call(port, timeout=DEADLINE_S)[1]
 
 
 def test__asyncio_server_at_grpcs_own_limit__is_known_to_refuse():

@@ -121,6 +121,21 @@ def test__member_that_fails_at_once__does_not_take_the_backlog(has_answers):
     assert [each.address for each in queue.grant(now=10)] == ["bad"]
 
 
+def test__member_that_answers_again__rests_no_more__and_its_next_error_is_a_first_one():
+    queue = queue_of(a=1)
+    leave(queue, enter(queue), 1)
+    for now in (10, 20):
+        for _ in range(2):
+            leave(queue, enter(queue, now), now, Outcome.FAILED)
+        call = enter(queue, now)
+        assert (call.address, queue.grant(now=now + 2)) == (None, [call])
+        for outcome in (Outcome.ANSWERED, Outcome.FAILED, Outcome.ANSWERED):
+            following = enter(queue, now + 2)
+            assert leave(queue, call, now + 2, outcome) == [following]
+            call = following
+        leave(queue, call, now + 3)
+
+
 def test__reduced_share__gets_a_call_by_lot_or_when_the_others_are_full():
     queue = CallQueue()
     queue.set_members({"ejected": (4, 0.0), "new": (4, 0.1), "old": (2, 1.0)})

@@ -23,6 +23,15 @@ def test__deploy_that_another_has_overtaken__changes_nothing():
     assert wanted == ["v2", "v3"]
 
 
+def test__deploy_after_a_rollback__is_no_rollback():
+    record, flags = parse_release_record(STORED), []
+    for release, is_rollback in [("v1", True), ("v1", False), ("v3", False), ("v1", True), ("v4", False)]:
+        deploy = FinishedDeploy(number=record.number, release=release, is_rollback=is_rollback)
+        record = declare(record, release, deploy)
+        flags.append(record.is_rollback)
+    assert flags == [True, True, False, True, False]
+
+
 def test__host_with_files_of_its_own__is_not_behind_the_first_release():
     record = declare(ReleaseRecord(running={"a2": "v1", "a3": "own"}), "v1")
     assert (record.wanted, record.behind, record.differing_hosts) == ("v1", set(), {"a3"})
