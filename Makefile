@@ -1,4 +1,4 @@
-# Two commands are enough: `make run` runs the sample, `make test` proves its main job. Both set themselves up.
+# Two commands are enough: `make run` runs a pool under calls, `make test` proves that job. Both set themselves up.
 
 PYTHON ?= python3
 VENV := .venv
@@ -29,30 +29,29 @@ help:  ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-12s %s\n", $$1, $$2 }' Makefile
 	@echo "docs/internals/development.md has the other targets."
 
-run: $(RUN_READY)  ## Run the sample cluster until Ctrl+C
-	@exec $(BIN)/quaestor cluster -c conf
+run: $(RUN_READY)  ## Run a pool of workers under calls, until Ctrl+C
+	@exec $(BIN)/python examples/pool/demo.py
 
 # Hypothesis draws the same examples every time only where sets have the same order every time.
 export PYTHONHASHSEED := 0
 
 # It runs the `testpaths` of pyproject.toml.
-test: $(TEST_READY) $(GRPCURL)  ## Run the quick tests
+test: $(TEST_READY)  ## Test the main job
 	$(BIN)/python -m $(PYTEST) -n $(CPUS) -m "not long"
 
-test-long: $(TEST_READY) $(GRPCURL) $(RELEASE_READY) $(PROGRAMS_READY) $(NEW_NGINX) $(CADDY) $(CLIENTS_READY) $(NODE_READY)  ## Run all other tests
+test-long: $(TEST_READY) $(GRPCURL) $(RELEASE_READY) $(PROGRAMS_READY) $(NEW_NGINX) $(CADDY) $(CLIENTS_READY) $(NODE_READY)  ## Run the long tests, and those of other subjects
 	PATH="$$PATH:$(abspath $(BIN)):$(abspath $(NODE_BIN))" $(BIN)/python -m $(PYTEST_WITH_PROCESSES) --not-quick tests
 
-# The tests that touch a library: gRPC and protobuf; etcd's stubs, xDS and DNS; YAML and pydantic; click; and the others.
+# The tests that touch a library, beside those of the main job: gRPC and protobuf; etcd's stubs, xDS and DNS; YAML and
+# pydantic; click; and the others.
 LIBRARY_TESTS := $(addprefix tests/unit/,$(addsuffix .py, \
-  $(addprefix client/test_client_,balanced_channel aio_balanced_channel interface tracing tries) \
-  $(addprefix worker/test_,cancellation counting draining orca ordinary_grpc overload results) \
   $(addprefix adapters/,balancing/test_frontend health/test_health health/test_ended_connections) \
   $(addprefix adapters/etcd/test_store_,contract etcd_login etcd_races) adapters/xds/test_control_plane adapters/dns/test_dns_server \
   $(addprefix config/test_,encodings errors loading tls unintended_values values yaml_errors) \
   $(addprefix cli/,test_exit_codes test_help commands/test_schema_command commands/test_version_and_completion) \
   adapters/members/test_usage core/job/test_schedule core/secrets/test_variable_files importing/test_pm2 \
   transport/test_sealing))
-LIBRARY_TESTS += tests/unit/adapters/connections tests/e2e/clusters/test_sample.py tests/e2e/xds/test_real_clients.py \
+LIBRARY_TESTS += tests/unit/adapters/connections tests/e2e/xds/test_real_clients.py \
   $(addprefix tests/e2e/api/test_,guards.py reading.py streams.py)
 
 test-latest: test-newest test-lowest
@@ -64,7 +63,9 @@ test-newest: $(TOOLS_READY)
 test-lowest:
 	$(MAKE) test-libraries VENV=$(VENV)/lowest VERSIONS=requirements/lowest.txt
 
+# The guide needs the group `programs`, which does not fit the lowest versions. tests/e2e/pool takes the same steps.
 test-libraries: $(TEST_READY) $(GRPCURL)
+	$(BIN)/python -m $(PYTEST_WITH_PROCESSES) @tests/main_job.txt --deselect tests/e2e/guides
 	$(BIN)/python -m $(PYTEST_WITH_PROCESSES) -m "not long" $(LIBRARY_TESTS)
 
 # Its builds lack some system calls, as those of uv do.

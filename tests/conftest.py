@@ -50,7 +50,7 @@ with pytest.MonkeyPatch.context() as _patch:
 collect_ignore = ["e2e/limits"]
 """These change the control groups and services of their machine, so they run only if they are named: `make limits`."""
 
-LONGEST = ("repo/packaging", "e2e/guides")
+LONGEST = ("repo/packaging", "e2e/guides", "e2e/pool")
 LONG = ("e2e", "unit/actors/alerts", "unit/daemon/launcher")
 """Directories of the files that take longest: they begin first, so that no process is left with one at the end."""
 

@@ -15,9 +15,9 @@ TIMEOUT_S = 15
 
 
 def program() -> str:
-    """Return the path of grpcurl: the one that `make test` installs, or else from PATH."""
+    """Return the path of grpcurl: the one that `make test-long` installs, or else from PATH."""
     found = shutil.which(str(ROOT / ".venv" / "grpcurl" / "bin" / "grpcurl")) or shutil.which("grpcurl")
-    return found or pytest.skip("grpcurl is not installed; with micromamba, `make test` installs it")
+    return found or pytest.skip("grpcurl is not installed; with micromamba, `make test-long` installs it")
 
 
 def grpcurl(address: str, method: str, request: dict[str, Any] | None = None) -> dict[str, Any]:

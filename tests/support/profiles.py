@@ -31,7 +31,7 @@ def examples(count: int) -> int:
 
 
 def seeds(count: int) -> list[object]:
-    """Return the seeds for a parameter: the first for `make test`, and the others for `make test-long`."""
+    """Return the seeds for a parameter: all but the first are `long`."""
     return [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, count))]
 
 
