@@ -1,6 +1,7 @@
 """In CI a failed test runs once more, alone. If it passes then, it is flaky and does not fail the run.
 
 The variable QUAESTOR_FLAKY_FILE names the file that lists flaky tests. Without it there is no second run.
+Nor is there one for the tests of the main job, whose rare failures are races that lose users' calls.
 """
 
 from __future__ import annotations
@@ -13,6 +14,9 @@ from pathlib import Path
 import pytest
 
 VARIABLE = "QUAESTOR_FLAKY_FILE"
+
+MAIN_JOB = "tests/main_job.txt"
+"""Lists the files and directories with the tests of the client, the worker and the queue."""
 
 MOST = 10
 """If more tests than this fail, they are not flaky."""
@@ -52,7 +56,8 @@ class SecondChance:
         is_whole = exitstatus == pytest.ExitCode.TESTS_FAILED and not self._lost_tests
         if not is_whole or len(self._failed) > MOST:
             return
-        self._flaky = [name for name in self._failed if _passes_alone(name, session.config.rootpath)]
+        root = session.config.rootpath
+        self._flaky = [name for name in self._failed if not _is_of_main_job(name, root) and _passes_alone(name, root)]
         with self._file.open("a") as file:
             file.writelines(f"{line}\n" for name in self._flaky for line in (name, *self._failed[name]))
         if len(self._flaky) == len(self._failed):
@@ -62,6 +67,11 @@ class SecondChance:
         """List the flaky tests."""
         for name in self._flaky:
             terminalreporter.write_line(f"FLAKY {name}: failed, and passed when it ran again alone", yellow=True)
+
+
+def _is_of_main_job(name: str, root: Path) -> bool:
+    file = Path(name.partition("::")[0])
+    return any(map(file.is_relative_to, (root / MAIN_JOB).read_text().split()))
 
 
 def _passes_alone(name: str, root: Path) -> bool:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from support.python_path import build_python_path
-from support.second_chance import VARIABLE
+from support.second_chance import MAIN_JOB, VARIABLE
 
 FLAKY = """
 from pathlib import Path
@@ -33,6 +33,8 @@ def run(folder: Path, *options: str, **modules: str) -> tuple[int, list[str], st
     for name, text in modules.items():
         (folder / f"test_{name}.py").write_text(text)
     (folder / "pytest.ini").write_text("[pytest]\n")
+    (folder / MAIN_JOB).parent.mkdir()
+    (folder / MAIN_JOB).write_text("test_queue.py\n")
     flaky = folder / "flaky"
     flaky.touch()
     command = [sys.executable, "-m", "pytest", "-q", "-p", "support.second_chance", *options]
@@ -53,6 +55,11 @@ def test__passes_when_it_runs_alone__the_run_is_green_and_names_it(tmp_path: Pat
 def test__fails_twice__the_run_fails_and_names_the_flaky_one_all_the_same(tmp_path: Path) -> None:
     code, flaky, _ = run(tmp_path, flaky=FLAKY, broken=BROKEN)
     assert (code, flaky) == (1, LISTED)
+
+
+def test__test_of_the_main_job__fails_the_run_at_its_first_failure(tmp_path: Path) -> None:
+    code, flaky, _ = run(tmp_path, queue=FLAKY)
+    assert (code, flaky) == (1, [])
 
 
 @pytest.mark.long
