@@ -65,7 +65,7 @@ test-lowest:
 
 # The guide needs the group `programs`, which does not fit the lowest versions. tests/e2e/pool takes the same steps.
 test-libraries: $(TEST_READY) $(GRPCURL)
-	$(BIN)/python -m $(PYTEST_WITH_PROCESSES) @tests/main_job.txt --deselect tests/e2e/guides
+	$(BIN)/python -m $(PYTEST) -n $(shell expr $(CPUS) + 1) @tests/main_job.txt --deselect tests/e2e/guides
 	$(BIN)/python -m $(PYTEST_WITH_PROCESSES) -m "not long" $(LIBRARY_TESTS)
 
 # Its builds lack some system calls, as those of uv do.

@@ -109,7 +109,7 @@ def test__output__flows_without_quaestor__and_a_killed_relay_is_replaced(cluster
     for word in ("before the launch", "under the cluster"):
         relay = wait_until(lambda: len(found := find_relay(member.pid)) == 2 and found, what="the relay")
         os.killpg(os.getpgid(relay[0].pid), signal.SIGKILL)
-        psutil.wait_procs(relay, 0.5)
+        wait_until(lambda relay=relay: not any(map(is_alive, relay)), what="the end of the relay")
         orders.write_text(f"{word}\n")
         if word == "before the launch":
             cluster.launch()
@@ -145,5 +145,7 @@ def test__member_ends_before_its_killed_relay_is_replaced__its_last_line_is_kept
     relay = wait_until(lambda: len(found := find_relay(pid)) == 2 and found, what="the relay")
     os.killpg(shell := os.getpgid(relay[0].pid), signal.SIGKILL)
     wait_until(lambda: not psutil.pid_exists(shell), what="the relay to be reaped")
+    # A killed `cat` that has not run since would still take the line out of the pipe.
+    wait_until(lambda: not any(map(is_alive, relay)), what="the end of the relay")
     orders.write_text("farewell\n")
     wait_until(lambda: log.read_text() == "farewell\n", what="the last line")

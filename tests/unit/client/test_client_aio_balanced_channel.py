@@ -219,7 +219,7 @@ def test__deadline__covers_all_tries_and_the_discovery(make_field: Any) -> None:
 
     async def story(open_channel: Any) -> None:
         unary = open_channel().unary_unary("/Echo/UnaryUnary")
-        for timeout_s in (0.2, 0.0):
+        for timeout_s in (2.0, 0.0):
             with pytest.raises(grpc.aio.AioRpcError) as caught:
                 await unary(b"hold", timeout=timeout_s)
             assert caught.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED

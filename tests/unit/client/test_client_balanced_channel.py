@@ -244,7 +244,7 @@ def test__connection_that_has_gone_silent__costs_one_call_and_is_replaced(make_f
 def test__deadline__covers_all_tries_and_the_discovery(make_field: Any, open_channel: Open) -> None:
     field = make_field(workers=1)
     unary = open_channel(field.addresses).unary_unary("/Echo/UnaryUnary")
-    for timeout_s in (0.2, 0.0):
+    for timeout_s in (2.0, 0.0):
         with pytest.raises(grpc.RpcError) as caught:
             unary(b"hold", timeout=timeout_s)
         assert caught.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED

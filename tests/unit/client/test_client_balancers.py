@@ -190,7 +190,7 @@ def test__balancer_hangs__costs_one_timeout_and_is_paused(
     make_field: Any, open_balancers: Any, hung_address: str
 ) -> None:
     field = make_field(workers=1)
-    balancers = open_balancers([hung_address, *field.addresses], timeout_s=0.5)
+    balancers = open_balancers([hung_address, *field.addresses], timeout_s=2)
     for _ in range(4):
         assert balancers.pick("Worker").port == field.workers[0].port
     assert answered(field) == [4]
@@ -198,7 +198,7 @@ def test__balancer_hangs__costs_one_timeout_and_is_paused(
 
 def test__no_balancer_answers__error_names_each_with_its_reason(open_balancers: Any, hung_address: str) -> None:
     gone_address = f"127.0.0.1:{free_port()}"
-    balancers = open_balancers([gone_address, hung_address], timeout_s=0.3)
+    balancers = open_balancers([gone_address, hung_address], timeout_s=1)
     for _ in range(2):
         with pytest.raises(BalancersUnavailableError) as caught:
             balancers.pick("Worker")

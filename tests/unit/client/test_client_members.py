@@ -76,7 +76,7 @@ def test__member_that_fails__is_ejected_for_all_clients_and_comes_back(make_fiel
     wait_until(is_ejected_by_the_balancer, what="the ejection")
     assert [other.try_call() for _ in range(100)].count(None) <= 5
     broken.fails_with = None
-    wait_until(lambda: [channel.call() for _ in range(30)].count(broken.port) >= 8, 40, "its share")
+    wait_until(lambda: [channel.call() for _ in range(30)].count(broken.port) >= 8, what="its share")
 
 
 def test__errors_of_callers_and_of_all_members__eject_none(make_field, connect):

@@ -201,7 +201,12 @@ def test__process_listens_later_and_then_ends__is_noticed(probing: Probing) -> N
 def test__relay__passes_on_everything_to_the_process_or_its_child(how: str) -> None:
     port, sent = free_port(), os.urandom(3_000_000)
 
-    async def talk(process: ProcessId) -> bytes:
+    def hang_up(server: socket.socket) -> None:
+        server.accept()[0].close()
+
+    async def talk(process: ProcessId, other: socket.socket) -> bytes:
+        # Each connection that nobody accepts doubles the relay's wait, and chance can give it ten in a row.
+        asyncio.get_running_loop().add_reader(other, hang_up, other)
         async with ProcessRelay(process, "localhost", port) as relay:
             reader, writer = await asyncio.open_connection("localhost", relay.port)
             writer.write(sent)
@@ -209,8 +214,8 @@ def test__relay__passes_on_everything_to_the_process_or_its_child(how: str) -> N
             with closing(writer):
                 return await asyncio.wait_for(reader.read(), 30)
 
-    with neighbour(port), listener(port, how) as process:
-        assert asyncio.run(talk(process)) == sent + b" from the right one"
+    with neighbour(port) as other, listener(port, how) as process:
+        assert asyncio.run(talk(process, other)) == sent + b" from the right one"
 
 
 def test__command__gets_an_address_that_leads_to_the_process(probing: Probing) -> None:
