@@ -158,20 +158,22 @@ def test__killed_balancers__lose_no_call__and_both_clients_return_to_one_queue(b
 
 
 def test__overload__costs_only_calls_that_lack_the_time__and_the_pool_recovers(pool):
-    patient, hasty = PLACES
+    # The first tiles of the elephants are slow ones, and those of the seahorses are quick.
+    patient, hasty = "elephants", "seahorses"
     pids = pool.list_pids()
     pool.start_client(patient)
     pool.wait_for_calls(1)
     began = time.monotonic()
-    pool.wait_for_calls(TILES // 5)
-    # All calls of a picture come at once, and have the time of a fifth of them, however quick this machine is.
+    pool.wait_for_calls(TILES // 10)
+    # All calls of a picture come at once, and have the time of a few slow ones, however quick this machine is.
     pool.start_client(hasty, f"--threads={TILES}", f"--timeout={time.monotonic() - began}")
 
     def is_served_in_overload():
         errors = list(pool.read_results(hasty).values())
         return sum("no member was free" in each for each in errors) > TILES and errors[2 * TILES :].count("") > 1
 
-    wait_until(is_served_in_overload, what="calls that expire in the queue, and answers in the third picture or later")
+    # On a busy machine the timeout is long, and each picture takes all of it.
+    wait_until(is_served_in_overload, 3 * PATIENCE_S, "expired calls, and answers in the third picture or later")
     pool.stop_client(hasty)
     pool.expect_all_at_work()
     assert pool.list_pids() == pids

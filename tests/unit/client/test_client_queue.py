@@ -14,7 +14,7 @@ import grpc
 import pytest
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.balancing.queues import CLIENT_SILENCE_S, GATHERING_S
+from quaestor_actors.adapters.balancing.queues import CLIENT_SILENCE_S, GATHERING_S, TICK_S
 from quaestor_actors.client import QueueError, aio, slots
 from quaestor_actors.core.balancing.queue import MAX_WAITING_CALLS
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
@@ -83,20 +83,21 @@ def test__call_that_runs_for_long__keeps_its_slot(make_pool, connect):
 
 def test__call_that_has_reached_its_deadline__keeps_its_slot_while_its_member_reports_it(make_pool, connect):
     field = make_pool(workers=0)
-    worker = field.start_worker(capacity=1)
+    workers = [field.start_worker(capacity=1) for _ in range(2)]
     field.offer()
     channel = connect(field.addresses)
-    channel.call(b"first")
-    late = channel.start(b"hold", timeout=2.5)
-    wait_until(lambda: b"hold" in worker.requests, what="the call at the worker")
-    worker.foreign_requests = 1
+    # The balancer ends such calls itself at its next tick. Of two half a tick apart, the client reports one first.
+    late = [channel.start(b"hold", timeout=timeout_s) for timeout_s in (2.5, 2.5 + TICK_S / 2)]
+    wait_until(lambda: count_requests(field) == 2, what="a call at each worker")
+    for worker in workers:
+        worker.foreign_requests = 1
     waiting = channel.start(b"next")
-    assert late.exception().code() is grpc.StatusCode.DEADLINE_EXCEEDED
+    assert {call.exception().code() for call in late} == {grpc.StatusCode.DEADLINE_EXCEEDED}
     with pytest.raises(QueueError, match="no member was free"):
         channel.call(timeout=0.5)
-    assert worker.requests == [b"first", b"hold"]
-    worker.foreign_requests = 0
-    assert waiting.result() == worker.answer("next")
+    assert count_requests(field) == 2
+    workers[0].foreign_requests = 0
+    assert waiting.result() == workers[0].answer("next")
 
 
 @pytest.mark.parametrize("end", ["kill", pytest.param("hang", marks=pytest.mark.long)])
