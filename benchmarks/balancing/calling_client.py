@@ -3,8 +3,8 @@
 First question: `{"channel": TARGET, "options": {...}}` for a channel of gRPC's own; `{"sdk": ADDRESS}` for a balanced
 channel; or `{"ask": ADDRESS}`, which asks the balancer for the best location before each call. Answer: true, when the
 service has answered.
-Further questions: `{"seconds": 1, "threads": 1}`, perhaps with `"per_second"`, the most calls of each thread. Answer:
-`{"calls": , "rate": per second, "cpu_us": processor time of a call}`.
+Further questions: `{"seconds": 1, "threads": 1}`, perhaps with `"per_second"`, the most calls of each thread, and
+`"work_s"` for each call. Answer: `{"calls": , "rate": per second, "cpu_us": processor time of a call}`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _TIMEOUT_S = 20.0
 _NO_WORK = WORK.pack(0.0)
 _US_PER_S = 1_000_000
 
-Call = Callable[[], object]
+Call = Callable[[bytes], object]
 
 
 def _method(channel: Any) -> Callable[..., Any]:
@@ -45,11 +45,11 @@ def _asking(address: str, opened: ExitStack) -> Call:
     request = DiscoverServicesRequest(service_name=SERVICE_NAME, max_count=1)
     methods: dict[int, Callable[..., Any]] = {}
 
-    def call() -> None:
+    def call(work: bytes) -> None:
         (location,) = stub.DiscoverTopServices(request, timeout=_TIMEOUT_S).service_locations
         if location.port not in methods:
             methods[location.port] = _method(opened.enter_context(grpc.insecure_channel(target(location.port))))
-        methods[location.port](_NO_WORK, timeout=_TIMEOUT_S)
+        methods[location.port](work, timeout=_TIMEOUT_S)
 
     return call
 
@@ -64,19 +64,21 @@ def _opened(question: Any, opened: ExitStack) -> Call:
     else:
         options = list(question["options"].items())
         method = _method(opened.enter_context(grpc.insecure_channel(question["channel"], options)))
-    return lambda: method(_NO_WORK, timeout=_TIMEOUT_S)
+    return lambda work: method(work, timeout=_TIMEOUT_S)
 
 
-def _measured(call: Call, *, seconds: float, threads: int, per_second: float = math.inf) -> dict[str, float]:
+def _measured(
+    call: Call, *, seconds: float, threads: int, per_second: float = math.inf, work_s: float = 0.0
+) -> dict[str, float]:
     began, began_cpu = time.perf_counter(), time.process_time()
-    end = began + seconds
+    end, work = began + seconds, WORK.pack(work_s)
 
     def call_again_and_again(_: int) -> int:
         count = 0
         while (now := time.perf_counter()) < end or not count:
             if (early_s := began + count / per_second - now) > 0:
                 time.sleep(early_s)
-            call()
+            call(work)
             count += 1
         return count
 
@@ -91,7 +93,7 @@ def main() -> None:
     asked = map(json.loads, sys.stdin)
     with ExitStack() as opened:
         call = _opened(next(asked), opened)
-        call()
+        call(_NO_WORK)
         answer(True)  # noqa: FBT003 - as JSON
         for question in asked:
             answer(_measured(call, **question))

@@ -99,10 +99,10 @@ class Comparison:
         if case.is_overloaded:
             return [self._uses_capacity(each) for each in (QUEUE, OURS) if each in self.seeds]
         if case.is_pool:
-            limit = 1.02 if case.scenario.is_heavy else 1.05
+            limits = {MEAN: 1.02, P99: 1.02} if case.scenario.is_heavy else {MEAN: 1.04, P99: 1.05, CPU: 1.6}
             return [
                 self._goal(f"queue, {figure} by {MAXCONN}'s", self.against(QUEUE, MAXCONN, figure), limit=limit)
-                for figure in (MEAN, P99)
+                for figure, limit in limits.items()
             ]
         if case.is_apart:
             promised = []

@@ -11,9 +11,7 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable
-from concurrent.futures import wait
 from contextlib import nullcontext
-from functools import partial
 from operator import methodcaller
 from typing import Any, Self
 
@@ -23,16 +21,14 @@ from quaestor_actors.client.balancers import Balancers
 from quaestor_actors.client.calls import BalancedCall, CallRunner
 from quaestor_actors.client.choice import UsualDuration
 from quaestor_actors.client.connections import ChannelPool, open_channel
-from quaestor_actors.client.errors import CallCancelledError, ClientError
+from quaestor_actors.client.errors import ClientError
 from quaestor_actors.client.retries import CallTries
-from quaestor_actors.client.routing import AskBalancer, Attempt, Router
+from quaestor_actors.client.routing import AskBalancer, Attempt, MustQueueError, Router
 from quaestor_actors.client.service_location import ServiceLocation
+from quaestor_actors.client.waiting import Wait, block
 from quaestor_actors.util.tracing import add_trace_metadata, bypass_interceptors
 
 log = logging.getLogger(__name__)
-
-MAX_BLOCKING_S = 0.5
-"""The seconds after which a waiting call looks whether it is cancelled, or its channel closed."""
 
 GrpcChannelOptions = Iterable[tuple[str, Any]]
 ConnectivityCallback = Callable[[grpc.ChannelConnectivity], None]
@@ -133,7 +129,7 @@ class _BalancedChannel(grpc.Channel):
     def close(self) -> None:
         self._subscribers.clear()
         self._router.watch.remove_listener(self._notify_subscribers)
-        for channel in self._router.connections.close():
+        for channel in self._router.close():
             channel.close()
 
     def __enter__(self) -> Self:
@@ -164,39 +160,47 @@ class _Caller:
         self.router = router
         self._balancers = balancers
 
-    def route(
-        self, tries: CallTries, is_cancelled: Callable[[], bool] = bool, *, may_queue: bool = True
-    ) -> Attempt[grpc.Channel]:
-        """Raise a `ClientError` if there is no location, or if the call is cancelled meanwhile."""
-        for channel in self.router.connections.sweep(time.monotonic()):
-            channel.close()
+    def route(self, tries: CallTries, *, may_queue: bool = True) -> Attempt[grpc.Channel]:
+        """Raise a `ClientError` if there is no location."""
+        self._sweep()
         steps = self.router.route(tries, may_queue=may_queue)
         try:
             step = next(steps)
             while True:
-                if isinstance(step, AskBalancer):
-                    try:
-                        found = self._balancers.pick(self.router.service, avoid=step.avoid, timeout_s=step.timeout_s)
-                    except ClientError as error:
-                        step = steps.throw(error)
-                    else:
-                        step = steps.send(found)
+                if isinstance(step, Wait):
+                    block(step)
+                    step = next(steps)
                     continue
-                if step.until is None:
-                    time.sleep(step.seconds)
+                try:
+                    found = self._ask(step)
+                except ClientError as error:
+                    step = steps.throw(error)
                 else:
-                    wait((step.until,), min(step.seconds, MAX_BLOCKING_S))
-                if is_cancelled():
-                    raise CallCancelledError("Locally cancelled by application!")
-                step = next(steps)
+                    step = steps.send(found)
         except StopIteration as stop:
             attempt: Attempt[grpc.Channel] = stop.value
             return attempt
         finally:
             steps.close()
 
-    def start_call(self, tries: CallTries, start: Callable[[grpc.Channel, float | None], Any]) -> BalancedCall:
-        return BalancedCall(CallRunner(self.router, tries, route=partial(self.route, tries), start=start))
+    def start_call(self, tries: CallTries, start: Callable[[Attempt[grpc.Channel], float | None], Any]) -> BalancedCall:
+        runner = CallRunner(self.router, tries, ask=self._ask, start=start)
+        if tries.wait_for_ready:
+            self._sweep()
+            runner.route_later()
+            return BalancedCall(runner)
+        try:
+            runner.send(self.route(tries, may_queue=False))
+        except MustQueueError:
+            runner.route_later()
+        return BalancedCall(runner)
+
+    def _ask(self, step: AskBalancer) -> ServiceLocation:
+        return self._balancers.pick(self.router.service, avoid=step.avoid, timeout_s=step.timeout_s)
+
+    def _sweep(self) -> None:
+        for channel in self.router.connections.sweep(time.monotonic()):
+            channel.close()
 
 
 class _Method:
@@ -244,7 +248,7 @@ class _Method:
             usual_duration=self._usual_duration,
             can_repeat=self._max_tries is not None,
         )
-        options = {"metadata": metadata, "credentials": credentials, "compression": compression}
+        options = {"credentials": credentials, "compression": compression}
         return tries, request if request_iterator is None else request_iterator, options
 
 
@@ -261,7 +265,8 @@ class _UnaryMethod(_Method):
             attempt, code, details = self._caller.route(tries), None, None
             try:
                 method = self._bind(attempt.connection.channel)
-                result = method.with_call(request, timeout=tries.remaining_s(time.monotonic()), **options)
+                timeout_s, metadata = tries.remaining_s(time.monotonic()), attempt.mark(tries.metadata)
+                result = method.with_call(request, timeout=timeout_s, metadata=metadata, **options)
             except grpc.RpcError as error:
                 code, details = error.code(), error.details()
                 if not tries.should_retry(error, attempt.connection.location):
@@ -275,9 +280,13 @@ class _UnaryMethod(_Method):
     def future(self, *arguments: Any, **named: Any) -> BalancedCall:
         """Start a call that is not retried once it has reached a server, and return its future."""
         tries, request, options = self._prepare(1, *arguments, **named)
-        return self._caller.start_call(
-            tries, lambda channel, timeout_s: self._bind(channel).future(request, timeout=timeout_s, **options)
-        )
+
+        def start(attempt: Attempt[grpc.Channel], timeout_s: float | None) -> Any:
+            return self._bind(attempt.connection.channel).future(
+                request, timeout=timeout_s, metadata=attempt.mark(tries.metadata), **options
+            )
+
+        return self._caller.start_call(tries, start)
 
 
 class _StreamMethod(_Method):
@@ -286,11 +295,12 @@ class _StreamMethod(_Method):
     def __call__(self, *arguments: Any, **named: Any) -> BalancedCall:
         tries, request, options = self._prepare(self._max_tries, *arguments, **named)
         has_one_request = self._max_tries is not None
-        if has_one_request:
-            options["metadata"] = add_trace_metadata(options["metadata"])
+        metadata = add_trace_metadata(tries.metadata) if has_one_request else tries.metadata
 
-        def start(channel: grpc.Channel, timeout_s: float | None) -> Any:
+        def start(attempt: Attempt[grpc.Channel], timeout_s: float | None) -> Any:
             with bypass_interceptors() if has_one_request else nullcontext():
-                return self._bind(channel)(request, timeout=timeout_s, **options)
+                return self._bind(attempt.connection.channel)(
+                    request, timeout=timeout_s, metadata=attempt.mark(metadata), **options
+                )
 
         return self._caller.start_call(tries, start)

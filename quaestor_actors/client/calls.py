@@ -5,19 +5,23 @@ Each wraps gRPC's own call of the current attempt, and has the same interface.
 
 from __future__ import annotations
 
+import asyncio
 import contextvars
 import logging
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from functools import partial
 from typing import Any
 
 import grpc
 
-from quaestor_actors.client.errors import CallCancelledError, ClientError
+from quaestor_actors.client.errors import CallCancelledError, ChannelClosedError, ClientError
 from quaestor_actors.client.retries import CallTries
-from quaestor_actors.client.routing import Attempt, MustQueueError, Router
+from quaestor_actors.client.routing import AskBalancer, Attempt, Router, route_on_loop
+from quaestor_actors.client.service_location import ServiceLocation
+from quaestor_actors.client.waiting import OWN_THREAD_NAME, get_own_loop
 
 log = logging.getLogger(__name__)
 
@@ -30,16 +34,13 @@ class CallRunner:
         router: Router[grpc.Channel],
         tries: CallTries,
         *,
-        route: Callable[..., Attempt[grpc.Channel]],
-        start: Callable[[grpc.Channel, float | None], Any],
+        ask: Callable[[AskBalancer], ServiceLocation],
+        start: Callable[[Attempt[grpc.Channel], float | None], Any],
     ) -> None:
-        """Start the first try. Raise a `ClientError` if there is no location, and the call does not wait for one.
-
-        `route` blocks until a try has a location. `start` starts gRPC's own call there, with a timeout.
-        """
+        """`ask` blocks, and `start` starts gRPC's own call with a timeout. `send` or `route_later` must follow."""
         self.tries = tries
         self._router = router
-        self._route = route
+        self._ask = ask
         self._start = start
         self._context = contextvars.copy_context()
         self._changed = threading.Condition()
@@ -49,13 +50,7 @@ class CallRunner:
         """No try follows: this is the last one, or the caller has seen its output or has cancelled it."""
         self._has_ended = False
         self._callbacks: list[Callable[[], None]] = []
-        if tries.wait_for_ready:
-            self._try_on_thread()
-            return
-        try:
-            self._try(may_queue=False)
-        except MustQueueError:
-            self._try_on_thread()
+        self._routing: Future[None] | None = None
 
     def __repr__(self) -> str:
         return "<call that waits for a location>" if self._call is None else repr(self._call)
@@ -98,6 +93,8 @@ class CallRunner:
                 self._call = CallCancelledError("Locally cancelled by application!")
         if call is not None:
             return bool(call.cancel())
+        if self._routing is not None:
+            self._routing.cancel()
         self._finish()
         return True
 
@@ -114,10 +111,9 @@ class CallRunner:
             self._changed.wait_for(lambda: self._has_ended or self._call is not call)
             return self._call is call
 
-    def _try(self, *, may_queue: bool = True) -> None:
-        attempt = self._route(lambda: self._is_final, may_queue=may_queue)
+    def send(self, attempt: Attempt[grpc.Channel]) -> None:
         try:
-            call = self._start(attempt.connection.channel, self.tries.remaining_s(time.monotonic()))
+            call = self._start(attempt, self.tries.remaining_s(time.monotonic()))
         except BaseException:
             self._router.end(attempt, None)
             raise
@@ -130,18 +126,21 @@ class CallRunner:
             call.cancel()
         call.add_done_callback(lambda _: self._on_done(attempt, call))
 
-    def _try_on_thread(self) -> None:
-        """Neither the caller nor gRPC's own thread may block."""
-        threading.Thread(target=self._context.copy().run, args=(self._try_or_fail,), name="retry", daemon=True).start()
+    def route_later(self) -> None:
+        """Begin the next try without blocking the caller, or gRPC's own thread."""
+        self._routing = self._context.copy().run(asyncio.run_coroutine_threadsafe, self._route(), get_own_loop())
+        if self._is_final:
+            self._routing.cancel()
 
-    def _try_or_fail(self) -> None:
+    async def _route(self) -> None:
         try:
-            self._try()
+            steps = self._router.route(self.tries)
+            self.send(await route_on_loop(steps, lambda step: asyncio.to_thread(self._ask, step)))
         except ClientError as error:
             self._fail(error)
         except Exception as error:  # noqa: BLE001 - the caller gets it as the call's result
             is_closed = isinstance(error, ValueError) and "closed" in str(error)
-            failure = CallCancelledError("Channel closed!") if is_closed else _to_client_error(error)
+            failure = ChannelClosedError() if is_closed else _to_client_error(error)
             failure.__cause__ = error
             self._fail(failure)
 
@@ -162,7 +161,7 @@ class CallRunner:
                 self._call = None
                 self._changed.notify_all()
         if should_retry:
-            self._try_on_thread()
+            self.route_later()
         else:
             self._finish()
 
@@ -171,12 +170,20 @@ class CallRunner:
             self._has_ended = self._is_final = True
             callbacks, self._callbacks = self._callbacks, []
             self._changed.notify_all()
-        for callback in callbacks:
-            try:
-                callback()
-            except Exception:
-                # As in gRPC: the other callbacks have to run.
-                log.exception("a callback of a call has failed")
+        if callbacks and threading.current_thread().name == OWN_THREAD_NAME:
+            # They may block.
+            threading.Thread(target=_run_callbacks, args=(callbacks,), name="callbacks", daemon=True).start()
+        else:
+            _run_callbacks(callbacks)
+
+
+def _run_callbacks(callbacks: list[Callable[[], None]]) -> None:
+    for callback in callbacks:
+        try:
+            callback()
+        except Exception:
+            # As in gRPC: the other callbacks have to run.
+            log.exception("a callback of a call has failed")
 
 
 def _to_client_error(error: Exception) -> ClientError:

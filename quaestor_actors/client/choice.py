@@ -23,6 +23,7 @@ from operator import attrgetter
 from quaestor_actors.client.host_calls import HostCallTable, OtherClients
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.core.balancing.ejection import FAILING_STREAK, pick_member_by_share
+from quaestor_actors.core.balancing.timing import MAX_LONG_POLL_S
 from quaestor_actors.rpc.service_discovery_pb2 import CallCountsMsg, MemberMsg, PollServiceResponse
 
 MAX_COMPARED_MEMBERS = 32
@@ -313,6 +314,11 @@ class Picker:
         for member, message in listed.items():
             member.other_hosts_calls = max(0, message.running - host_calls[member]) if has_others else 0
             member.reported_load = message.load_rate // LOAD_STEP * LOAD_STEP * member.capacity
+
+    def keep_claims(self, now: float) -> None:
+        """Renew if no poll has done so lately. Those for a service with a queue are rare."""
+        if now >= self._renewed_at + MAX_LONG_POLL_S:
+            self.renew(now)
 
     def renew(self, now: float) -> None:
         """Keep this process's place in the host's table, and let old samples fade. Call this every few seconds."""

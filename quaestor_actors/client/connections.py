@@ -116,12 +116,17 @@ def read_state(channel: Any) -> grpc.ChannelConnectivity:
     """
     if isinstance(channel, grpc.aio.Channel):
         return channel.get_state(try_to_connect=True)
+    if (core := find_core_channel(channel)) is None:
+        return grpc.ChannelConnectivity.READY
+    return _STATES[core.check_connectivity_state(True)]  # noqa: FBT003 - gRPC's
+
+
+def find_core_channel(channel: Any) -> Any:
+    """Return the private object behind a synchronous channel, or None if this version of gRPC has another."""
     # Each interceptor adds a wrapper.
     while channel is not None and not hasattr(channel, "check_connectivity_state"):
         channel = getattr(channel, "_channel", None)
-    if channel is None:
-        return grpc.ChannelConnectivity.READY
-    return _STATES[channel.check_connectivity_state(True)]  # noqa: FBT003 - gRPC's
+    return channel
 
 
 def open_channel(

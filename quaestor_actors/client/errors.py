@@ -68,7 +68,7 @@ class ClientError(grpc.aio.AioRpcError, grpc.Call, grpc.Future):  # type: ignore
 
 
 class CallCancelledError(ClientError):
-    """The caller has cancelled a call, or closed its channel, while it waited for a location."""
+    """The caller has cancelled a call while it waited for a location."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(grpc.StatusCode.CANCELLED, reason, reason)
@@ -81,6 +81,13 @@ class CallCancelledError(ClientError):
 
     def cancelled(self) -> bool:
         return True
+
+
+class ChannelClosedError(ClientError):
+    """A channel or its balancers were closed while a call waited. The status code is CANCELLED."""
+
+    def __init__(self) -> None:
+        super().__init__(grpc.StatusCode.CANCELLED, "Channel closed!")
 
 
 class NotReadyError(ClientError):

@@ -22,6 +22,7 @@ from hashlib import blake2b
 from itertools import islice
 from pathlib import Path
 
+from quaestor_actors.core.balancing.timing import MAX_LONG_POLL_S
 from quaestor_actors.rpc.service_discovery_pb2 import MemberMsg
 
 SHARED_MEMORY_DIRECTORY = Path("/dev/shm")  # noqa: S108 - the owner and the mode of our directory in it are checked
@@ -32,7 +33,6 @@ ROWS = 256
 MAX_MEMBERS = 192
 """Sharing matters little for larger services, where two processes rarely choose the same member."""
 MAX_CALLS_PER_CELL = 255
-CLAIM_EXPIRY_MS = 6_000
 TABLE_EXPIRY_S = 3600
 """The next process that creates a table removes those that were unused for so long."""
 
@@ -183,7 +183,8 @@ class HostCallTable:
 
 
 def _has_expired(renewed_ms: int, now_ms: int) -> bool:
-    return not renewed_ms or abs(now_ms - renewed_ms) > CLAIM_EXPIRY_MS
+    """A process renews its claims at each poll, at the latest."""
+    return not renewed_ms or abs(now_ms - renewed_ms) > 2 * MAX_LONG_POLL_S * 1000
 
 
 def _make_private_directory() -> Path:

@@ -34,7 +34,7 @@ RETRIES_PER_CALL = 0.2
 FIRST_SAVED_RETRIES = 10
 MAX_SAVED_RETRIES = 100
 
-_REFUSALS = SDK_REFUSALS | {
+REFUSALS = SDK_REFUSALS | {
     # Those of grpcio's synchronous and asyncio servers.
     (grpc.StatusCode.RESOURCE_EXHAUSTED, "Concurrent RPC limit exceeded!"),
     (grpc.StatusCode.RESOURCE_EXHAUSTED, "Concurrent RPC limit exceeded"),
@@ -82,6 +82,7 @@ class CallTries:
         """The tries that may still reach a server."""
         self._may_run_twice = max_tries > 1
         self._has_lost_server = False
+        self.has_begun = False
         self.began_at = time.monotonic()
         self.deadline = math.inf if timeout_s is None else self.began_at + timeout_s
         self.is_queued = False
@@ -138,7 +139,7 @@ class CallTries:
         self.failed[location] = None
         self.wait_reason = details or code.name
         if is_unsent(code, details, location) and self._may_trust(call):
-            may_wait = self.is_queued if (code, details) in _REFUSALS else self.wait_for_ready
+            may_wait = self.is_queued if (code, details) in REFUSALS else self.wait_for_ready
             if may_wait:
                 return True
             self._left -= not is_new
@@ -158,7 +159,7 @@ class CallTries:
         status = call.code(), call.details()
         if status in SDK_REFUSALS:
             return REFUSAL_TRAILER in tuple(call.trailing_metadata() or ())
-        return status not in _REFUSALS or self.is_queued or self._may_run_twice
+        return status not in REFUSALS or self.is_queued or self._may_run_twice
 
 
 def is_unsent(code: grpc.StatusCode | None, details: str, location: ServiceLocation) -> bool:
@@ -167,4 +168,4 @@ def is_unsent(code: grpc.StatusCode | None, details: str, location: ServiceLocat
     The port of a failed connection must match, because a server may pass on the same text from one of its own calls.
     """
     is_connect_failure = details.startswith("failed to connect to all addresses") and f":{location.port}:" in details
-    return (code, details) in _REFUSALS or (code is grpc.StatusCode.UNAVAILABLE and is_connect_failure)
+    return (code, details) in REFUSALS or (code is grpc.StatusCode.UNAVAILABLE and is_connect_failure)

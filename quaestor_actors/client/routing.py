@@ -16,8 +16,8 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Collection, Generator, Iterable
-from concurrent.futures import Future
+from collections.abc import Awaitable, Callable, Collection, Generator, Iterable
+from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar
 
 import grpc
@@ -27,21 +27,22 @@ from quaestor_actors.client.connections import ChannelPool, Connection, read_sta
 from quaestor_actors.client.errors import (
     BalancerFailure,
     BalancersUnavailableError,
+    ChannelClosedError,
     ClientError,
     DiscoveryTimeoutError,
     NoLocationError,
     QueueError,
 )
-from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, CallTries, RetryBudget, is_unsent
+from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, REFUSALS, CallTries, RetryBudget, is_unsent
 from quaestor_actors.client.rotation import TIMEOUT_REASON
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.client.service_watch import Watches, WatchState
 from quaestor_actors.client.slots import Ticket
+from quaestor_actors.client.waiting import Wait, wait_for_future, wait_on_loop
+from quaestor_actors.core.balancing.timing import AVOID_S
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
-from quaestor_actors.util.server_errors import SERVER_ERROR_CODES
+from quaestor_actors.util.server_errors import SERVER_ERROR_CODES, SLOT_KEY
 
-AVOID_S = 1.0
-"""How long calls avoid a location where no server answered. Meanwhile, the balancers notice the failure, too."""
 SKIP_BALANCERS_S = 2.0
 """How long calls do without the balancers after none of them has answered."""
 PATIENCE_FRACTION = 0.25
@@ -67,13 +68,6 @@ class AskBalancer(NamedTuple):
     timeout_s: float | None
 
 
-class Wait(NamedTuple):
-    """The channel waits for some seconds, or until a future is done."""
-
-    seconds: float
-    until: Future[None] | None = None
-
-
 Steps = Generator[AskBalancer | Wait, ServiceLocation | None, ResultT]
 
 
@@ -84,6 +78,12 @@ class Attempt(NamedTuple, Generic[ChannelT]):
     member: Member
     began_at: float
     ticket: Ticket | None = None
+
+    def mark(self, metadata: Any) -> Any:
+        """Return the metadata to send. By them, a member knows of the queue even if no balancer has told it."""
+        if self.ticket is None:
+            return metadata
+        return (*(metadata or ()), (SLOT_KEY, self.member.location.service_name.encode()))
 
 
 class MustQueueError(Exception):
@@ -115,11 +115,14 @@ class Router(Generic[ChannelT]):
         """Prepare a call's next try. The channel must close the generator, which gives back what it has taken so far.
 
         Raises:
-            ClientError: There is no location.
+            ClientError: There is no location, or the channel is closed while the call waits.
             MustQueueError: The service has a queue, and `may_queue` is False.
             ValueError: The channel or its balancers are closed.
         """
-        has_waited = False
+        if self._is_closed and not tries.has_begun:
+            # As gRPC's own channels say it.
+            raise ValueError("Cannot invoke RPC on closed channel!")
+        tries.has_begun, has_waited = True, False
         while True:
             now = time.monotonic()
             self._check_open()
@@ -128,10 +131,10 @@ class Router(Generic[ChannelT]):
             avoided = self._preference.avoided(now) | tries.failed
             try:
                 attempt = yield from self._begin(tries, avoided, may_queue=may_queue)
-            except QueueError:
+            except ChannelClosedError:
                 raise
             except ClientError as error:
-                if not tries.should_rediscover(error, time.monotonic()):
+                if tries.is_queued or not tries.should_rediscover(error, time.monotonic()):
                     raise
                 yield Wait(tries.clamp(REDISCOVERY_DELAY_S, time.monotonic()))
                 continue
@@ -145,7 +148,7 @@ class Router(Generic[ChannelT]):
                     pause_s = yield from self._await_connection(attempt, tries, avoided)
             finally:
                 if pause_s is not None:
-                    self.end(attempt, None)
+                    self._release(attempt, SlotRequest.UNUSED)
             if pause_s is None:
                 return attempt
             yield Wait(tries.clamp(pause_s, time.monotonic()))
@@ -172,7 +175,9 @@ class Router(Generic[ChannelT]):
         try:
             return Attempt(self.connections.acquire(member.location), member, time.monotonic(), ticket)
         except BaseException:
-            self._give_back(member, ticket)
+            watch.end_call(member, has_failed=None, lag=None, now=time.monotonic())
+            if ticket is not None:
+                watch.slots.leave(ticket, SlotRequest.UNUSED)
             raise
 
     def _choose(self, tries: CallTries, avoided: Collection[ServiceLocation]) -> Steps[Member]:
@@ -208,7 +213,7 @@ class Router(Generic[ChannelT]):
 
         gRPC would keep the call until the connection is made, and lost packets delay that beyond most deadlines.
         """
-        connection = attempt.connection
+        connection, has_waited = attempt.connection, False
         patience_s = min(CONNECT_PATIENCE_S, (tries.deadline - attempt.began_at) * PATIENCE_FRACTION)
         while (state := read_state(connection.channel)) is not grpc.ChannelConnectivity.READY:
             now = time.monotonic()
@@ -223,8 +228,9 @@ class Router(Generic[ChannelT]):
                 return CONNECT_POLL_S if connection.location in avoided else 0.0
             yield Wait(min(CONNECT_POLL_S, 0.001 + (now - since) / 4))
             self._check_open()
+            has_waited = True
         connection.connecting_since = None
-        return None
+        return 0.0 if has_waited and attempt.ticket and time.monotonic() > attempt.ticket.lapses_at else None
 
     def end(
         self,
@@ -235,22 +241,16 @@ class Router(Generic[ChannelT]):
     ) -> None:
         """Learn from the status of a try, and free what it holds. It closes no channel, so gRPC's threads may call it.
 
-        `code` is None if the try was not sent, or if the caller has cancelled it or made an error.
+        `code` is None if the caller has cancelled the try or made an error.
         """
         now, connection = time.monotonic(), attempt.connection
-        has_ended = code not in {None, grpc.StatusCode.CANCELLED}
-        if attempt.ticket is not None:
-            is_answered = has_ended and code is not grpc.StatusCode.DEADLINE_EXCEEDED
-            end = SlotRequest.FAILED if code in SERVER_ERROR_CODES else SlotRequest.ANSWERED
-            self.watch.slots.leave(attempt.ticket, end if is_answered else SlotRequest.ABANDONED)
-
+        end = _name_end(code, details or "", connection.location)
         # A call that was not begun says nothing against the member. The cause may be this client's network.
-        is_judged = has_ended and not is_unsent(code, details or "", connection.location)
-        has_failed = code in SERVER_ERROR_CODES if is_judged else None
+        is_judged = code is grpc.StatusCode.DEADLINE_EXCEEDED or end in {SlotRequest.ANSWERED, SlotRequest.FAILED}
+        is_counted = attempt.ticket is not None and self.watch.slots.reports_outcomes
         lag = None
         if usual_duration is not None and code is grpc.StatusCode.OK:
             lag = usual_duration.record(now - attempt.began_at)
-        self.watch.end_call(attempt.member, has_failed=has_failed, lag=lag, now=now)
 
         if code is grpc.StatusCode.UNAVAILABLE:
             self._preference.avoid(connection.location, now)
@@ -259,7 +259,29 @@ class Router(Generic[ChannelT]):
             self._preference.unstick(connection.location)
             if code is grpc.StatusCode.DEADLINE_EXCEEDED and now - attempt.began_at >= SUSPECT_CONNECTION_AFTER_S:
                 self.connections.retire(connection)
-        self.connections.release(connection, now)
+        self._release(
+            attempt, end, has_failed=code in SERVER_ERROR_CODES if is_judged and not is_counted else None, lag=lag
+        )
+
+    def close(self) -> list[ChannelT]:
+        """End the calls that wait, and return the channels. The caller closes them."""
+        channels = self.connections.close()
+        self.watch.slots.wake_all()
+        return channels
+
+    def _release(
+        self,
+        attempt: Attempt[ChannelT],
+        end: SlotRequest.End.ValueType,
+        *,
+        has_failed: bool | None = None,
+        lag: float | None = None,
+    ) -> None:
+        now = time.monotonic()
+        self.watch.end_call(attempt.member, has_failed=has_failed, lag=lag, now=now)
+        if attempt.ticket is not None:
+            self.watch.slots.leave(attempt.ticket, end)
+        self.connections.release(attempt.connection, now)
 
     def _await_members(self, tries: CallTries) -> Steps[None]:
         """Wait for the first answer to a watch that has just started."""
@@ -269,7 +291,8 @@ class Router(Generic[ChannelT]):
         if watch.picker.members and (remaining_s := tries.remaining_s(now)) is not None:
             limit_s = min(limit_s, remaining_s * PATIENCE_FRACTION)
         while watch.state is WatchState.STARTING and (left_s := now + limit_s - time.monotonic()) > 0:
-            yield Wait(left_s, update)
+            yield wait_for_future(min(left_s, REDISCOVERY_DELAY_S), update)
+            self._check_open()
         if watch.picker.members or watch.picker.has_queue:
             return
         if watch.state is WatchState.FAILING and {each.reason for each in watch.failures} == {TIMEOUT_REASON}:
@@ -279,35 +302,29 @@ class Router(Generic[ChannelT]):
             raise DiscoveryTimeoutError(tuple(BalancerFailure(each, TIMEOUT_REASON) for each in watches.addresses))
 
     def _take_slot(self, tries: CallTries, avoided: Collection[ServiceLocation]) -> Steps[tuple[Ticket, Member]]:
-        ticket = self.watch.slots.enter(began_at=tries.began_at, deadline=tries.deadline, avoided=avoided)
-        member = None
+        slots = self.watch.slots
+        ticket = slots.enter(began_at=tries.began_at, deadline=tries.deadline, avoided=avoided)
         try:
-            while not ticket.answered.done() and time.monotonic() < tries.deadline:
-                yield Wait(tries.clamp(threading.TIMEOUT_MAX, time.monotonic()), ticket.answered)
+            while (now := time.monotonic()) < tries.deadline and not ticket.refusal:
                 self._check_open()
-            member = ticket.member
-        finally:
-            if member is None:
-                self._give_back(None, ticket)
-        if member is not None:
-            return ticket, member
-        if (now := time.monotonic()) >= tries.deadline:
-            reason = f"no member was free for it within {now - tries.began_at:.3g} s"
-            raise QueueError(grpc.StatusCode.DEADLINE_EXCEEDED, self.service, reason)
-        raise QueueError(grpc.StatusCode.RESOURCE_EXHAUSTED, self.service, ticket.refusal)
+                if (member := slots.use(ticket)) is not None:
+                    return ticket, member
+                yield Wait(tries.clamp(threading.TIMEOUT_MAX, now), partial(slots.call_when_answered, ticket))
+            if now < tries.deadline:
+                raise QueueError(grpc.StatusCode.RESOURCE_EXHAUSTED, self.service, ticket.refusal)  # noqa: TRY301
+            reason = f"{slots.explain_wait()} within {now - tries.began_at:.3g} s"
+            raise QueueError(grpc.StatusCode.DEADLINE_EXCEEDED, self.service, reason)  # noqa: TRY301
+        except BaseException:
+            slots.leave(ticket, SlotRequest.UNUSED)
+            raise
 
-    def _give_back(self, member: Member | None, ticket: Ticket | None) -> None:
-        if ticket is not None:
-            self.watch.slots.leave(ticket, SlotRequest.ABANDONED)
-            # The slot may have come at the last moment.
-            member = ticket.member
-        if member is not None:
-            self.watch.end_call(member, has_failed=None, lag=None, now=time.monotonic())
+    @property
+    def _is_closed(self) -> bool:
+        return self.connections.is_closed or self._watches.closed.is_set()
 
     def _check_open(self) -> None:
-        if self.connections.is_closed or self._watches.closed.is_set():
-            # As gRPC's own channels say it.
-            raise ValueError("Cannot invoke RPC on closed channel!")
+        if self._is_closed:
+            raise ChannelClosedError
 
 
 class Preference:
@@ -343,6 +360,36 @@ class Preference:
     def avoided(self, now: float) -> dict[ServiceLocation, None]:
         """Return an ordered set, with the most recent failure last."""
         return {location: None for location, at in self._failed_at.items() if now < at + AVOID_S}
+
+
+async def route_on_loop(steps: Steps[ResultT], ask: Callable[[AskBalancer], Awaitable[ServiceLocation]]) -> ResultT:
+    """Perform the steps of `Router.route` by awaiting."""
+    try:
+        step = next(steps)
+        while True:
+            if isinstance(step, Wait):
+                await wait_on_loop(step)
+                step = next(steps)
+                continue
+            try:
+                found = await ask(step)
+            except ClientError as error:
+                step = steps.throw(error)
+            else:
+                step = steps.send(found)
+    except StopIteration as stop:
+        result: ResultT = stop.value
+        return result
+    finally:
+        steps.close()
+
+
+def _name_end(code: grpc.StatusCode | None, details: str, location: ServiceLocation) -> SlotRequest.End.ValueType:
+    if code not in SERVER_ERROR_CODES:
+        return SlotRequest.ABANDONED if code in {None, grpc.StatusCode.CANCELLED} else SlotRequest.ANSWERED
+    if not is_unsent(code, details, location):
+        return SlotRequest.ABANDONED if code is grpc.StatusCode.DEADLINE_EXCEEDED else SlotRequest.FAILED
+    return SlotRequest.REFUSED if (code, details) in REFUSALS else SlotRequest.UNUSED
 
 
 def _read_affinity(metadata: Iterable[tuple[str, Any]] | None, key: str) -> bytes | None:

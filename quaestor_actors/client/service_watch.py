@@ -28,18 +28,16 @@ from quaestor_actors.client.choice import Member, Picker
 from quaestor_actors.client.connections import make_balancer_pool
 from quaestor_actors.client.errors import BalancerFailure
 from quaestor_actors.client.host_calls import HostCallTable
-from quaestor_actors.client.rotation import BalancerRotation, Failover
+from quaestor_actors.client.rotation import FIRST_BACKOFF_S, BalancerRotation, Failover
 from quaestor_actors.client.slots import Slots
+from quaestor_actors.core.balancing.timing import MAX_LONG_POLL_S, MIN_LONG_POLL_S
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, PollServiceRequest, PollServiceResponse
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 from quaestor_actors.util.backoff import grow_delay
 from quaestor_actors.util.tracing import bypass_interceptors
 
-MIN_LONG_POLL_S = 1.0
-MAX_LONG_POLL_S = 3.0
-"""The longest that a balancer keeps a request open if nothing changes."""
 IDLE_TIMEOUT_S = 10.0
-FIRST_RETRY_DELAY_S = 0.1
+"""Without a call, until the watch ends. For a service with a queue, a poll may take so long, too."""
 MAX_RETRY_DELAY_S = 0.5
 POLL_UNSUPPORTED_RETRY_S = 60.0
 FINAL_REPORT_TIMEOUT_S = 0.2
@@ -181,14 +179,15 @@ class ServiceWatch:
     def interrupt(self) -> threading.Thread | None:
         """Wake the watch's thread so that it notices the shutdown, and return that thread."""
         self._wake.set()
+        self.slots.stop()
         return self._thread
 
     def _run(self) -> None:
-        delay_s, self._version = FIRST_RETRY_DELAY_S, ""
+        delay_s, self._version = FIRST_BACKOFF_S, ""
         try:
             while self._go_on():
                 if self._ask_any():
-                    delay_s = FIRST_RETRY_DELAY_S
+                    delay_s = FIRST_BACKOFF_S
                 else:
                     self._watches.closed.wait(delay_s)
                     delay_s = grow_delay(delay_s, max_s=MAX_RETRY_DELAY_S)
@@ -216,6 +215,7 @@ class ServiceWatch:
 
     def _stop(self) -> None:
         self._table.close()
+        self.slots.stop()
         self.state, self._thread = WatchState.IDLE, None
         update, self.next_update = self.next_update, _uncancellable_future()
         update.set_result(None)
@@ -262,7 +262,7 @@ class ServiceWatch:
         if began < self._poll_unsupported_until:
             self._discover(number, stub, timeout_s)
             return
-        hold_s = MAX_LONG_POLL_S if version else 0.0
+        hold_s = (IDLE_TIMEOUT_S if self.picker.has_queue else MAX_LONG_POLL_S) if version else 0.0
         call = stub.PollService.future(self._make_request(version), timeout=timeout_s + hold_s)
         call.add_done_callback(lambda _: self._wake.set())
         if version:
@@ -285,7 +285,7 @@ class ServiceWatch:
         self._publish(answer)
         if answer.version == version and time.monotonic() < began + MIN_LONG_POLL_S / 2:
             # This balancer does not hold requests.
-            closed.wait(FIRST_RETRY_DELAY_S)
+            closed.wait(FIRST_BACKOFF_S)
 
     def _discover(self, number: int, stub: ServiceDiscoveryGrpcStub, timeout_s: float) -> None:
         """Get the member list with `DiscoverServices` from a balancer that does not support `PollService`.
@@ -309,6 +309,7 @@ class ServiceWatch:
             version=version,
             client_id=self._client_id,
             calls=calls,
+            max_wait_ms=int(IDLE_TIMEOUT_S * 1000) if self.picker.has_queue else 0,
         )
 
     def _send_final_report(self) -> None:

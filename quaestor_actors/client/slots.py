@@ -1,50 +1,46 @@
 """Takes a slot for each call from the queue of a service, over one `TakeSlots` stream.
 
-All clients try the balancers in the same order, so they meet at the first that answers. A new stream begins with the
-calls that wait or run, so these keep their places and their slots at another balancer. While none answers, the waiting
-calls get the members that this host's calls leave free, and after a while any member.
+A call takes the path `enter`, `use`, `leave`. All clients try the balancers in the same order, so they meet at the
+first that answers. A new stream begins with the calls that wait or run, so these keep their places and their slots at
+another balancer. While none answers, the waiting calls get the members that this host's calls leave free.
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
+import os
 import threading
 import time
-from collections.abc import Collection
-from concurrent.futures import Future
+from collections.abc import Callable, Collection
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from functools import partial
 from itertools import count
-from queue import SimpleQueue
+from operator import attrgetter
 from typing import Any, Protocol
 
 import grpc
 
 from quaestor_actors.client.choice import Member, Picker
 from quaestor_actors.client.connections import ChannelPool, Connection, read_state
+from quaestor_actors.client.errors import ClientError
+from quaestor_actors.client.retries import REDISCOVERY_DELAY_S
 from quaestor_actors.client.service_location import ServiceLocation
+from quaestor_actors.client.slot_stream import SlotStream, open_slot_stream
+from quaestor_actors.client.waiting import Wake, get_own_loop
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest, SlotResponse
-from quaestor_actors.util.tracing import bypass_interceptors
 
-TICK_S = 0.2
-"""The seconds between two pings while calls wait. Times are counted in ticks, so a pause of this process is none."""
-SLOW_PING_S = 0.8
-"""The seconds after which a ping is due while calls only run."""
-SILENT_TICKS = 2
-"""The ticks after an unanswered ping from which calls no longer wait for the balancer."""
-IDLE_TICKS = 50
-"""The ticks without a call after which the stream and the thread end."""
-MAX_OUTAGE_WAIT_S = 3.0
-"""The seconds for which a call waits for a free member while no balancer answers, at most a quarter of its timeout.
+TICK_S = 0.5
+"""A stream that has been quiet for a whole tick gets a ping. So a pause of this process does not count as silence."""
+OUTAGE_S = 3.0
+"""How long a balancer is left alone that hangs or lacks the queue. A restarted one is usually back by then.
 
-A balancer is usually back by then. Without a limit, the process that frees a slot would always be the one to take it.
+Without a balancer, a call waits so long for a free member, or for a quarter of its timeout. Then a process that has no
+running call sends one anyway. Otherwise the process that frees a slot would always be the one to take it.
 """
-RETRY_S = 0.5
-REFUSED_RETRY_S = 5.0
-"""The seconds before a balancer is tried again that runs, but has refused the stream. It may lack the queue."""
 
-_MAX_MS = 2**32 - 1
+_MAX_UINT32 = 2**32 - 1
 
 
 class BalancerAccess(Protocol):
@@ -66,23 +62,42 @@ class Ticket:
     began_at: float
     deadline: float
     avoided: Collection[ServiceLocation]
-    answered: Future[None] = field(default_factory=Future)
+    wake: Wake | None = None
     member: Member | None = None
     """Where the call has its slot. The picker counts it from then on."""
     refusal: str = ""
+    lapses_at: float = math.inf
+    wants_receipt: bool = False
+    is_used: bool = False
+    pass_on_s: float = 0.0
+    """Not 0: its slot may go to the next call, which has so long to use it."""
+
+    @property
+    def patience_s(self) -> float:
+        return min(OUTAGE_S, (self.deadline - self.began_at) / 4)
 
 
 @dataclass(slots=True, eq=False)
-class _Stream:
+class _Link:
+    """The stream to one balancer."""
+
     connection: Connection[str, Any]
-    outbox: SimpleQueue[SlotRequest | None]
-    call: Any
-    silent_ticks: int = 0
-    """The ticks since a ping after which nothing has come."""
+    stream: SlotStream | None = None
+    unsent_s: float = 0.0
+    """The ticks since the last request, and `unheard_s` those since the last response."""
+    unheard_s: float = 0.0
+    has_answered: bool = False
+    takes_receipts: bool = False
+    unanswered_s: float | None = -TICK_S
+    """The ticks since a ping after which nothing has come. The first request is one, and falls between two ticks."""
+    is_silent: bool = False
 
 
 class Slots:
-    """The tickets of one service's calls. Thread-safe, by the lock of its watch. The first call starts its threads."""
+    """The tickets of one service's calls. Thread-safe, by the lock of its watch.
+
+    It ticks on the event loop of its calls, if they have one. So if that hangs, the pings stop.
+    """
 
     def __init__(self, service: str, picker: Picker, lock: threading.RLock, balancers: BalancerAccess) -> None:
         self._service = service
@@ -91,175 +106,278 @@ class Slots:
         self._balancers = balancers
         self._numbers = count(1)
         self.tickets: dict[int, Ticket] = {}
-        self._stream: _Stream | None = None
+        self._waiting: dict[Ticket, None] = {}
+        self._link: _Link | None = None
         self._retry_at: dict[str, float] = {}
         """The balancers that have failed."""
-        self._unanswered_since = math.inf
-        self._is_ticking = False
-        self._pinged_at = -math.inf
-        self._idle_ticks = 0
+        self._outage_since = math.inf
+        self._loop: asyncio.AbstractEventLoop | None = None
+        """The one on which a tick is due."""
+        self._ticks = 0
+        """The number of that tick. Earlier ones are void."""
+        self._pid: int | None = None
 
     def enter(self, *, began_at: float, deadline: float, avoided: Collection[ServiceLocation]) -> Ticket:
         """Ask for a slot. `leave` must follow."""
+        if self._pid not in {None, os.getpid()}:
+            reason = "this process was forked from one that uses the channel; make the first call after the fork"
+            raise ClientError(grpc.StatusCode.FAILED_PRECONDITION, reason, grpc.StatusCode.FAILED_PRECONDITION, reason)
         with self._lock:
             ticket = Ticket(next(self._numbers), began_at, deadline, avoided)
-            ticket.answered.set_running_or_notify_cancel()
-            self.tickets[ticket.number], self._idle_ticks = ticket, 0
+            self.tickets[ticket.number], self._waiting[ticket] = ticket, None
             self._send(self._describe(ticket))
-            if not self._is_ticking:
-                self._is_ticking = True
-                threading.Thread(target=self._run, name=f"slots {self._service}", daemon=True).start()
-                self._follow_first_balancer(is_resumed=False)
+            if self._loop is None or self._balancers.loop not in {None, self._loop}:
+                self._go_on(is_resumed=False)
             self._choose_without_balancer()
             return ticket
 
-    def leave(self, ticket: Ticket, end: SlotRequest.End.ValueType) -> None:
-        """End a call's wait, or free its slot."""
+    def call_when_answered(self, ticket: Ticket, wake: Wake) -> None:
         with self._lock:
+            ticket.wake = wake
+            if ticket not in self._waiting:
+                wake()
+
+    def use(self, ticket: Ticket) -> Member | None:
+        """Return the member to which the call may be sent now. If its slot has lapsed, ask for another."""
+        with self._lock:
+            if ticket.member is None:
+                return None
+            if time.monotonic() > ticket.lapses_at:
+                self._withdraw(ticket)
+            else:
+                ticket.is_used = True
+                if not ticket.wants_receipt:
+                    return ticket.member
+                ticket.lapses_at = math.inf
+            self._send(self._describe(ticket))
+            return ticket.member
+
+    def leave(self, ticket: Ticket, end: SlotRequest.End.ValueType) -> None:
+        """End a call's wait, or free its slot. If it has used that, the caller first ends the picker's count."""
+        with self._lock:
+            request = SlotRequest(call=ticket.number, end=end)
             del self.tickets[ticket.number]
-            self._send(SlotRequest(call=ticket.number, end=end))
+            self._waiting.pop(ticket, None)
+            if ticket.pass_on_s and end == SlotRequest.ANSWERED and ticket.member is not None and self._waiting:
+                heir, location = min(self._waiting, key=attrgetter("began_at")), ticket.member.location
+                if location not in heir.avoided:
+                    heir.member, heir.pass_on_s = self._picker.start(location), ticket.pass_on_s
+                    heir.lapses_at = time.monotonic() + ticket.pass_on_s
+                    request.next_call, request.runs_at = heir.number, location.address
+                    self._answer(heir)
+            self._send(request)
+            if ticket.member is not None and not ticket.is_used:
+                self._picker.end(ticket.member, has_failed=None)
             self._choose_without_balancer()
 
-    def _run(self) -> None:
-        """Tick where the calls run. So if their event loop hangs, the pings stop, and the balancer frees the slots."""
-        ticked, closed = threading.Event(), self._balancers.closed
+    @property
+    def reports_outcomes(self) -> bool:
+        """Whether the balancer learns from the stream how calls end. One of 0.4.0 does not."""
+        return (link := self._link) is not None and link.takes_receipts
 
-        def tick() -> None:
-            # The error of a pool that has just been closed.
-            with self._lock, suppress(ValueError):
-                self._tick()
-            ticked.set()
+    def explain_wait(self) -> str:
+        if self._outage_since < math.inf:
+            return "no balancer has answered, and no known member was free for it"
+        return "no member was free for it" if self._picker.members else "no healthy member has offered the service"
 
-        while not closed.wait(TICK_S):
-            if (loop := self._balancers.loop) is None:
-                tick()
-            else:
-                try:
-                    loop.call_soon_threadsafe(tick)
-                except RuntimeError:
-                    # The loop is closed.
-                    break
-            while not ticked.wait(TICK_S) and not closed.is_set():
-                pass
-            ticked.clear()
-            with self._lock:
-                if self._idle_ticks > IDLE_TICKS:
-                    self._stop()
-                    return
+    def wake_all(self) -> None:
+        """Have each waiting call look whether its channel is closed."""
         with self._lock:
-            self._stop()
+            for ticket in list(self._waiting):
+                if ticket.wake is not None:
+                    ticket.wake()
 
-    def _stop(self) -> None:
-        self._is_ticking, self._unanswered_since = False, math.inf
-        self._close_stream()
-        for ticket in self._waiting():
-            ticket.answered.set_result(None)
+    def stop(self) -> None:
+        """End the stream, until the next call."""
+        with self._lock:
+            self._close_link()
+            self._loop, self._pid = None, None
+            self.wake_all()
 
-    def _tick(self) -> None:
-        self._idle_ticks = 0 if self.tickets else self._idle_ticks + 1
-        if (stream := self._stream) is not None:
-            if stream.silent_ticks * TICK_S > self._balancers.timeout_s:
-                self._give_up(stream, RETRY_S)
-            elif stream.silent_ticks:
-                stream.silent_ticks += 1
-            elif self._waiting() or (self.tickets and time.monotonic() >= self._pinged_at + SLOW_PING_S):
-                stream.silent_ticks, self._pinged_at = 1, time.monotonic()
-                self._send(SlotRequest())
-        self._follow_first_balancer()
-        self._choose_without_balancer()
+    # The stream
 
-    def _follow_first_balancer(self, *, is_resumed: bool = True) -> None:
-        """Open a stream to the first balancer that has not failed, or is back, unless it is the current one."""
-        pool, now = self._balancers.connections, time.monotonic()
+    def _on_response(self, link: _Link, response: SlotResponse) -> None:
+        with self._lock:
+            if link is not self._link:
+                return
+            link.unheard_s, link.unanswered_s = 0.0, None
+            link.takes_receipts |= response.takes_receipts
+            if link.is_silent or not link.has_answered:
+                link.has_answered, link.is_silent, self._outage_since = True, False, math.inf
+                self._retry_at.pop(link.connection.location, None)
+            if response.wants_ping:
+                self._post(self._ping)
+            if response.ends_passing_on:
+                self._end_passing_on()
+            if (ticket := self.tickets.get(response.call)) is None or ticket not in self._waiting:
+                return
+            if response.address:
+                host, _, port = response.address.rpartition(":")
+                ticket.member = self._picker.start(ServiceLocation(self._service, host.strip("[]"), int(port)))
+                ticket.lapses_at = ticket.began_at + (response.use_by_ms / 1000 or math.inf)
+                ticket.wants_receipt, ticket.pass_on_s = response.wants_receipt, response.pass_on_ms / 1000
+            ticket.refusal = response.refusal
+            self._answer(ticket)
+
+    def _on_end(self, link: _Link, code: grpc.StatusCode) -> None:
+        with self._lock:
+            if link is not self._link:
+                return
+            is_gone = code in {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED}
+            # One that has answered may only have taken this client for hung.
+            if not (is_gone and link.has_answered):
+                retry_s = REDISCOVERY_DELAY_S if is_gone else OUTAGE_S
+                self._retry_at[link.connection.location] = time.monotonic() + retry_s
+            self._close_link()
+            self._post(self._go_on)
+
+    def _follow_first_balancer(self, *, is_resumed: bool) -> None:
+        """Open a stream to the first balancer that has not failed, or is back, unless it is the current one.
+
+        A silent stream stays until there is another, because its balancer may only be late.
+        """
+        pool, link, now = self._balancers.connections, self._link, time.monotonic()
         for address in (*self._picker.queue_balancers, *sorted(self._balancers.addresses)):
-            if self._stream is not None and self._stream.connection.location == address:
+            if link is not None and link.connection.location == address and not link.is_silent:
                 return
             connection = pool.acquire(address)
             if address not in self._retry_at or (
                 read_state(connection.channel[0]) is grpc.ChannelConnectivity.READY and now >= self._retry_at[address]
             ):
-                self._open_stream(connection, is_resumed=is_resumed)
+                self._open_link(connection, is_resumed=is_resumed)
                 return
             pool.release(connection, now)
 
-    def _open_stream(self, connection: Connection[str, Any], *, is_resumed: bool) -> None:
-        self._close_stream()
-        outbox = SimpleQueue[SlotRequest | None]()
-        with bypass_interceptors():
-            call = connection.channel[1].TakeSlots(iter(outbox.get, None))
-        stream = self._stream = _Stream(connection, outbox, call)
-        self._send(SlotRequest(scope=self._balancers.scope, service_name=self._service, is_resumed=is_resumed))
+    def _open_link(self, connection: Connection[str, Any], *, is_resumed: bool) -> None:
+        self._close_link()
+        link = self._link = _Link(connection)
+        link.stream = open_slot_stream(
+            connection.channel, partial(self._on_response, link), partial(self._on_end, link)
+        )
+        scope = self._balancers.scope
+        self._send(SlotRequest(scope=scope, service_name=self._service, is_resumed=is_resumed, sends_receipts=True))
         # Those that run come first, so that their slots are not given away.
         for ticket in sorted(self.tickets.values(), key=lambda each: (each.member is None, each.began_at)):
             self._send(self._describe(ticket))
-        threading.Thread(target=self._read, args=(stream,), name=f"slots {self._service}", daemon=True).start()
 
-    def _read(self, stream: _Stream) -> None:
-        with suppress(grpc.RpcError):
-            for response in stream.call:
-                self._handle(stream, response)
-        with self._lock, suppress(ValueError):
-            if stream is self._stream:
-                is_gone = stream.call.code() in {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED}
-                self._give_up(stream, RETRY_S if is_gone else REFUSED_RETRY_S)
-                self._follow_first_balancer()
-                self._choose_without_balancer()
-
-    def _handle(self, stream: _Stream, response: SlotResponse) -> None:
-        with self._lock:
-            stream.silent_ticks, self._unanswered_since = 0, math.inf
-            ticket = self.tickets.get(response.call)
-            if stream is self._stream and ticket is not None and not ticket.answered.done():
-                if response.address:
-                    host, _, port = response.address.rpartition(":")
-                    ticket.member = self._picker.start(ServiceLocation(self._service, host.strip("[]"), int(port)))
-                ticket.refusal = response.refusal
-                ticket.answered.set_result(None)
-
-    def _give_up(self, stream: _Stream, retry_s: float) -> None:
-        self._retry_at[stream.connection.location] = time.monotonic() + retry_s
-        # The connection to a balancer that hangs stays ready.
-        self._balancers.connections.retire(stream.connection)
-        self._close_stream()
-
-    def _close_stream(self) -> None:
-        stream, self._stream = self._stream, None
-        if stream is not None:
-            stream.outbox.put(None)
-            stream.call.cancel()
-            self._balancers.connections.release(stream.connection, time.monotonic())
-
-    def _choose_without_balancer(self) -> None:
-        if self._stream is not None and self._stream.silent_ticks <= SILENT_TICKS:
+    def _close_link(self) -> None:
+        link, self._link = self._link, None
+        if link is None:
             return
-        picker, now = self._picker, time.monotonic()
-        self._unanswered_since = min(self._unanswered_since, now)
-        is_full = False
-        for ticket in sorted(self._waiting(), key=lambda each: each.began_at):
-            patience_s = min(MAX_OUTAGE_WAIT_S, (ticket.deadline - ticket.began_at) / 4) if picker.has_queue else 0
-            is_overdue = now >= max(self._unanswered_since, ticket.began_at) + patience_s
-            member = None if is_full else picker.find_free(avoided=ticket.avoided)
-            is_full = is_full or (member is None and not ticket.avoided)
-            if member is None and is_overdue and picker.members:
-                member = picker.choose(affinity=None, avoided=ticket.avoided)
-            if member is not None:
-                ticket.member = picker.start(member.location)
-                self._send(self._describe(ticket))
-                ticket.answered.set_result(None)
+        if link.stream is not None:
+            link.stream.cancel()
+        self._balancers.connections.release(link.connection, time.monotonic())
+        self._end_passing_on()
+        # The end of a stream frees its slots.
+        for ticket in list(self.tickets.values()):
+            if ticket.member is not None and not ticket.is_used:
+                self._withdraw(ticket)
 
-    def _waiting(self) -> list[Ticket]:
-        return [each for each in list(self.tickets.values()) if not each.answered.done()]
+    def _send(self, request: SlotRequest) -> None:
+        if (link := self._link) is not None and link.stream is not None:
+            link.unsent_s = 0.0
+            link.stream.send(request)
+
+    def _ping(self) -> None:
+        self._send(SlotRequest())
 
     def _describe(self, ticket: Ticket) -> SlotRequest:
         timeout_ms = (ticket.deadline - ticket.began_at) * 1000
         return SlotRequest(
             call=ticket.number,
-            timeout_ms=math.ceil(timeout_ms) if timeout_ms < _MAX_MS else 0,
-            waited_ms=min(int((time.monotonic() - ticket.began_at) * 1000), _MAX_MS),
-            avoid=[each.address for each in ticket.avoided],
+            timeout_ms=math.ceil(timeout_ms) if timeout_ms < _MAX_UINT32 else 0,
+            waited_ms=min(int((time.monotonic() - ticket.began_at) * 1000), _MAX_UINT32),
+            avoid=[each.address for each in ticket.avoided] if ticket.avoided else None,
             runs_at="" if ticket.member is None else ticket.member.location.address,
         )
 
-    def _send(self, request: SlotRequest) -> None:
-        if self._stream is not None:
-            self._stream.outbox.put(request)
+    # Time
+
+    def _tick(self, number: int, passed_s: float) -> None:
+        if number != self._ticks:
+            return
+        if (link := self._link) is not None:
+            link.unsent_s += passed_s
+            link.unheard_s += passed_s
+            if link.unanswered_s is not None:
+                link.unanswered_s += passed_s
+                if link.unanswered_s >= self._balancers.timeout_s and not link.is_silent:
+                    link.is_silent, self._retry_at[link.connection.location] = True, time.monotonic() + OUTAGE_S
+                    # The connection to a balancer that hangs stays ready.
+                    self._balancers.connections.retire(link.connection)
+            elif self._needs_ping(link):
+                link.unanswered_s = 0.0
+                self._ping()
+        self._go_on()
+
+    def _needs_ping(self, link: _Link) -> bool:
+        """A ping keeps the slots, and shows a balancer that hangs before the waiting calls have lost much time."""
+        must_speak = len(self.tickets) > len(self._waiting) or (bool(self.tickets) and not link.takes_receipts)
+        if must_speak and link.unsent_s > TICK_S:
+            return True
+        return any(link.unheard_s > max(TICK_S, each.patience_s) for each in self._waiting)
+
+    def _go_on(self, *, is_resumed: bool = True) -> None:
+        """While there are calls, follow the right balancer or do without, and plan the next tick."""
+        self._ticks += 1
+        if not self.tickets or self._balancers.closed.is_set():
+            self._loop, self._outage_since = None, math.inf
+            return
+        loop, self._pid = self._balancers.loop or get_own_loop(), os.getpid()
+        is_on_loop, self._loop = loop is self._loop, loop
+        self._follow_first_balancer(is_resumed=is_resumed)
+        if self._link is None or self._link.is_silent:
+            self._outage_since = min(self._outage_since, time.monotonic())
+        self._picker.keep_claims(time.monotonic())
+        self._choose_without_balancer()
+        tick_s = min(TICK_S, self._balancers.timeout_s / 2) if math.isinf(self._outage_since) else REDISCOVERY_DELAY_S
+        self._post(partial(self._tick, self._ticks, tick_s), after_s=tick_s, is_on_loop=is_on_loop)
+
+    def _post(self, step: Callable[[], None], *, after_s: float = 0.0, is_on_loop: bool = False) -> None:
+        def run() -> None:
+            # The error of a pool that has just been closed.
+            with self._lock, suppress(ValueError):
+                step()
+
+        if (loop := self._loop) is not None:
+            # The error of a closed loop.
+            with suppress(RuntimeError):
+                if is_on_loop:
+                    loop.call_later(after_s, run)
+                else:
+                    loop.call_soon_threadsafe(loop.call_later, after_s, run)
+
+    # Tickets
+
+    def _choose_without_balancer(self) -> None:
+        if math.isinf(self._outage_since):
+            return
+        picker, now = self._picker, time.monotonic()
+        if picker.has_queue and picker.running and picker.find_free(avoided=()) is None:
+            return
+        for ticket in sorted(self._waiting, key=attrgetter("began_at")):
+            member = picker.find_free(avoided=ticket.avoided)
+            is_overdue = not picker.running and now >= max(self._outage_since, ticket.began_at) + ticket.patience_s
+            if member is None and picker.members and (is_overdue or not picker.has_queue):
+                member = picker.choose(affinity=None, avoided=ticket.avoided)
+            if member is not None:
+                ticket.member = picker.start(member.location)
+                self._send(self._describe(ticket))
+                self._answer(ticket)
+            elif not ticket.avoided:
+                return
+
+    def _end_passing_on(self) -> None:
+        for ticket in list(self.tickets.values()):
+            ticket.pass_on_s = 0.0
+
+    def _answer(self, ticket: Ticket) -> None:
+        del self._waiting[ticket]
+        if ticket.wake is not None:
+            ticket.wake()
+
+    def _withdraw(self, ticket: Ticket) -> None:
+        """Let a call wait again, which has not used its slot."""
+        if ticket.member is not None:
+            self._picker.end(ticket.member, has_failed=None)
+        ticket.member, ticket.lapses_at, ticket.wants_receipt, self._waiting[ticket] = None, math.inf, False, None

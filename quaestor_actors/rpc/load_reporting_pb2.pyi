@@ -23,20 +23,26 @@ class LoadReportRequest(google.protobuf.message.Message):
     SCOPE_FIELD_NUMBER: builtins.int
     SERVICE_NAME_FIELD_NUMBER: builtins.int
     MIN_INTERVAL_MS_FIELD_NUMBER: builtins.int
+    HAS_QUEUE_FIELD_NUMBER: builtins.int
     scope: builtins.str
     service_name: builtins.str
     min_interval_ms: builtins.int
     """For WatchLoad: after each report, collect changes for this long, unless the capacity changes. A server may send
     sooner. 0: as soon as it can.
     """
+    has_queue: builtins.bool
+    """Whether the service has a queue. The server should then let calls above its capacity wait. Unset: not known."""
     def __init__(
         self,
         *,
         scope: builtins.str = ...,
         service_name: builtins.str = ...,
         min_interval_ms: builtins.int = ...,
+        has_queue: builtins.bool | None = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["min_interval_ms", b"min_interval_ms", "scope", b"scope", "service_name", b"service_name"]) -> None: ...
+    def HasField(self, field_name: typing.Literal["_has_queue", b"_has_queue", "has_queue", b"has_queue"]) -> builtins.bool: ...
+    def ClearField(self, field_name: typing.Literal["_has_queue", b"_has_queue", "has_queue", b"has_queue", "min_interval_ms", b"min_interval_ms", "scope", b"scope", "service_name", b"service_name"]) -> None: ...
+    def WhichOneof(self, oneof_group: typing.Literal["_has_queue", b"_has_queue"]) -> typing.Literal["has_queue"] | None: ...
 
 Global___LoadReportRequest: typing_extensions.TypeAlias = LoadReportRequest
 
@@ -52,6 +58,7 @@ class LoadReportResponse(google.protobuf.message.Message):
     FAILED_REQUESTS_FIELD_NUMBER: builtins.int
     ANSWERED_REQUESTS_FIELD_NUMBER: builtins.int
     BUSY_SECONDS_FIELD_NUMBER: builtins.int
+    LOAD_ID_FIELD_NUMBER: builtins.int
     timestamp_ticks: builtins.int
     """When the content last changed, in ticks of 100 ns since 0001-01-01 UTC; 0 means never."""
     known_load_rate: builtins.float
@@ -72,6 +79,8 @@ class LoadReportResponse(google.protobuf.message.Message):
     """The time that all requests have been worked on since the start, up to the last change. Time in the queue counts a
     tenth. Unset: not measured.
     """
+    load_id: builtins.int
+    """The same in the reports of services that share their capacity at this server, so that their queues do, too. 0: none."""
     @property
     def server_stats(self) -> Global___ServerStats: ...
     def __init__(
@@ -85,9 +94,10 @@ class LoadReportResponse(google.protobuf.message.Message):
         failed_requests: builtins.int | None = ...,
         answered_requests: builtins.int = ...,
         busy_seconds: builtins.float | None = ...,
+        load_id: builtins.int = ...,
     ) -> None: ...
     def HasField(self, field_name: typing.Literal["_busy_seconds", b"_busy_seconds", "_failed_requests", b"_failed_requests", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "busy_seconds", b"busy_seconds", "failed_requests", b"failed_requests", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["_busy_seconds", b"_busy_seconds", "_failed_requests", b"_failed_requests", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "answered_requests", b"answered_requests", "busy_seconds", b"busy_seconds", "failed_requests", b"failed_requests", "known_load_rate", b"known_load_rate", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests", "timestamp_ticks", b"timestamp_ticks"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["_busy_seconds", b"_busy_seconds", "_failed_requests", b"_failed_requests", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "answered_requests", b"answered_requests", "busy_seconds", b"busy_seconds", "failed_requests", b"failed_requests", "known_load_rate", b"known_load_rate", "load_id", b"load_id", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests", "timestamp_ticks", b"timestamp_ticks"]) -> None: ...
     @typing.overload
     def WhichOneof(self, oneof_group: typing.Literal["_busy_seconds", b"_busy_seconds"]) -> typing.Literal["busy_seconds"] | None: ...
     @typing.overload

@@ -132,12 +132,15 @@ class PollServiceRequest(google.protobuf.message.Message):
     VERSION_FIELD_NUMBER: builtins.int
     CLIENT_ID_FIELD_NUMBER: builtins.int
     CALLS_FIELD_NUMBER: builtins.int
+    MAX_WAIT_MS_FIELD_NUMBER: builtins.int
     scope: builtins.str
     service_name: builtins.str
     version: builtins.str
     """That of the last response. Empty: answer at once."""
     client_id: builtins.str
     """The same in all requests of one client, and different for each client."""
+    max_wait_ms: builtins.int
+    """For a service with a queue, whose clients need no loads: the answer may take so long instead, up to a minute."""
     @property
     def calls(self) -> google.protobuf.internal.containers.RepeatedCompositeFieldContainer[Global___CallCountsMsg]:
         """Only locations with calls."""
@@ -150,8 +153,9 @@ class PollServiceRequest(google.protobuf.message.Message):
         version: builtins.str = ...,
         client_id: builtins.str = ...,
         calls: collections.abc.Iterable[Global___CallCountsMsg] | None = ...,
+        max_wait_ms: builtins.int = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["calls", b"calls", "client_id", b"client_id", "scope", b"scope", "service_name", b"service_name", "version", b"version"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["calls", b"calls", "client_id", b"client_id", "max_wait_ms", b"max_wait_ms", "scope", b"scope", "service_name", b"service_name", "version", b"version"]) -> None: ...
 
 Global___PollServiceRequest: typing_extensions.TypeAlias = PollServiceRequest
 
@@ -289,21 +293,37 @@ class SlotRequest(google.protobuf.message.Message):
         NONE: SlotRequest._End.ValueType  # 0
         """The call wants a slot."""
         ANSWERED: SlotRequest._End.ValueType  # 1
-        """The member has answered, perhaps with an error of the caller."""
+        """The member has answered, perhaps with an error of the caller, such as INVALID_ARGUMENT or NOT_FOUND."""
         FAILED: SlotRequest._End.ValueType  # 2
-        """The member has answered with an error of its own."""
+        """The call has ended with UNKNOWN, RESOURCE_EXHAUSTED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE or DATA_LOSS. That
+        counts against the member, for its ejection and for the trial of a release.
+        """
         ABANDONED: SlotRequest._End.ValueType  # 3
-        """The call no longer waits, or got no answer. The member may still work on it."""
+        """The call was cancelled, or has reached its deadline. The member may still work on it."""
+        UNUSED: SlotRequest._End.ValueType  # 4
+        """The call was not sent: it no longer waits, or there is no connection to the member."""
+        REFUSED: SlotRequest._End.ValueType  # 5
+        """The member has not begun the call, because it is full or ending. SDK servers then send the trailer
+        `quaestor-refused`.
+        """
 
     class End(_End, metaclass=_EndEnumTypeWrapper): ...
     NONE: SlotRequest.End.ValueType  # 0
     """The call wants a slot."""
     ANSWERED: SlotRequest.End.ValueType  # 1
-    """The member has answered, perhaps with an error of the caller."""
+    """The member has answered, perhaps with an error of the caller, such as INVALID_ARGUMENT or NOT_FOUND."""
     FAILED: SlotRequest.End.ValueType  # 2
-    """The member has answered with an error of its own."""
+    """The call has ended with UNKNOWN, RESOURCE_EXHAUSTED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE or DATA_LOSS. That
+    counts against the member, for its ejection and for the trial of a release.
+    """
     ABANDONED: SlotRequest.End.ValueType  # 3
-    """The call no longer waits, or got no answer. The member may still work on it."""
+    """The call was cancelled, or has reached its deadline. The member may still work on it."""
+    UNUSED: SlotRequest.End.ValueType  # 4
+    """The call was not sent: it no longer waits, or there is no connection to the member."""
+    REFUSED: SlotRequest.End.ValueType  # 5
+    """The member has not begun the call, because it is full or ending. SDK servers then send the trailer
+    `quaestor-refused`.
+    """
 
     SCOPE_FIELD_NUMBER: builtins.int
     SERVICE_NAME_FIELD_NUMBER: builtins.int
@@ -314,6 +334,8 @@ class SlotRequest(google.protobuf.message.Message):
     AVOID_FIELD_NUMBER: builtins.int
     RUNS_AT_FIELD_NUMBER: builtins.int
     IS_RESUMED_FIELD_NUMBER: builtins.int
+    SENDS_RECEIPTS_FIELD_NUMBER: builtins.int
+    NEXT_CALL_FIELD_NUMBER: builtins.int
     scope: builtins.str
     """Only those of a stream's first request count."""
     service_name: builtins.str
@@ -325,9 +347,15 @@ class SlotRequest(google.protobuf.message.Message):
     waited_ms: builtins.int
     """How much of that has passed. By this a call keeps its place at another balancer, or after a failed try."""
     runs_at: builtins.str
-    """The address at which the call runs already. It then holds a slot there, and gets no response."""
+    """The address at which the call runs already, or is about to. It then holds a slot there, and gets no response."""
     is_resumed: builtins.bool
     """In a first request: the client comes from another stream. So may others, with calls that run already."""
+    sends_receipts: builtins.bool
+    """In a first request: the client follows `use_by_ms` and `wants_receipt`, and reports UNUSED. Otherwise a slot that it
+    does not use stays idle until its stream ends, unless the member counts its calls.
+    """
+    next_call: builtins.int
+    """With `end`, if `pass_on_ms` allows it: this waiting call takes over the slot at `runs_at`, and gets no response."""
     @property
     def avoid(self) -> google.protobuf.internal.containers.RepeatedScalarFieldContainer[builtins.str]:
         """The addresses of members that the call should not get for a second, unless there are no others."""
@@ -344,8 +372,10 @@ class SlotRequest(google.protobuf.message.Message):
         avoid: collections.abc.Iterable[builtins.str] | None = ...,
         runs_at: builtins.str = ...,
         is_resumed: builtins.bool = ...,
+        sends_receipts: builtins.bool = ...,
+        next_call: builtins.int = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["avoid", b"avoid", "call", b"call", "end", b"end", "is_resumed", b"is_resumed", "runs_at", b"runs_at", "scope", b"scope", "service_name", b"service_name", "timeout_ms", b"timeout_ms", "waited_ms", b"waited_ms"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["avoid", b"avoid", "call", b"call", "end", b"end", "is_resumed", b"is_resumed", "next_call", b"next_call", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "timeout_ms", b"timeout_ms", "waited_ms", b"waited_ms"]) -> None: ...
 
 Global___SlotRequest: typing_extensions.TypeAlias = SlotRequest
 
@@ -356,18 +386,46 @@ class SlotResponse(google.protobuf.message.Message):
     CALL_FIELD_NUMBER: builtins.int
     ADDRESS_FIELD_NUMBER: builtins.int
     REFUSAL_FIELD_NUMBER: builtins.int
+    USE_BY_MS_FIELD_NUMBER: builtins.int
+    WANTS_RECEIPT_FIELD_NUMBER: builtins.int
+    WANTS_PING_FIELD_NUMBER: builtins.int
+    TAKES_RECEIPTS_FIELD_NUMBER: builtins.int
+    PASS_ON_MS_FIELD_NUMBER: builtins.int
+    ENDS_PASSING_ON_FIELD_NUMBER: builtins.int
     call: builtins.int
     address: builtins.str
     """The member at which the call has its slot, as `host:port`."""
     refusal: builtins.str
     """Instead of an address: why it gets none. The queue is full, or the timeout has passed."""
+    use_by_ms: builtins.int
+    """The slot lapses when the call is so old, counted like `waited_ms`. If the call has not been sent by then, the client
+    must not use the address. It repeats its request instead, with the same number. 0: it never lapses.
+    """
+    wants_receipt: builtins.bool
+    """Before it sends the call, the client must repeat its request with this address as `runs_at`."""
+    wants_ping: builtins.bool
+    """With `call` 0: a slot of this client has lapsed, so it gets no further one until it has sent something."""
+    takes_receipts: builtins.bool
+    """In the answer to a ping: the balancer knows `sends_receipts`. One of version 0.4.0 does not."""
+    pass_on_ms: builtins.int
+    """Not 0: if the call is answered, its slot may go to the client's oldest waiting call by `next_call`, and so on. That
+    saves a round trip. Each such call has so long to use the slot.
+    """
+    ends_passing_on: builtins.bool
+    """With `call` 0: none of the client's present slots may be passed on any more."""
     def __init__(
         self,
         *,
         call: builtins.int = ...,
         address: builtins.str = ...,
         refusal: builtins.str = ...,
+        use_by_ms: builtins.int = ...,
+        wants_receipt: builtins.bool = ...,
+        wants_ping: builtins.bool = ...,
+        takes_receipts: builtins.bool = ...,
+        pass_on_ms: builtins.int = ...,
+        ends_passing_on: builtins.bool = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["address", b"address", "call", b"call", "refusal", b"refusal"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "pass_on_ms", b"pass_on_ms", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]) -> None: ...
 
 Global___SlotResponse: typing_extensions.TypeAlias = SlotResponse

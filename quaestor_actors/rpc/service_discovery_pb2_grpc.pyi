@@ -173,8 +173,9 @@ class ServiceDiscoveryGrpcStub(typing.Generic[_ServiceDiscoveryGrpcDiscoverServi
     member as soon as one is free. It calls the member there, and then gives the slot back. One stream carries any
     number of calls of one service, and its end frees all their slots.
 
-    A client that has calls must send something each second; an empty request will do. After 3 silent seconds, or
-    60 without calls, the stream ends with UNAVAILABLE. FAILED_PRECONDITION: the service has no queue.
+    A client that has calls must send something each second; if it has nothing else, a ping. After 3 silent seconds, or
+    60 without calls, the stream ends with UNAVAILABLE. With receipts, only calls that have a slot count for that.
+    FAILED_PRECONDITION: the service has no queue.
 
     All clients must use the same balancer: the first that answers, when their addresses are sorted as text.
     """
@@ -247,8 +248,9 @@ class ServiceDiscoveryGrpcServicer(metaclass=abc.ABCMeta):
         member as soon as one is free. It calls the member there, and then gives the slot back. One stream carries any
         number of calls of one service, and its end frees all their slots.
 
-        A client that has calls must send something each second; an empty request will do. After 3 silent seconds, or
-        60 without calls, the stream ends with UNAVAILABLE. FAILED_PRECONDITION: the service has no queue.
+        A client that has calls must send something each second; if it has nothing else, a ping. After 3 silent seconds, or
+        60 without calls, the stream ends with UNAVAILABLE. With receipts, only calls that have a slot count for that.
+        FAILED_PRECONDITION: the service has no queue.
 
         All clients must use the same balancer: the first that answers, when their addresses are sorted as text.
         """

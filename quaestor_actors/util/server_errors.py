@@ -31,5 +31,8 @@ DEADLINE_REFUSAL = grpc.StatusCode.RESOURCE_EXHAUSTED, "the server is overloaded
 SDK_REFUSALS = frozenset((SHUTDOWN_REFUSAL, OVERLOAD_REFUSAL, DEADLINE_REFUSAL))
 """The statuses by which the SDK's servers say that they have not begun a call."""
 
+SLOT_KEY = "quaestor-slot-bin"
+"""The metadata by which a channel says that a call has come through a queue. Its value is the name of the service."""
+
 REFUSAL_TRAILER = "quaestor-refused", "1"
 """The trailer that comes with each of `SDK_REFUSALS`, unless a server has only passed it on from a call of its own."""

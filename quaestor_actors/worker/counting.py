@@ -11,7 +11,8 @@ from typing import Any, TypeAlias
 import grpc
 
 from quaestor_actors.rpc import load_reporting_pb2, process_admin_pb2
-from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSAL_TRAILER, SERVER_ERROR_CODES
+from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSAL_TRAILER, SERVER_ERROR_CODES, SLOT_KEY
+from quaestor_actors.worker.gate import Gate
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.reporter import ORCA_SERVICE_NAME, OrcaTrailer
 from quaestor_actors.worker.threads import OnPool, pool_of
@@ -35,6 +36,7 @@ NO_DEADLINE_S = 1e9
 """A synchronous server names more remaining seconds than these for a call without a deadline."""
 
 _OK_CODES = (None, grpc.StatusCode.OK)
+_LEFT = grpc.StatusCode.CANCELLED, "the client has left"
 
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
 Continuation: TypeAlias = "Callable[[grpc.HandlerCallDetails], Handler | None]"
@@ -47,6 +49,8 @@ class CountRequests(grpc.ServerInterceptor):
 
     Requests that wait for a free thread count, too. So do requests whose client has left, until their method returns,
     because they occupy a thread until then. Failed and cancelled requests count like others.
+
+    If the service has a queue, at most `request_capacity` of the methods run at once. Further requests wait.
 
     Example:
         load = ServiceLoad(request_capacity=4)
@@ -84,6 +88,8 @@ class CountRequests(grpc.ServerInterceptor):
             # gRPC answers with UNIMPLEMENTED.
             self._load.add_failure()
             return None
+        if self._load.queued_services or read_slot(handler_call_details):
+            handler = put_behind_gate(handler, self._load.gate)
         serializer = CountingSerializer(handler, (bytes,))
         request = _CountedRequest(function_of(handler), self._load, self._trailer, serializer)
         function = request.stream if handler.response_streaming else request.answer
@@ -277,6 +283,30 @@ def with_function(
     functions[2 * streams_requests + streams_responses] = function
     serializer = serializer or handler.response_serializer
     return _MethodHandler(streams_requests, streams_responses, handler.request_deserializer, serializer, *functions)
+
+
+def read_slot(details: grpc.HandlerCallDetails) -> str:
+    """Return the service through whose queue a call has come, or "" if its client does not say."""
+    for key, value in details.invocation_metadata or ():
+        if key == SLOT_KEY and isinstance(value, bytes):
+            return value.decode(errors="replace")
+    return ""
+
+
+def put_behind_gate(handler: Handler, gate: Gate) -> Handler:
+    """Return a handler whose method waits on its thread for its turn, and does not run if its client leaves."""
+    function = function_of(handler)
+
+    def answer(request: Any, context: Any) -> Any:
+        with gate.wait(context.add_callback) as should_run:
+            return function(request, context) if should_run else context.abort(*_LEFT)
+
+    def stream(request: Any, context: Any) -> Iterator[Any]:
+        with gate.wait(context.add_callback) as should_run:
+            if should_run:
+                yield from function(request, context)
+
+    return with_function(handler, stream if handler.response_streaming else answer)
 
 
 def refuse_call(context: Any, code: grpc.StatusCode, reason: str) -> Any:

@@ -11,6 +11,7 @@ adapters/balancing/load_watch.py. There the circle closes: this load decides whe
 from __future__ import annotations
 
 import math
+import secrets
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -18,6 +19,7 @@ from contextlib import AbstractContextManager, contextmanager
 from time import monotonic
 
 from quaestor_actors.rpc.load_reporting_pb2 import LoadReportResponse, ServerStats
+from quaestor_actors.worker.gate import Gate
 from quaestor_actors.worker.meters import MachineUsage, Throughput, ThroughputMeter
 from quaestor_actors.worker.overload import OverloadGuard
 
@@ -83,6 +85,12 @@ class ServiceLoad:
         self._answered = 0
         self._meter = ThroughputMeter()
         self._guard = OverloadGuard()
+        self._id = secrets.randbits(63) + 1
+        self.gate = Gate(lambda: self._capacity)
+        self.queued_services: set[str] = set()
+        """Those of its services that have a queue, as a balancer has said. While there is one, calls pass the gate."""
+        self.times_asked = 0
+        """By balancers."""
         self.reports_orca = False
         """Whether each response reports the load to the client in an ORCA trailer. `CountRequests` sets this."""
         self._utilization, self._memory_percent = server_utilization, server_memory_usage_percent
@@ -179,6 +187,7 @@ class ServiceLoad:
                 failed_requests=self._meter.failed if self.reports_orca else None,
                 answered_requests=self._answered,
                 busy_seconds=self._meter.busy_s,
+                load_id=self._id,
             )
 
     def measure_throughput(self) -> Throughput | None:
@@ -210,6 +219,7 @@ class ServiceLoad:
             self._book_time()
             self._capacity = capacity
             listeners = self._mark_changed()
+        self.gate.admit()
         _notify(listeners)
 
     @property

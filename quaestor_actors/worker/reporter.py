@@ -36,6 +36,7 @@ REPORT_COALESCE_S = 0.005
 KEEP_ALIVE_S = 30.0
 """When an unchanged report is sent again. Less would cost a balancer with a thousand idle workers too much."""
 KEEP_ALIVE_JITTER = 0.25
+MAX_SKIPPED_REPORTS = 5
 
 ORCA_SERVICE_NAME = "xds.service.orca.v3.OpenRcaService"
 ORCA_TRAILER_KEY = "endpoint-load-metrics-bin"
@@ -122,10 +123,16 @@ class UnknownServiceError(LookupError):
 
 
 def find_load(loads: Mapping[str, ServiceLoad], own_scope: str, request: LoadReportRequest) -> ServiceLoad:
+    """Return the load for which a balancer asks, and tell it whether its service has a queue."""
     load = loads.get(request.service_name) if request.scope == own_scope else None
     if load is None:
         name, scope = request.service_name[:MAX_QUOTED_LENGTH], request.scope[:MAX_QUOTED_LENGTH]
         raise UnknownServiceError(f"the service {name!r} is not offered for monitoring in the scope {scope!r}")
+    load.times_asked += 1
+    if request.has_queue:
+        load.queued_services.add(request.service_name)
+    elif request.HasField("has_queue"):
+        load.queued_services.discard(request.service_name)
     return load
 
 
@@ -150,6 +157,7 @@ class Pacer:
         self._delay_s: float | None = None
         """The seconds after the last report during which changes are collected, or None once they are over."""
         self._repeat_at = 0.0
+        self._times_asked = 0
 
     def on_change(self) -> None:
         """Wake the sender, unless it will poll at the end of its delay and the change can wait until then."""
@@ -168,6 +176,10 @@ class Pacer:
         report = self._load.report()
         if report == self._last_report and now < self._repeat_at:
             return None
+        if self._may_skip(report, now):
+            self._delay_s = now - self._reported_at + self._interval_s
+            return None
+        self._times_asked = self._load.times_asked
         is_first = was_quiet and now >= self._reported_at + self._interval_s
         self._last_report, self._reported_at = report, now
         self._reported_capacity = report.server_stats.request_capacity
@@ -175,6 +187,14 @@ class Pacer:
         # Random, so that watches that began at the same time do not repeat their reports at the same time.
         self._repeat_at = now + self._keep_alive_s * random.uniform(1 - KEEP_ALIVE_JITTER, 1)  # noqa: S311 - no secret
         return report
+
+    def _may_skip(self, report: LoadReportResponse, now: float) -> bool:
+        """A queue sees its calls come and go, so other totals are no news, unless a poll has told it another load."""
+        load, last = self._load, self._last_report
+        if not load.queued_services or last is None or load.times_asked != self._times_asked:
+            return False
+        is_same = (report.server_stats, report.known_load_rate) == (last.server_stats, last.known_load_rate)
+        return is_same and now < self._reported_at + MAX_SKIPPED_REPORTS * self._interval_s
 
     def next_poll_s(self) -> float:
         """Return the seconds until the load must be polled again, even without a call of `wake`."""

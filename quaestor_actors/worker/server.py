@@ -28,6 +28,8 @@ from quaestor_actors.worker.counting import (
     CountRequests,
     Handler,
     function_of,
+    put_behind_gate,
+    read_slot,
     refuse_call,
     with_function,
 )
@@ -130,7 +132,9 @@ class WorkerServer:
         self._control_pool = ThreadPoolExecutor(max_workers=CONTROL_THREADS, thread_name_prefix="control")
         executor = RequestExecutor(thread_pool or RequestPool(threads))
         counters = [each for each in interceptors if isinstance(each, CountRequests)]
-        self._admission = _Admission(self._control_pool, executor, limit=maximum_concurrent_rpcs, counters=counters)
+        self._admission = _Admission(
+            self._control_pool, executor, limit=maximum_concurrent_rpcs, counters=counters, loads=loads
+        )
         self._options = shared_port.add_option(options)
         self.grpc_server = grpc.server(
             executor,  # type: ignore[arg-type] # gRPC only submits to it
@@ -234,10 +238,13 @@ class _Admission(grpc.ServerInterceptor):
         *,
         limit: int | None,
         counters: Sequence[CountRequests],
+        loads: Mapping[str, ServiceLoad],
     ) -> None:
         self.is_open = True
         self._limit = math.inf if limit is None else limit
         self._counters = counters
+        self._uncounted = {} if counters else dict(loads)
+        """Without `CountRequests`, only a call's client says which load it belongs to."""
         self._refusal_pool = refusal_pool
         """So that refusals need not wait for running requests."""
         self._executor = executor
@@ -272,6 +279,8 @@ class _Admission(grpc.ServerInterceptor):
         handler = continuation(details)
         if handler is None:
             return None
+        if self._uncounted and (load := self._uncounted.get(read_slot(details))) is not None:
+            handler = put_behind_gate(handler, load.gate)
         request.function = function_of(handler)
         return with_function(handler, request.stream if handler.response_streaming else request.answer)
 

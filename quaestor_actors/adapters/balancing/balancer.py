@@ -30,7 +30,7 @@ from weakref import WeakValueDictionary
 from quaestor_actors.adapters.balancing.frontend import Frontend, FrontendState
 from quaestor_actors.adapters.balancing.hand_outs import HandOutBatcher, HandOutExchange
 from quaestor_actors.adapters.balancing.load_watch import LoadWatch
-from quaestor_actors.adapters.balancing.queues import TICK_S, ServiceQueues
+from quaestor_actors.adapters.balancing.queues import ServiceQueues
 from quaestor_actors.adapters.balancing.ranking_plugin import load_ranking_or_default
 from quaestor_actors.adapters.balancing.service_polls import ServicePolls
 from quaestor_actors.adapters.connections.event_loop import LoopThread
@@ -65,6 +65,7 @@ from quaestor_actors.core.balancing.live_view import (
 )
 from quaestor_actors.core.balancing.load import LoadReport, OrcaLoad
 from quaestor_actors.core.balancing.objections import PublishedLocations, count_calls, find_objection
+from quaestor_actors.core.balancing.pool import TICK_S
 from quaestor_actors.core.balancing.ranking import LeastLoaded, Ranking
 from quaestor_actors.core.balancing.top_locations import TopLocations
 from quaestor_actors.core.balancing.traffic import (
@@ -256,12 +257,16 @@ class _Engine:
             spec,
             view=lambda: self.view,
             traffic=self.traffic,
-            on_report=self._on_client_report,
+            on_report=self._on_polled_report,
             has_own_ranking=not isinstance(ranking, LeastLoaded),
             queue_balancers=queue_balancers,
         )
         self.queues = ServiceQueues(
-            spec, view=lambda: self.view, traffic=self.traffic, on_client=partial(loop.post, self._tick_queues)
+            spec,
+            view=lambda: self.view,
+            traffic=self.traffic,
+            on_client=partial(loop.post, self._start_ticks),
+            poll_load=lambda location: loop.post(partial(self._load_watch.poll_now, location)),
         )
         self.poll_service, self.take_slots = self._polls.poll, self.queues.serve
         self._queue_timer: asyncio.TimerHandle | None = None
@@ -407,7 +412,8 @@ class _Engine:
         channel = self._health_watch.get_channel(registration)
         assert channel is not None  # noqa: S101 - it has just reported the health
         is_watchable = not self._health_watch.has_low_stream_limit(registration)
-        self._load_watch.start(registration, channel, is_watchable=is_watchable)
+        service = self._spec.find_service(build_resource_name(*get_service_key(registration.location)))
+        self._load_watch.start(registration, channel, is_watchable=is_watchable, has_queue=service.has_queue)
 
     def on_load_requested(self, registration: Registration) -> None:
         with self._lock:
@@ -467,6 +473,10 @@ class _Engine:
             effects = self.traffic.forget_member(registration, now=now)
         self._publish_shares(effects)
 
+    def _on_polled_report(self, report: ClientReport) -> None:
+        # Channels of 0.4.0 report the same calls to the queue.
+        self._on_client_report(report._replace(ended_calls={}) if self.queues.has_served(report.service) else report)
+
     def _on_client_report(self, report: ClientReport) -> None:
         if self._exchange is not None:
             self._exchange.forward_client_report(report)
@@ -488,10 +498,15 @@ class _Engine:
         self._share_timer = None
         self._publish_shares(self.traffic.advance(self._loop.time()))
 
-    def _tick_queues(self, *, is_due: bool = False) -> None:
-        if is_due or self._queue_timer is None:
-            again = partial(self._tick_queues, is_due=True)
-            self._queue_timer = self._loop.call_later(TICK_S, again) if self.queues.tick() else None
+    def _start_ticks(self) -> None:
+        self._queue_timer = self._queue_timer or self._loop.call_later(TICK_S, self._tick_queues)
+
+    def _tick_queues(self) -> None:
+        self._queue_timer = None
+        if self.queues.has_clients:
+            self._start_ticks()
+        for report in self.queues.tick():
+            self._record_client_report(report)
 
     # Start and end
 

@@ -30,6 +30,7 @@ from quaestor_actors.adapters.balancing.methods import (
     make_safe_decoder,
     refuse_undecodable,
 )
+from quaestor_actors.adapters.balancing.streams import Stream
 from quaestor_actors.adapters.connections.listening import listen
 from quaestor_actors.adapters.connections.tls import load_server_certificate
 from quaestor_actors.adapters.records.counter_file import MetricCounterFile
@@ -83,10 +84,8 @@ class Discovery(Protocol):
     def poll_service(self, request: messages.PollServiceRequest, reply: Callable[[bytes | None], None]) -> None:
         """Reply within a few seconds. This runs on the loop."""
 
-    def take_slots(
-        self, requests: Iterator[messages.SlotRequest], context: grpc.ServicerContext
-    ) -> Iterator[messages.SlotResponse]:
-        """Serve a stream, which has a thread of its own."""
+    def take_slots(self, stream: Stream) -> None:
+        """Begin to serve a stream. This has a thread of its own."""
 
 
 class Frontend:
@@ -176,11 +175,8 @@ class _DiscoveryService:
         handlers["PollService"] = grpc.unary_unary_rpc_method_handler(
             Handler(self._answer_poll, InlineExecutor(self._gate_poll)), request_deserializer=_parse_poll
         )
-        handlers["TakeSlots"] = grpc.stream_stream_rpc_method_handler(
-            self._discovery.take_slots,
-            request_deserializer=make_safe_decoder(messages.SlotRequest.FromString),
-            response_serializer=messages.SlotResponse.SerializeToString,
-        )
+        take_slots = Handler(self._take_slots, ThreadPerCallExecutor(), pushes=True)
+        handlers["TakeSlots"] = grpc.stream_stream_rpc_method_handler(take_slots)
         add_rpc_handlers(server, _DISCOVERY_SERVICE, handlers)
 
     def _answer(
@@ -210,6 +206,12 @@ class _DiscoveryService:
             return messages.FindXdsResponse()
         name = build_resource_name(request.scope, request.service_name)
         return messages.FindXdsResponse(port=self._xds.port, name=name)
+
+    def _take_slots(self, *call: Any) -> None:
+        def crash(error: Exception) -> None:
+            self._loop.call_soon_threadsafe(self._loop.call_exception_handler, {"exception": error})
+
+        self._discovery.take_slots(Stream(*call, on_error=crash))
 
     # Requests that come before all locations are checked
 

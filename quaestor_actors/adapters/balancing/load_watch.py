@@ -43,7 +43,6 @@ MIN_READ_INTERVAL_S = 0.002
 ORCA_METHOD = "/xds.service.orca.v3.OpenRcaService/StreamCoreMetrics"
 ORCA_INTERVAL_S = 1
 """A server may have a longer minimum: 30 s in gRPC for Go."""
-FIRST_ORCA_RETRY_S = 1.0
 MAX_ORCA_RETRY_S = 120.0
 """Only UNIMPLEMENTED ends the attempts (gRFC A51)."""
 
@@ -96,6 +95,7 @@ class _Target:
     connection: _Connection
     demand: ServiceDemand
     is_watchable: bool
+    has_queue: bool
     watch_task: asyncio.Task[None] | None = None
     poll_task: asyncio.Task[None] | None = None
     orca_task: asyncio.Task[None] | None = None
@@ -103,7 +103,10 @@ class _Target:
     def build_request(self, min_interval_ms: int = 0) -> load_reporting_pb2.LoadReportRequest:
         location = self.registration.location
         return load_reporting_pb2.LoadReportRequest(
-            scope=location.scope, service_name=location.service_name, min_interval_ms=min_interval_ms
+            scope=location.scope,
+            service_name=location.service_name,
+            min_interval_ms=min_interval_ms,
+            has_queue=self.has_queue,
         )
 
 
@@ -131,7 +134,14 @@ class LoadWatch:
         self._connections: dict[grpc.aio.Channel, _Connection] = {}
         self._timer: asyncio.TimerHandle | None = None
 
-    def start(self, registration: Registration, channel: grpc.aio.Channel, *, is_watchable: bool = True) -> None:
+    def start(
+        self,
+        registration: Registration,
+        channel: grpc.aio.Channel,
+        *,
+        is_watchable: bool = True,
+        has_queue: bool = False,
+    ) -> None:
         location = registration.location
         if (previous := self._targets.get(location)) is not None:
             self.stop(previous.registration)
@@ -140,7 +150,7 @@ class LoadWatch:
             connection = self._connections[channel] = _Connection(channel, stub)
         connection.users += 1
         demand = self._demands.setdefault(get_service_key(location), ServiceDemand())
-        target = self._targets[location] = _Target(registration, connection, demand, is_watchable)
+        target = self._targets[location] = _Target(registration, connection, demand, is_watchable, has_queue)
         self._perform(self._schedule.start(target, is_watchable=is_watchable, now=self._loop.time()))
 
     def stop(self, registration: Registration) -> None:
@@ -165,6 +175,10 @@ class LoadWatch:
             if target is not None:
                 target.demand.handed_out_at = self._loop.time()
                 self._expect_report(target)
+
+    def poll_now(self, location: Location) -> None:
+        if (target := self._targets.get(location)) is not None:
+            self._perform(self._schedule.poll_now(target, now=self._loop.time()))
 
     def close(self) -> None:
         for target in list(self._targets.values()):
@@ -289,7 +303,7 @@ class LoadWatch:
             if has_reported:
                 self._listener.on_orca_reported(registration, None)
             failures = 0 if has_reported else failures + 1
-            await asyncio.sleep(grow_delay(FIRST_ORCA_RETRY_S, max_s=MAX_ORCA_RETRY_S, steps=failures))
+            await asyncio.sleep(grow_delay(ORCA_INTERVAL_S, max_s=MAX_ORCA_RETRY_S, steps=failures))
 
     def _explain(self, target: _Target, error: grpc.aio.AioRpcError) -> str:
         location = target.registration.location
@@ -339,4 +353,5 @@ def _to_load_report(response: load_reporting_pb2.LoadReportResponse) -> LoadRepo
         failed_requests=response.failed_requests if response.HasField("failed_requests") else None,
         answered_requests=response.answered_requests,
         busy_s=response.busy_seconds if response.HasField("busy_seconds") else None,
+        load_id=response.load_id,
     )

@@ -40,7 +40,9 @@ class _GrpcInternals(NamedTuple):
     receive_message: Callable[..., Callable[[Any], Any]]
     is_rpc_active: Callable[[Any], bool]
     token: str
-    receive_message_operation: Callable[[int], Any]
+    finish_operation: Callable[[Any, str], Any]
+    receive_operation: Callable[[int], Any]
+    send_operation: Callable[[bytes, int], Any]
 
 
 def _load_grpc_internals() -> _GrpcInternals | None:
@@ -51,18 +53,21 @@ def _load_grpc_internals() -> _GrpcInternals | None:
         "_stream_response_in_pool": runs,
         "_receive_message": ("state", "call", "request_deserializer"),
         "_is_rpc_state_active": ("state",),
+        "_possibly_finish_call": ("state", "token"),
+        "_Context": ("rpc_event", "state", "request_deserializer"),
     }
     try:
         server: Any = import_module("grpc._server")
-        receive_message, is_active = (getattr(server, name) for name in list(expected)[2:])
+        receive_message, is_active, finish = (getattr(server, name) for name in list(expected)[2:5])
         found = {name: tuple(signature(getattr(server, name)).parameters) for name in expected}
-        token, operation = server.__dict__["_RECEIVE_MESSAGE_TOKEN"], server.cygrpc.ReceiveMessageOperation
+        token = server.__dict__["_RECEIVE_MESSAGE_TOKEN"]
+        operations = server.cygrpc.ReceiveMessageOperation, server.cygrpc.SendMessageOperation
     except (ImportError, AttributeError, KeyError):
         return None
-    return _GrpcInternals(receive_message, is_active, token, operation) if found == expected else None
+    return _GrpcInternals(receive_message, is_active, token, finish, *operations) if found == expected else None
 
 
-_GRPC_INTERNALS = _load_grpc_internals()
+GRPC_INTERNALS = _load_grpc_internals()
 
 _SUBMIT_ARGUMENTS = 7
 """What known versions of gRPC pass after `fn`: their function that runs a handler, and its six arguments."""
@@ -84,7 +89,7 @@ class InlineExecutor(ThreadPoolExecutor):
 
         gRPC calls this for each RPC. `fn` is its wrapper that calls `args[0]` in the context of that RPC.
         """
-        if (internals := _GRPC_INTERNALS) is None or len(args) != _SUBMIT_ARGUMENTS:
+        if (internals := GRPC_INTERNALS) is None or len(args) != _SUBMIT_ARGUMENTS:
             self._submit_to_pool(fn, *args, **kwargs)
             return _DONE
         run, rpc_event, state, behaviour, _, decode, encode = args
@@ -111,7 +116,7 @@ class InlineExecutor(ThreadPoolExecutor):
             return ended
 
         state.due.add(internals.token)
-        rpc_event.call.start_server_batch((internals.receive_message_operation(0),), on_received)
+        rpc_event.call.start_server_batch((internals.receive_operation(0),), on_received)
         return _DONE
 
     def _submit_to_pool(self, *args: Any, **kwargs: Any) -> None:

@@ -1,7 +1,7 @@
 """Serves `TakeSlots`, the method by which clients use the queues of services.
 
-`core.balancing.queue` decides which call gets which slot. Each stream has two threads, one that reads and one that
-writes, so a client that hangs delays no other. A freed slot reaches the next call without a turn of the event loop.
+It translates between the messages and `core.balancing.pool`, which decides. A request is handled on the thread that
+receives it, so a freed slot reaches the next call without a turn of the event loop.
 """
 
 from __future__ import annotations
@@ -11,17 +11,16 @@ import random
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
 from dataclasses import dataclass, field
-from queue import SimpleQueue
+from functools import partial
+from typing import assert_never
+from weakref import WeakValueDictionary
 
 import grpc
+from google.protobuf.message import DecodeError
 
-from quaestor_actors.adapters.balancing.methods import (
-    NOT_KNOWN_DETAILS,
-    UNDECODABLE_REQUEST_DETAILS,
-    refuse_undecodable,
-)
+from quaestor_actors.adapters.balancing.methods import NOT_KNOWN_DETAILS, UNDECODABLE_REQUEST_DETAILS
+from quaestor_actors.adapters.balancing.streams import Stream
 from quaestor_actors.core.balancing.live_view import (
     LiveView,
     ServiceKey,
@@ -30,8 +29,21 @@ from quaestor_actors.core.balancing.live_view import (
     list_usable,
 )
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.queue import MAX_WAITING_CALLS, Call, CallQueue, Outcome
-from quaestor_actors.core.balancing.traffic import TrafficTracker
+from quaestor_actors.core.balancing.pool import (
+    AskForPing,
+    Call,
+    Client,
+    Disconnect,
+    EndPassingOn,
+    Grant,
+    Load,
+    Offer,
+    Outcome,
+    PollLoad,
+    Pool,
+    Refuse,
+)
+from quaestor_actors.core.balancing.traffic import ClientReport, TrafficTracker, name_client
 from quaestor_actors.core.location import Location, QueueLength
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.core.xds.names import build_resource_name
@@ -40,37 +52,26 @@ from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest, SlotResponse
 MAX_STREAMS = 2_000
 MAX_CALLS_PER_STREAM = 100_000
 """Also the most responses that it may leave unread."""
-CLIENT_SILENCE_S = 3.0
-"""After so long without a message, a client that has calls counts as hung, and loses them."""
-IDLE_SILENCE_S = 60.0
-"""The same for a client without calls, whose host may be gone."""
-GATHERING_S = 0.3
-"""How long a queue gives no slot after its clients have begun to come from another balancer.
 
-Otherwise the first of them would get the slots that the others hold.
-"""
-TICK_S = 0.1
-
-_OUTCOMES = {
-    SlotRequest.ANSWERED: Outcome.ANSWERED,
-    SlotRequest.FAILED: Outcome.FAILED,
-    SlotRequest.ABANDONED: Outcome.ABANDONED,
-}
+_OUTCOMES = {SlotRequest.End.Value(each.name): each for each in Outcome}
+_PONG = SlotResponse(takes_receipts=True).SerializeToString()
+_PING_WANTED = SlotResponse(wants_ping=True).SerializeToString()
+_PASSING_ON_ENDS = SlotResponse(ends_passing_on=True).SerializeToString()
+_ENDING = grpc.StatusCode.UNAVAILABLE, "the balancer is ending"
 
 _Status = tuple[grpc.StatusCode, str]
 
 
-@dataclass(slots=True, eq=False)
-class _Stream:
-    service: ServiceKey
-    calls: dict[int, Call] = field(default_factory=dict)
-    outbox: SimpleQueue[SlotResponse | _Status] = field(default_factory=SimpleQueue)
-    silent_ticks: int = 0
-    """Counted in ticks, so that a pause of the balancer itself is not taken for the client's."""
+@dataclass(slots=True)
+class _Queue:
+    pool: Pool
+    locations: dict[str, Location] = field(default_factory=dict)
+    """Those that the service has, by address."""
+    has_served: bool = False
 
 
 class ServiceQueues:
-    """The queues of the services that have one. The owner calls `tick` every `TICK_S` while there are clients."""
+    """The pools of the services that have a queue. The owner calls `tick` every `TICK_S` while there are clients."""
 
     def __init__(
         self,
@@ -79,168 +80,180 @@ class ServiceQueues:
         view: Callable[[], LiveView],
         traffic: TrafficTracker,
         on_client: Callable[[], None],
+        poll_load: Callable[[Location], None],
     ) -> None:
-        """`on_client` is called on the thread of each new stream."""
-        self._view = view
-        self._traffic = traffic
-        self._on_client = on_client
-        self._queues = {each.name: CallQueue() for each in spec.services if each.has_queue}
+        """`on_client` and `poll_load` are called on any thread."""
+        self._view, self._traffic, self._on_client, self._poll_load = view, traffic, on_client, poll_load
+        loads = WeakValueDictionary[tuple[str, int], Load]()
+        self._queues = {each.name: _Queue(Pool(loads)) for each in spec.services if each.has_queue}
         self._lock = threading.Lock()
-        self._stream_slots = threading.BoundedSemaphore(MAX_STREAMS)
-        self._streams: set[_Stream] = set()
-        self._owners: dict[Call, tuple[_Stream, int]] = {}
+        self._streams: dict[Client, tuple[Stream, _Queue]] = {}
+        self._is_closed = False
 
-    def serve(self, requests: Iterator[SlotRequest], context: grpc.ServicerContext) -> Iterator[SlotResponse]:
-        """Answer one stream, on its own thread."""
-        if not self._stream_slots.acquire(blocking=False):
-            context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, f"{MAX_STREAMS} clients use the queues already")
-        try:
-            yield from self._serve(requests, context)
-        finally:
-            self._stream_slots.release()
-
-    def _serve(self, requests: Iterator[SlotRequest], context: grpc.ServicerContext) -> Iterator[SlotResponse]:
-        if (first := next(requests, None)) is None:
-            return
-        refuse_undecodable(first, context)
-        stream = _Stream((first.scope, first.service_name))
-        if (refusal := self._admit(stream, is_resumed=first.is_resumed)) is not None:
-            context.abort(*refusal)
-        try:
-            self._handle(stream, first)
-            threading.Thread(target=self._read, args=(stream, requests), name="slots", daemon=True).start()
-            while isinstance(message := stream.outbox.get(), SlotResponse):
-                yield message
-        finally:
-            with self._lock:
-                self._end(stream, (grpc.StatusCode.OK, ""))
-        context.set_code(message[0])
-        context.set_details(message[1])
+    def serve(self, stream: Stream) -> None:
+        client = Client(network=name_client(stream.peer, "queue"))
+        stream.read(partial(self._handle, stream, client))
 
     def update_members(self, services: Iterable[ServiceKey]) -> None:
         for service in services:
-            if (queue := self._queues.get(build_resource_name(*service))) is not None:
-                locations = [each.registration.location for each in list_usable(self._view(), service)]
-                shares, estimate = self._traffic.find_shares(service), self._traffic.estimate_load
-                members = {each.address: (estimate(each).request_capacity, shares.get(each, 1.0)) for each in locations}
+            if (queue := self._find_queue(service)) is not None:
+                view, traffic, shares = self._view(), self._traffic, self._traffic.find_shares(service)
+                offers = {
+                    at.address: Offer(
+                        traffic.estimate_load(at).request_capacity, shares.get(at, 1.0), traffic.find_load_report(at)
+                    )
+                    for at in (each.registration.location for each in list_usable(view, service))
+                }
                 with self._lock:
-                    added = queue.set_members(members)
-                    for location in locations:
-                        if location.address in added and (report := self._traffic.find_load_report(location)):
-                            queue.record_load(location.address, report, now=time.monotonic())
-                    self._grant(service)
+                    queue.locations = {each.address: each for each in view.services.get(service, ())}
+                    queue.pool.set_members(offers, now=time.monotonic())
+                    self._grant(queue)
 
     def record_load(self, location: Location, report: LoadReport) -> None:
-        service = get_service_key(location)
-        if (queue := self._queues.get(build_resource_name(*service))) is not None:
+        if (queue := self._find_queue(get_service_key(location))) is not None:
             with self._lock:
-                queue.record_load(location.address, report, now=time.monotonic())
-                self._grant(service)
+                queue.pool.record_load(location.address, report, now=time.monotonic())
+                self._grant(queue)
 
-    def tick(self) -> bool:
-        """End the calls whose time is up and the streams of hung clients. Return whether any stream is left."""
-        now = time.monotonic()
+    def has_served(self, service: ServiceKey) -> bool:
+        """Return whether the clients of a service have come to this balancer for their slots."""
+        return (queue := self._find_queue(service)) is not None and queue.has_served
+
+    @property
+    def has_clients(self) -> bool:
+        return bool(self._streams)
+
+    def tick(self) -> list[ClientReport]:
+        """Let the time pass, and return the calls that have ended since the last tick."""
         with self._lock:
-            for stream in list(self._streams):
-                stream.silent_ticks += 1
-                if stream.silent_ticks * TICK_S > (limit_s := CLIENT_SILENCE_S if stream.calls else IDLE_SILENCE_S):
-                    self._end(stream, (grpc.StatusCode.UNAVAILABLE, f"the client has sent nothing for {limit_s:g} s"))
-                for number in [number for number, call in stream.calls.items() if now >= call.deadline]:
-                    if stream.calls[number].address is None:
-                        stream.outbox.put(SlotResponse(call=number, refusal="its timeout has passed in the queue"))
-                    self._leave(stream, number, Outcome.ABANDONED)
-            for service in {each.service for each in self._streams}:
-                self._grant(service)
-            return bool(self._streams)
+            for queue in self._queues.values():
+                queue.pool.tick(now=time.monotonic())
+                self._grant(queue)
+            return [report for queue in self._queues.values() for report in _collect_reports(queue)]
 
     def close(self) -> None:
         """End all streams, and give no more slots."""
         with self._lock:
+            self._is_closed = True
             for queue in self._queues.values():
-                queue.set_members({})
-            for stream in list(self._streams):
-                self._end(stream, (grpc.StatusCode.UNAVAILABLE, "the balancer is ending"))
+                queue.pool.set_members({}, now=time.monotonic())
+            for client in list(self._streams):
+                self._end(client, _ENDING)
 
     def measure(self) -> tuple[QueueLength, ...]:
         with self._lock:
+            waiting = ((name, queue.pool.waiting) for name, queue in self._queues.items())
             return tuple(
-                (name, len(queue.waiting), time.monotonic() - queue.waiting[0].began_at if queue.waiting else 0.0)
-                for name, queue in self._queues.items()
+                (name, len(calls), time.monotonic() - calls[0].began_at if calls else 0.0) for name, calls in waiting
             )
 
-    def _admit(self, stream: _Stream, *, is_resumed: bool) -> _Status | None:
-        view, (scope, name) = self._view(), stream.service
-        if build_resource_name(scope, name) not in self._queues:
-            reason = f"the service {name[:100]!r} has no queue; set `queue: true` in loadBalancerConfig.services"
-            return grpc.StatusCode.FAILED_PRECONDITION, reason
-        if not is_service_known(view, stream.service) and not list_usable(view, stream.service):
-            return grpc.StatusCode.UNAVAILABLE, NOT_KNOWN_DETAILS
+    def _handle(self, stream: Stream, client: Client, raw: bytes | None) -> None:
+        """Handle a message, or the end of the requests."""
         with self._lock:
-            if is_resumed and all(each.service != stream.service for each in self._streams):
-                self._get_queue(stream.service).paused_until = time.monotonic() + GATHERING_S
-            self._streams.add(stream)
+            status: _Status | None = grpc.StatusCode.OK, ""
+            if raw is not None and not stream.has_ended:
+                try:
+                    status = self._apply(stream, client, SlotRequest.FromString(raw))
+                except DecodeError:
+                    status = grpc.StatusCode.INVALID_ARGUMENT, UNDECODABLE_REQUEST_DETAILS
+            if status is not None and client in self._streams:
+                self._end(client, status)
+            elif status is not None:
+                stream.end(*status)
+
+    def _apply(self, stream: Stream, client: Client, request: SlotRequest) -> _Status | None:
+        """Return the status if the stream must end."""
+        if client not in self._streams and (refusal := self._admit(stream, client, request)) is not None:
+            return refusal
+        if max(len(client.calls), stream.unsent) > MAX_CALLS_PER_STREAM:
+            reason = f"the stream has more than {MAX_CALLS_PER_STREAM} calls, or unread responses"
+            return grpc.StatusCode.RESOURCE_EXHAUSTED, reason
+        queue, now = self._streams[client][1], time.monotonic()
+        queue.pool.hear(client)
+        if request.call:
+            _tell(queue.pool, client, request, now)
+        else:
+            stream.send(_PONG)
+        self._grant(queue)
+        return None
+
+    def _admit(self, stream: Stream, client: Client, first: SlotRequest) -> _Status | None:
+        view, service = self._view(), (first.scope, first.service_name)
+        if self._is_closed:
+            return _ENDING
+        if len(self._streams) >= MAX_STREAMS:
+            return grpc.StatusCode.RESOURCE_EXHAUSTED, f"{MAX_STREAMS} clients use the queues already"
+        if (queue := self._find_queue(service)) is None:
+            reason = f"the service {service[1][:100]!r} has no queue; set `queue: true` in loadBalancerConfig.services"
+            return grpc.StatusCode.FAILED_PRECONDITION, reason
+        if not is_service_known(view, service) and not list_usable(view, service):
+            return grpc.StatusCode.UNAVAILABLE, NOT_KNOWN_DETAILS
+        client.sends_receipts = first.sends_receipts
+        queue.pool.connect(client, is_resumed=first.is_resumed, now=time.monotonic())
+        self._streams[client], queue.has_served = (stream, queue), True
         self._on_client()
         return None
 
-    def _read(self, stream: _Stream, requests: Iterator[object]) -> None:
-        status = grpc.StatusCode.OK, ""
-        # The error of a stream that is cancelled, or whose connection breaks.
-        with suppress(grpc.RpcError):
-            for request in requests:
-                if not isinstance(request, SlotRequest):
-                    status = grpc.StatusCode.INVALID_ARGUMENT, UNDECODABLE_REQUEST_DETAILS
-                    break
-                self._handle(stream, request)
-        with self._lock:
-            self._end(stream, status)
+    def _end(self, client: Client, status: _Status) -> None:
+        stream, queue = self._streams.pop(client)
+        stream.end(*status)
+        queue.pool.disconnect(client, now=time.monotonic())
+        self._grant(queue)
 
-    def _handle(self, stream: _Stream, request: SlotRequest) -> None:
-        with self._lock:
-            if max(len(stream.calls), stream.outbox.qsize()) > MAX_CALLS_PER_STREAM:
-                reason = f"the stream has more than {MAX_CALLS_PER_STREAM} calls, or unread responses"
-                self._end(stream, (grpc.StatusCode.RESOURCE_EXHAUSTED, reason))
-            if stream not in self._streams:
-                return
-            stream.silent_ticks = 0
-            if not request.call:
-                stream.outbox.put(SlotResponse())
-                return
-            if request.call in stream.calls:
-                self._leave(stream, request.call, _OUTCOMES.get(request.end, Outcome.ABANDONED))
-            if not request.end:
-                self._enter(stream, request)
-            self._grant(stream.service)
+    def _grant(self, queue: _Queue) -> None:
+        for effect in queue.pool.grant(random.random, now=time.monotonic()):
+            match effect:
+                case Grant(call):
+                    self._streams[call.client][0].send(_encode_grant(effect))
+                case EndPassingOn(client):
+                    self._streams[client][0].send(_PASSING_ON_ENDS)
+                case Refuse(call, reason):
+                    refusal = SlotResponse(call=call.number, refusal=reason)
+                    self._streams[call.client][0].send(refusal.SerializeToString())
+                case AskForPing(client):
+                    self._streams[client][0].send(_PING_WANTED)
+                case Disconnect(client, reason):
+                    self._streams.pop(client)[0].end(grpc.StatusCode.UNAVAILABLE, reason)
+                case PollLoad(address):
+                    if (location := queue.locations.get(address)) is not None:
+                        self._poll_load(location)
+                case _:
+                    assert_never(effect)
 
-    def _enter(self, stream: _Stream, request: SlotRequest) -> None:
-        queue, now = self._get_queue(stream.service), time.monotonic()
-        began_at = now - request.waited_ms / 1000
-        deadline = began_at + (request.timeout_ms / 1000 or math.inf)
-        call = Call(began_at=began_at, deadline=deadline, avoided=frozenset(request.avoid))
-        if request.runs_at:
-            queue.hold(call, request.runs_at, now=now)
-        elif not queue.enter(call, now=now):
-            stream.outbox.put(SlotResponse(call=request.call, refusal=f"{MAX_WAITING_CALLS} calls wait already"))
-            return
-        stream.calls[request.call], self._owners[call] = call, (stream, request.call)
+    def _find_queue(self, service: ServiceKey) -> _Queue | None:
+        return self._queues.get(build_resource_name(*service))
 
-    def _leave(self, stream: _Stream, number: int, outcome: Outcome) -> None:
-        call = stream.calls.pop(number)
-        del self._owners[call]
-        self._get_queue(stream.service).leave(call, outcome, now=time.monotonic())
 
-    def _end(self, stream: _Stream, status: _Status) -> None:
-        if stream in self._streams:
-            self._streams.remove(stream)
-            stream.outbox.put(status)
-            for number in list(stream.calls):
-                self._leave(stream, number, Outcome.ABANDONED)
-            self._grant(stream.service)
+def _tell(pool: Pool, client: Client, request: SlotRequest, now: float) -> None:
+    if request.runs_at and not request.end:
+        pool.hold(_parse_call(client, request, now), request.runs_at, now=now)
+    elif not request.end:
+        pool.enter(_parse_call(client, request, now), now=now)
+    elif (call := client.calls.get(request.call)) is not None:
+        pool.end(call, _OUTCOMES.get(request.end, Outcome.ABANDONED), now=now)
+    if request.next_call and (call := client.calls.get(request.next_call)) is not None:
+        pool.pass_on(call, request.runs_at, now=now)
 
-    def _grant(self, service: ServiceKey) -> None:
-        _, drawn = self._traffic.draw_member(service, random.random)
-        for call in self._get_queue(service).grant(now=time.monotonic(), drawn=drawn.address if drawn else None):
-            stream, number = self._owners[call]
-            stream.outbox.put(SlotResponse(call=number, address=call.address or ""))
 
-    def _get_queue(self, service: ServiceKey) -> CallQueue:
-        return self._queues[build_resource_name(*service)]
+def _parse_call(client: Client, request: SlotRequest, now: float) -> Call:
+    began_at = now - request.waited_ms / 1000
+    deadline = began_at + (request.timeout_ms / 1000 or math.inf)
+    return Call(client=client, number=request.call, began_at=began_at, deadline=deadline, avoided=set(request.avoid))
+
+
+def _encode_grant(grant: Grant) -> bytes:
+    call = grant.call
+    return SlotResponse(
+        call=call.number,
+        address=grant.address,
+        use_by_ms=math.ceil((call.lapses_at - call.began_at) * 1000),
+        wants_receipt=call.owes_receipt,
+        pass_on_ms=round(call.grant_s * 1000) if grant.may_pass_on else 0,
+    ).SerializeToString()
+
+
+def _collect_reports(queue: _Queue) -> Iterator[ClientReport]:
+    for network, results in queue.pool.collect_results().items():
+        ended = {queue.locations[address]: calls for address, calls in results.items() if address in queue.locations}
+        if ended:
+            yield ClientReport(network, get_service_key(next(iter(ended))), ended, {})

@@ -9,19 +9,14 @@ from typing import NamedTuple
 
 from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.balancing.live_view import LiveView, ServiceKey, is_service_known, list_usable
+from quaestor_actors.core.balancing.pool import IDLE_SILENCE_S
+from quaestor_actors.core.balancing.timing import MAX_LONG_POLL_S, MIN_LONG_POLL_S
 from quaestor_actors.core.balancing.traffic import ClientReport, TrafficTracker
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, PollServiceResponse
 
-TIMEOUT_S = 1.0
-QUIET_TIMEOUT_S = 3.0
-"""For a service whose clients need no current loads.
-
-A longer wait saves requests, each of which costs a Python client as much as several calls. But it also delays the
-client's next report, which comes with its next poll.
-"""
 RESPONSE_CACHE_S = 0.05
 
 Reply = Callable[[bytes | None], None]
@@ -32,6 +27,7 @@ class _Response(NamedTuple):
     version: str
     encoded: bytes | None
     timeout_s: float
+    has_queue: bool = False
 
 
 class ServicePolls:
@@ -62,7 +58,8 @@ class ServicePolls:
         if (response := self._get_response(service)).version != request.version:
             reply(response.encoded)
             return
-        timer = asyncio.get_running_loop().call_later(response.timeout_s, self._answer, service, reply)
+        timeout_s = max(response.timeout_s, min(request.max_wait_ms / 1000, IDLE_SILENCE_S) * response.has_queue)
+        timer = asyncio.get_running_loop().call_later(timeout_s, self._answer, service, reply)
         self._waiting.setdefault(service, {})[reply] = request.version, timer
 
     def refresh(self, services: Iterable[ServiceKey]) -> None:
@@ -113,7 +110,7 @@ class ServicePolls:
     def _build_response(self, service: ServiceKey) -> _Response:
         entries = list_usable(self._view(), service)
         if not entries and not is_service_known(self._view(), service):
-            return _Response("unknown", None, TIMEOUT_S)
+            return _Response("unknown", None, MIN_LONG_POLL_S)
         spec, shares = self._spec.find_service(build_resource_name(*service)), self._traffic.find_shares(service)
         message = PollServiceResponse(
             affinity_key=spec.affinity_key or "",
@@ -144,5 +141,10 @@ class ServicePolls:
             if load.started_requests is not None:
                 member.started = load.started_requests
         has_loads = any(each.reports_load or each.HasField("load_rate") for each in message.members)
-        is_quiet = not (has_loads or shares or spec.same_host_first or spec.request_capacity)
-        return _Response(message.version, message.SerializeToString(), QUIET_TIMEOUT_S if is_quiet else TIMEOUT_S)
+        is_quiet = spec.has_queue or not (has_loads or shares or spec.same_host_first or spec.request_capacity)
+        return _Response(
+            message.version,
+            message.SerializeToString(),
+            MAX_LONG_POLL_S if is_quiet else MIN_LONG_POLL_S,
+            spec.has_queue,
+        )

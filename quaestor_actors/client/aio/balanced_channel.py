@@ -11,7 +11,6 @@ import asyncio
 import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Generator, Sequence
-from concurrent.futures import Future
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, NamedTuple, NoReturn, Self
@@ -25,8 +24,9 @@ from quaestor_actors.client.choice import UsualDuration
 from quaestor_actors.client.connections import ChannelPool, open_channel
 from quaestor_actors.client.errors import ClientError
 from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, CallTries
-from quaestor_actors.client.routing import AskBalancer, Attempt, Router
+from quaestor_actors.client.routing import AskBalancer, Attempt, Router, route_on_loop
 from quaestor_actors.client.service_location import ServiceLocation
+from quaestor_actors.client.waiting import wait_for_future, wait_on_loop
 
 
 def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of its own
@@ -95,7 +95,7 @@ class _BalancedChannel(grpc.aio.Channel):
 
     async def wait_for_state_change(self, last_observed_state: grpc.ChannelConnectivity) -> None:
         while self.get_state() is last_observed_state:
-            await _wait(REDISCOVERY_DELAY_S, self._router.watch.next_update)
+            await wait_on_loop(wait_for_future(REDISCOVERY_DELAY_S, self._router.watch.next_update))
 
     async def channel_ready(self) -> None:
         while (state := self.get_state(try_to_connect=True)) is not grpc.ChannelConnectivity.READY:
@@ -106,7 +106,7 @@ class _BalancedChannel(grpc.aio.Channel):
     async def close(self, grace: float | None = None) -> None:
         # Some calls may have no location yet, so the connections do not know all of them.
         await self._calls.close(grace)
-        await asyncio.gather(*(channel.close() for channel in self._router.connections.close()))
+        await asyncio.gather(*(channel.close() for channel in self._router.close()))
         await self._dummy.close()
 
     async def __aenter__(self) -> Self:
@@ -268,25 +268,10 @@ class _Caller:
     async def _route(self, tries: CallTries) -> Attempt[grpc.aio.Channel]:
         for channel in self.router.connections.sweep(time.monotonic()):
             await channel.close()
-        steps = self.router.route(tries)
-        try:
-            step = next(steps)
-            while True:
-                if not isinstance(step, AskBalancer):
-                    await _wait(step.seconds, step.until)
-                    step = next(steps)
-                    continue
-                try:
-                    found = await self._balancers.pick(self.router.service, avoid=step.avoid, timeout_s=step.timeout_s)
-                except ClientError as error:
-                    step = steps.throw(error)
-                else:
-                    step = steps.send(found)
-        except StopIteration as stop:
-            attempt: Attempt[grpc.aio.Channel] = stop.value
-            return attempt
-        finally:
-            steps.close()
+        return await route_on_loop(self.router.route(tries), self._ask)
+
+    async def _ask(self, step: AskBalancer) -> ServiceLocation:
+        return await self._balancers.pick(self.router.service, avoid=step.avoid, timeout_s=step.timeout_s)
 
     async def _start_stream(
         self, details: grpc.aio.ClientCallDetails, tries: CallTries, request: Any
@@ -321,22 +306,10 @@ def _send(
     return method.bind(attempt.connection.channel, details.method)(
         request,
         timeout=tries.remaining_s(time.monotonic()),
-        metadata=details.metadata,
+        metadata=attempt.mark(details.metadata),
         credentials=details.credentials,
         compression=compression,
     )
-
-
-async def _wait(seconds: float, until: Future[None] | None) -> None:
-    """Wait for some seconds, or until a future is done. `asyncio.wait` would leave a granted slot idle for longer."""
-    loop, woken = asyncio.get_running_loop(), asyncio.Event()
-    timer = loop.call_later(seconds, woken.set)
-    if until is not None:
-        until.add_done_callback(lambda _: loop.is_closed() or loop.call_soon_threadsafe(woken.set))
-    try:
-        await woken.wait()
-    finally:
-        timer.cancel()
 
 
 class _Interceptor:

@@ -34,14 +34,12 @@ EVIDENCE_ON_PROBATION = 3.0
 MIN_EXPECTED_FAILURES = 10
 """If the siblings would have failed so many calls at the member's rate, but failed none, earlier successes count."""
 MAX_WINDOW_CALLS = 1_000
-MAX_WINDOW_S = 60.0
-"""Keeps old failures from ejecting a member."""
+FAILURE_MEMORY_S = 60.0
+"""How long a failure is held against a member. After so long without a call, all get their full shares again."""
 
 FIRST_EJECTION_S = 3.0
 """It doubles with each ejection in a row."""
 MAX_EJECTION_S = 30.0
-MAX_IDLE_S = 60.0
-"""After so long without a call to the service, all its members get their full shares again."""
 MIN_SAMPLE_CALLS = 20
 PARDON_RATIO = 0.75
 """A probation begins early when a sample of the siblings' calls has this fraction of the member's error rate."""
@@ -200,7 +198,7 @@ class EjectionTracker(Generic[K]):
         self._decay(now)
         for key in [key for key, window in self._windows.items() if window.calls.failed_calls >= MIN_FAILURES_TO_EJECT]:
             self._judge_window(key, now, may_end=False)
-        if self.reduced_shares and now >= self._called_at + MAX_IDLE_S:
+        if self.reduced_shares and now >= self._called_at + FAILURE_MEMORY_S:
             self._penalties, self.reduced_shares = {}, {}
         for key, penalty in self._penalties.items():
             if penalty.probation_calls is None and (self._siblings_fail_too(penalty) or now >= penalty.probation_at):
@@ -264,7 +262,7 @@ class EjectionTracker(Generic[K]):
         if not siblings.failed_calls and siblings.ended * own.error_rate >= MIN_EXPECTED_FAILURES:
             compared = CallCounts(siblings.ended + window.successes_before, 0)
         may_eject = own.failed_calls >= MIN_FAILURES_TO_EJECT
-        if now >= window.began_at + MAX_WINDOW_S:
+        if now >= window.began_at + FAILURE_MEMORY_S:
             del self._windows[key]
         elif may_eject and is_clearly_worse(own, compared, evidence=window.evidence, margin=self.margin):
             del self._windows[key]

@@ -45,6 +45,8 @@ class LoadReport:
     """The requests that the server has completed successfully."""
     busy_s: float | None = None
     """The seconds that the server has worked on all requests since its start, or None if it does not measure them."""
+    load_id: int = 0
+    """The same for the services that share their capacity at this server, or 0 if it does not say."""
 
     def __post_init__(self) -> None:
         if self.request_capacity < 0:
@@ -73,6 +75,7 @@ def parse_load_report(  # noqa: PLR0913 - the fields of the message
     failed_requests: int | None = None,
     answered_requests: int = 0,
     busy_s: float | None = None,
+    load_id: int = 0,
 ) -> LoadReport:
     """Build a report from a server's answer, and clamp each number to its range.
 
@@ -92,6 +95,7 @@ def parse_load_report(  # noqa: PLR0913 - the fields of the message
         failed_requests=None if failed_requests is None else max(failed_requests, 0),
         answered_requests=max(answered_requests, 0),
         busy_s=busy_s if busy_s is not None and 0.0 <= busy_s < math.inf else None,
+        load_id=load_id,
     )
 
 

@@ -19,10 +19,11 @@ from enum import StrEnum
 from itertools import islice
 from typing import Generic, TypeVar
 
+from quaestor_actors.core.balancing.timing import CLIENT_ARRIVAL_S
 from quaestor_actors.util.data_classes import dataclass
 
 CLIENT_DEMAND_WINDOW_S = 3.0
-"""How long the balancer is busy after a client's request."""
+"""How long further requests are expected after a client's. Each change of a report interval takes a new call."""
 MAX_BUSY_POLLS_PER_S = 500
 """For all locations together. It also applies while a first watch or an immediate poll waits."""
 MAX_IDLE_POLLS_PER_S = 200
@@ -30,10 +31,10 @@ MAX_CATCH_UP_S = 0.02
 """Timers fire late by a millisecond or more, which would lower the rate. Extra calls make up for at most this."""
 BUSY_POLL_INTERVAL_S = 0.1
 IDLE_POLL_INTERVAL_S = 2.0
+"""Also for a watched location that is silent."""
 
 BUSY_SILENCE_TIMEOUT_S = 1.0
-"""A watched location that is silent for so long is polled, because it may hang."""
-IDLE_SILENCE_TIMEOUT_S = 2.0
+"""A watched location that is silent for so long is polled, because it may hang. Also before its first report."""
 BUSY_SILENCE_POLLS_PER_S = 10
 IDLE_SILENCE_POLLS_PER_S = 5
 """Idle locations are silent, and polling a thousand of them every second would take a whole CPU.
@@ -43,10 +44,6 @@ Their repeated reports (every 30 s, see `load_reporting.proto`) show that they a
 MAX_POLLS_PER_BATCH = 10
 """After any call, gRPC's idle threads wake about 40 times. An idle balancer's polls after silence share that cost."""
 
-FIRST_REPORT_TIMEOUT_S = 1.0
-"""Then a location is polled if it has neither refused the watch nor sent a report."""
-CLIENT_ARRIVAL_S = 0.1
-"""Within this time, a client usually reaches the location that it was sent to."""
 HAND_OUT_POLLS_PER_S = 10
 """Few watched locations are silent after a hand-out: those that hang, and those whose client never came."""
 HUNG_POLL_DELAY_S = 0.02
@@ -57,8 +54,6 @@ CROWDED_RETRY_DELAY_S = 60.0
 
 DEFAULT_REPORT_INTERVAL_MS = 200
 """Between a watched location's reports, while none of its service is handed out. It delays an ejection by as much."""
-CLIENT_PRESENCE_S = 2.0
-"""How long more hand-outs are expected after one. Each change of the interval takes a new `WatchLoad` call."""
 
 Key = TypeVar("Key", bound=Hashable)
 
@@ -123,7 +118,7 @@ class LoadSchedule(Generic[Key]):
         self._locations: dict[Key, _Location[Key]] = {}
         self._new = _Queue[Key](0.0, 0.0, is_for_watch=True)
         self._urgent = _Queue[Key](0.0, 0.0)
-        self._opening = _Queue[Key](FIRST_REPORT_TIMEOUT_S, FIRST_REPORT_TIMEOUT_S)
+        self._opening = _Queue[Key](BUSY_SILENCE_TIMEOUT_S, BUSY_SILENCE_TIMEOUT_S)
         self._polled = _Queue[Key](BUSY_POLL_INTERVAL_S, IDLE_POLL_INTERVAL_S)
         self._hung = _Queue[Key](HUNG_POLL_DELAY_S, HUNG_POLL_DELAY_S)
         self._crowded = _Queue[Key](CROWDED_RETRY_DELAY_S, CROWDED_RETRY_DELAY_S, is_for_watch=True)
@@ -131,7 +126,7 @@ class LoadSchedule(Generic[Key]):
             CLIENT_ARRIVAL_S, CLIENT_ARRIVAL_S, 1 / HAND_OUT_POLLS_PER_S, 1 / HAND_OUT_POLLS_PER_S
         )
         self._silent = _Queue[Key](
-            BUSY_SILENCE_TIMEOUT_S, IDLE_SILENCE_TIMEOUT_S, 1 / BUSY_SILENCE_POLLS_PER_S, 1 / IDLE_SILENCE_POLLS_PER_S
+            BUSY_SILENCE_TIMEOUT_S, IDLE_POLL_INTERVAL_S, 1 / BUSY_SILENCE_POLLS_PER_S, 1 / IDLE_SILENCE_POLLS_PER_S
         )
         self._retries = [_Queue[Key](delay_s, delay_s, is_for_watch=True) for delay_s in WATCH_RETRY_DELAYS_S]
         unwatched = self._new, self._urgent, self._opening, self._polled, self._hung, self._crowded
@@ -180,6 +175,14 @@ class LoadSchedule(Generic[Key]):
         if location is None or location.poll_queue is not self._silent:
             return []
         location.await_poll(self._handed_out, now)
+        return self._make_due_calls(now)
+
+    def poll_now(self, key: Key, *, now: float) -> list[Effect[Key]]:
+        """Poll a location, unless that is being done, or it does not report its load."""
+        location = self._locations.get(key)
+        if location is None or location.poll_queue in {None, self._urgent}:
+            return []
+        location.await_poll(self._urgent, now)
         return self._make_due_calls(now)
 
     def on_watch_ended(self, key: Key, end: WatchEndReason, *, reason: str, now: float) -> list[Effect[Key]]:
@@ -353,4 +356,4 @@ class ServiceDemand:
     handed_out_at = -math.inf
 
     def choose_interval_ms(self, now: float) -> int:
-        return 0 if now < self.handed_out_at + CLIENT_PRESENCE_S else DEFAULT_REPORT_INTERVAL_MS
+        return 0 if now < self.handed_out_at + CLIENT_DEMAND_WINDOW_S else DEFAULT_REPORT_INTERVAL_MS

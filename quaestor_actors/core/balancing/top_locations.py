@@ -34,8 +34,8 @@ from quaestor_actors.core.balancing.live_view import (
     get_service_key,
 )
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.load_schedule import CLIENT_ARRIVAL_S
 from quaestor_actors.core.balancing.ranking import Candidate, IncrementalRanking, KeyedRanking, Ranking, RankingUpdate
+from quaestor_actors.core.balancing.timing import CLIENT_ARRIVAL_S
 from quaestor_actors.core.location import Location
 
 HAND_OUT_LIFETIME_S = 1.0

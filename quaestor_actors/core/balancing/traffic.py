@@ -20,6 +20,7 @@ from typing import NamedTuple
 from quaestor_actors.core.balancing.ejection import (
     AFFINITY_MARGIN,
     ERROR_RATE_HALF_LIFE_S,
+    FAILURE_MEMORY_S,
     CallCounts,
     EjectionTracker,
     MemberErrorStats,
@@ -27,6 +28,7 @@ from quaestor_actors.core.balancing.ejection import (
 )
 from quaestor_actors.core.balancing.live_view import ServiceKey, get_service_key
 from quaestor_actors.core.balancing.load import MAX_ORCA_VALUE, LoadReport, OrcaLoad
+from quaestor_actors.core.balancing.timing import MAX_LONG_POLL_S
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.util.data_classes import dataclass
@@ -35,14 +37,12 @@ DEFAULT_CAPACITY = 4
 """If neither the member nor its service names one."""
 SLOW_START_STEPS = 10
 """Each step causes an update for all clients."""
-CLIENT_REPORT_TTL_S = 3.0
-"""How long the running calls of a client's last report count."""
-DUPLICATE_WINDOW_S = 5.0
-"""Within this time, a server's and a client's report of a failure mean the same one."""
 WITNESS_S = 5.0
-"""How long one network's success at a member outweighs the failures that only another network reports."""
-FAILURE_MEMORY_S = 60.0
-"""How long a failure from one network confirms those that another reports."""
+"""Within this time, the reports of different sides describe the same moment.
+
+So a server's and a client's report of a failure mean the same one. And one network's success at a member outweighs the
+failures that only another network reports.
+"""
 DEPARTED_MEMORY_S = 600.0
 ORCA_WEIGHT_BASE = 1.5
 """Weights are rounded to its powers, so that similar servers get equal ones."""
@@ -201,7 +201,7 @@ class TrafficTracker:
         effects: list[TrafficEffect] = []
         for key in list(self._ticking):
             service = self._services[key]
-            for client in [client for client, (at, _) in service.clients.items() if now >= at + CLIENT_REPORT_TTL_S]:
+            for client in [client for client, (at, _) in service.clients.items() if now >= at + MAX_LONG_POLL_S]:
                 service.forget_client(client)
             service.ejections.advance(now)
             effects += self._update_shares(service, now)
@@ -408,7 +408,7 @@ class _Member:
         if not failed:
             return 0
         sign = 1 if is_own else -1
-        before = sign * self.unmatched_failures if now < self.unmatched_at + DUPLICATE_WINDOW_S else 0
+        before = sign * self.unmatched_failures if now < self.unmatched_at + WITNESS_S else 0
         self.unmatched_failures = sign * (before + failed)
         if before + failed > 0:
             self.unmatched_at = now

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator
 from contextlib import aclosing
+from functools import partial
+from itertools import islice
 from time import monotonic
 from typing import Any, Self, TypeAlias
 
@@ -20,9 +23,11 @@ from quaestor_actors.worker.counting import (
     Handler,
     Outcome,
     function_of,
+    read_slot,
     refuse_call,
     with_function,
 )
+from quaestor_actors.worker.gate import Gate, Wake
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.reporter import OrcaTrailer
 
@@ -68,6 +73,10 @@ class CountRequests(grpc.aio.ServerInterceptor):
             return None
         self._load.start_request()
         get_call_task().add_done_callback(lambda _: self._load.end_request())
+        if self._load.queued_services or read_slot(handler_call_details):
+            return await pass_gate(
+                handler, self._load.gate, lambda each: _make_wrapper(each, self._load, self._trailer)()
+            )
         known = self._wrappers.get(handler_call_details.method)
         if known is None or known[0] is not handler:
             if len(self._wrappers) >= MAX_CACHED_METHODS:
@@ -75,6 +84,52 @@ class CountRequests(grpc.aio.ServerInterceptor):
             known = handler, _make_wrapper(handler, self._load, self._trailer)
             self._wrappers[handler_call_details.method] = known
         return known[1]()
+
+
+async def pass_gate(handler: Handler, gate: Gate, wrap: Callable[[Handler], Handler] = lambda each: each) -> Handler:
+    """Return a wrapped handler when its call may run. Call this only from an interceptor."""
+    task, function, admitted = get_call_task(), function_of(handler), asyncio.Event()
+    turn = _Turn(gate, partial(task.get_loop().call_soon_threadsafe, admitted.set))
+    if not (inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)):
+        handler = with_function(handler, partial(turn.stream if handler.response_streaming else turn.run, function))
+    # Before the wait, which counts like a wait for a thread.
+    wrapped = wrap(handler)
+    task.add_done_callback(lambda _: turn.release())
+    if not gate.enter(turn.wake):
+        await admitted.wait()
+    return wrapped
+
+
+class _Turn:
+    """A call's place at the gate. A method on a thread keeps it while it works, even if the call is cancelled."""
+
+    def __init__(self, gate: Gate, wake: Wake) -> None:
+        self._gate, self.wake = gate, wake
+        self._lock = threading.Lock()
+        self._holders = 1
+
+    def release(self) -> None:
+        with self._lock:
+            self._holders -= 1
+            if not self._holders:
+                self._gate.leave(self.wake)
+
+    def run(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        """Return None if the call has ended."""
+        with self._lock:
+            if not self._holders:
+                return None
+            self._holders += 1
+        try:
+            return function(*arguments)
+        finally:
+            self.release()
+
+    def stream(self, function: Callable[..., Any], *arguments: Any) -> Iterator[Any]:
+        # gRPC never closes the generator of a cancelled call.
+        responses = iter(self.run(function, *arguments) or ())
+        while found := self.run(list, islice(responses, 1)):
+            yield from found
 
 
 def get_call_task() -> asyncio.Task[Any]:

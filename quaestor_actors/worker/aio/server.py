@@ -23,9 +23,9 @@ from quaestor_actors.rpc.process_admin_pb2 import CancelRequest, CancelResponse
 from quaestor_actors.util.broken_server import is_server_killed_by_request
 from quaestor_actors.util.server_errors import OVERLOAD_REFUSAL, SHUTDOWN_REFUSAL
 from quaestor_actors.worker import shared_port
-from quaestor_actors.worker.aio.counting import Continuation, CountRequests, get_call_task
+from quaestor_actors.worker.aio.counting import Continuation, CountRequests, get_call_task, pass_gate
 from quaestor_actors.worker.cancellation import CancellableRequests
-from quaestor_actors.worker.counting import CountedMethods, Handler, refuse_call
+from quaestor_actors.worker.counting import CountedMethods, Handler, read_slot, refuse_call
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.reporter import (
     KEEP_ALIVE_S,
@@ -103,7 +103,7 @@ class WorkerServer:
         self._previous_handler: Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object] | None = None
         self.health = HealthServicer()
         counters = [each for each in interceptors if isinstance(each, CountRequests)]
-        self._admission = _Admission(limit=maximum_concurrent_rpcs, counters=counters)
+        self._admission = _Admission(limit=maximum_concurrent_rpcs, counters=counters, loads=loads)
         self._options = shared_port.add_option(options)
         self.grpc_server = grpc.aio.server(
             migration_thread_pool,
@@ -202,10 +202,13 @@ class _Admission(grpc.aio.ServerInterceptor):
     at another location, or not at all. gRPC's own limit would count the streams of watchers, and refuse health checks.
     """
 
-    def __init__(self, *, limit: int | None, counters: Sequence[CountRequests]) -> None:
+    def __init__(
+        self, *, limit: int | None, counters: Sequence[CountRequests], loads: Mapping[str, ServiceLoad]
+    ) -> None:
         self.is_open = True
         self._limit = math.inf if limit is None else limit
         self._counters = counters
+        self._uncounted = {} if counters else dict(loads)
         self._running: set[asyncio.Task[Any]] = set()
         self._methods = CountedMethods(None)
 
@@ -224,6 +227,9 @@ class _Admission(grpc.aio.ServerInterceptor):
             task = get_call_task()
             self._running.add(task)
             task.add_done_callback(self._running.discard)
+            if self._uncounted and (load := self._uncounted.get(read_slot(details))) is not None:
+                handler = await continuation(details)
+                return None if handler is None else await pass_gate(handler, load.gate)
         return await continuation(details)
 
     async def _refuse_overload(self, details: grpc.HandlerCallDetails) -> Handler | None:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import grpc
+import pytest
 from testbed import versioned_service
 from testbed.cluster import Cluster
 from testbed.versioned_service import PATH, SERVICE
@@ -76,13 +77,16 @@ def list_pids(cluster: Cluster) -> list[int]:
     return [each["pid"] for each in cluster.status()["members"]]
 
 
-def test__bad_release_of_an_sdk_server__is_rolled_back__and_the_old_processes_stay(
-    cluster: Cluster, tmp_path: Path
-) -> None:
-    configure(cluster, "v1", "")
+@pytest.mark.parametrize("kind", ["", pytest.param("--stock", marks=pytest.mark.long)], ids=["sdk", "stock, queue"])
+def test__bad_release__is_rolled_back__and_the_old_processes_stay(cluster: Cluster, tmp_path: Path, kind: str) -> None:
+    configure(cluster, "v1", kind)
+    if kind:
+        # Only `TakeSlots` then tells of the failures.
+        file = cluster.directory / "quaestor.loadbalancer.config.yml"
+        file.write_text(file.read_text().replace("Config:\n", f"Config:\n  services: {{{SERVICE}: {{queue: true}}}}\n"))
     cluster.launch()
     old = list_pids(cluster)
-    configure(cluster, "v2", f"--needs {tmp_path / 'missing'}")
+    configure(cluster, "v2", f"{kind} --needs {tmp_path / 'missing'}")
     with load(cluster) as results:
         # The command forks, which may abort in a process whose other threads are calling gRPC.
         applied = cluster.run_process("apply", "--yes")

@@ -21,6 +21,8 @@ def test__pool__survives_overload__and_loses_no_call_to_a_deploy(reader, tmp_pat
     pytest.importorskip("pocketsphinx", reason="`make test-long` installs the model")
     given = INSTALLED | {"speech/releases": "speech/releases speech/shared", "pip install": "true"}
     given["5150"] = str(free_port())
+    installed = "shared/venv/share/quaestor-actors/examples/node/{pool.js,service_discovery.proto}"
+    given[installed] = f"{ROOT}/examples/node/pool.js {ROOT}/protos/service_discovery.proto"
     # The same overload for longer, because on a busy machine a single call can take five seconds.
     given["client.py 100 5"] = "client.py 300 15"
     done = dict(follow(ROOT / "docs/guides/worker-pool.md", reader, folder=tmp_path / "speech", given=given))
@@ -38,7 +40,7 @@ def test__pool__survives_overload__and_loses_no_call_to_a_deploy(reader, tmp_pat
     assert any("release 2" in answer for answer in deployed)
 
     # Each call of this release is stuck, and its limit is a second.
-    stuck = "s/model.process_raw.*/threading.Event().wait()/; s/later(20 [^,]*/later(1/"
+    stuck = 's/model.process_raw.*/__import__("time").sleep(600)/; s/later(20 [^,]*/later(1/'
     type_in(reader, f"cp -r app releases/3 && sed -i '{stuck}' releases/3/worker.py && ln -sfn releases/3 current")
     with repeating(reader, "python app/client.py 3 60"):
         assert reader.run("quaestor apply --yes")[0] == 1

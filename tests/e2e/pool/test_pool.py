@@ -140,21 +140,18 @@ def test__killed_balancers__lose_no_call__and_both_clients_return_to_one_queue(b
     def count_waiting():
         return sum(queue["waiting"] for queue in busy.cluster.status()["queues"])
 
-    pids, during_outages = busy.list_pids(), set()
+    pids = busy.list_pids()
     for _ in range(2):
-        before, pid = busy.read_begun(), busy.cluster.actor_pid("balancer")
+        pid = busy.cluster.actor_pid("balancer")
         os.kill(pid, signal.SIGKILL)
         wait_until(lambda pid=pid: busy.cluster.actor_is_replaced("balancer", pid), what="a new balancer")
         wait_until(lambda: count_waiting() > THREADS, what="more waiting calls than one client has")
-        busy.wait_for_calls(1)
-        during_outages |= busy.read_begun() - before
         busy.wait_for_calls(THREADS)
         busy.expect_all_at_work()
     assert busy.list_pids() == pids
     runs, errors = busy.finish()
     assert (errors, list_repeated(runs)) == ({}, set())
-    # Without a balancer, each client picks members itself, and both may pick the same.
-    assert [run for run in runs if run.beside and run.tile not in during_outages] == []
+    assert [run for run in runs if run.beside] == []
 
 
 def test__overload__costs_only_calls_that_lack_the_time__and_the_pool_recovers(pool):
@@ -180,8 +177,7 @@ def test__overload__costs_only_calls_that_lack_the_time__and_the_pool_recovers(p
     runs, errors = pool.finish()
     assert [tile for tile in errors if tile.startswith(patient)] == []
     assert [run for run in runs if "no member was free" in errors.get(run.tile, "")] == []
-    # The slot of a call that is given up at its very start returns before a load report shows that call.
-    assert [run for run in runs if set(run.beside) - errors.keys()] == []
+    assert [run for run in runs if run.beside] == []
 
 
 def test__deploy__loses_and_cuts_no_call__and_no_worker_gets_two_at_once(busy):

@@ -12,12 +12,15 @@ import sys
 from support.grpc_servers import registration
 from support.running_balancer import RunningBalancer
 
+from quaestor_actors.adapters.balancing import methods
 from quaestor_actors.core.spec import ServiceSpec, XdsSpec
 
 
 def main() -> None:
     """Print the port, then execute each line and print its result, until standard input ends."""
     spec = json.loads(sys.argv[1])
+    if not spec.pop("knows_grpc", True):
+        methods.GRPC_INTERNALS = None
     if "xds" in spec:
         spec["xds"] = XdsSpec(port=spec["xds"])
     spec["services"] = (ServiceSpec(name="Worker", **spec.pop("service", {})),)

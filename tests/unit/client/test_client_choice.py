@@ -184,7 +184,7 @@ def test__table__shows_the_calls_of_others_until_they_close_or_die(directory, mo
     second.publish(row, running=3, started=12)
     third.close()
     assert (first.count_others(row), first.renew([("a:1", 1)], started=1)[1]) == (3, 1)
-    monkeypatch.setattr(host_calls, "CLAIM_EXPIRY_MS", -1)
+    monkeypatch.setattr(host_calls, "MAX_LONG_POLL_S", -1)
     first.renew([("a:1", 1)], started=1)
     assert first.count_others(row) == 0
     first.close()

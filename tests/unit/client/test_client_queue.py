@@ -8,16 +8,17 @@ import subprocess
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
+from types import SimpleNamespace
 
 import grpc
 import pytest
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.balancing.queues import CLIENT_SILENCE_S, GATHERING_S, TICK_S
-from quaestor_actors.client import QueueError, aio, slots
-from quaestor_actors.core.balancing.queue import MAX_WAITING_CALLS
-from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
+from quaestor_actors.client import QueueError, aio, slot_stream, slots
+from quaestor_actors.core.balancing.pool import CLIENT_SILENCE_S, GATHERING_S, MAX_WAITING_CALLS, TICK_S
+from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, SlotRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 
 DEADLINE_S = 20.0
@@ -63,7 +64,7 @@ def test__call_that_waits__can_be_cancelled__ends_at_its_deadline__or_goes_to_a_
     cancelled, patient = channel.start(b"a"), channel.start(b"b")
     expect_waiting(field.balancers[0], 2)
     cancelled.cancel()
-    with pytest.raises(QueueError, match="queue of 'Worker': no member was free") as caught:
+    with pytest.raises(QueueError, match="queue of 'Worker': no healthy member") as caught:
         channel.call(timeout=0.2)
     assert caught.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
     expect_waiting(field.balancers[0], 1)
@@ -127,7 +128,7 @@ def test__clients_meet_at_one_balancer__and_follow_with_their_slots_and_places_w
 def test__no_balancer_answers__calls_take_free_members__and_return_to_the_queue(make_pool, connect, monkeypatch):
     field = make_pool(workers=2)
     channel, port = connect(field.addresses), field.balancers[0].port
-    monkeypatch.setattr(slots, "MAX_OUTAGE_WAIT_S", DEADLINE_S)
+    monkeypatch.setattr(slots, "OUTAGE_S", DEADLINE_S)
     held = fill(field, channel)
     waiting = channel.start(b"a", timeout=None)
     expect_waiting(field.balancers[0], 1)
@@ -171,10 +172,11 @@ def test__balancers_of_a_cluster__send_all_clients_to_the_first(make_pool, conne
 def test__balancer_stays_away_or_has_no_queue_any_more__calls_go_to_full_members(
     make_pool, connect, monkeypatch, is_turned_off
 ):
-    monkeypatch.setattr(slots, "MAX_OUTAGE_WAIT_S", 1e6 if is_turned_off else 0.1)
+    monkeypatch.setattr(slots, "OUTAGE_S", 1e6 if is_turned_off else 0.1)
     field = make_pool(workers=1)
     channel, port = connect(field.addresses), field.balancers[0].port
-    _held, waiting = fill(field, channel), channel.start(b"a", timeout=1e6)
+    _held = fill(field, channel if is_turned_off else connect(field.addresses))
+    waiting = channel.start(b"a", timeout=1e6)
     expect_waiting(field.balancers[0], 1)
     field.balancers.pop().kill()
     if is_turned_off:
@@ -292,3 +294,73 @@ def test__first_client_from_another_balancer__waits_a_moment_for_the_others(make
         assert next(ServiceDiscoveryGrpcStub(channel).TakeSlots(iter(requests.get, None), timeout=DEADLINE_S)).address
         requests.put(None)
         assert time.monotonic() >= began + GATHERING_S
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("connect", ["sync"], indirect=True)
+def test__balancer_is_late__a_client_keeps_its_backlog_to_itself(make_pool, connect, monkeypatch):
+    monkeypatch.setattr(slots, "OUTAGE_S", 0.1)
+    field = make_pool(workers=2)
+    channel = connect(field.addresses, timeout_s=1)
+    wait_until(channel.try_call, what="a first answer")
+    field.balancers[0].hang()
+    _held = [channel.start(b"hold") for _ in range(10)]
+    wait_until(lambda: all(b"hold" in each.requests for each in field.workers), what="a call at each worker")
+    with pytest.raises(QueueError, match="no balancer has answered"):
+        channel.call(timeout=1)
+    assert [each.requests.count(b"hold") for each in field.workers] == [1, 1]
+
+
+@pytest.mark.parametrize("connect", ["sync"], indirect=True)
+def test__futures_that_wait__take_no_thread_each__and_all_end(make_pool, connect):
+    field = make_pool(workers=1)
+    channel = connect(field.addresses)
+    _held, threads = fill(field, channel), threading.active_count()
+    calls = [channel.start(b"a", timeout=None) for _ in range(100)]
+    expect_waiting(field.balancers[0], len(calls))
+    assert threading.active_count() < threads + 10
+    field.workers[0].held.set_result(None)
+    assert {each.result(DEADLINE_S) for each in calls} == {field.workers[0].answer("a")}
+
+
+@pytest.mark.parametrize("connect", ["sync"], indirect=True)
+@pytest.mark.parametrize("closed", ["channel", pytest.param("balancers", marks=pytest.mark.long)])
+def test__calls_that_wait__end_as_cancelled_at_a_close(make_pool, connect, closed):
+    field = make_pool(workers=0)
+    channel = connect(field.addresses)
+    with ThreadPoolExecutor(1) as thread:
+        calls = channel.start(b"a", timeout=None), thread.submit(channel.call, timeout=2 * DEADLINE_S)
+        expect_waiting(field.balancers[0], 2)
+        getattr(channel, closed).close()
+        assert [each.exception(DEADLINE_S).code() for each in calls] == [grpc.StatusCode.CANCELLED] * 2
+    expect_waiting(field.balancers[0], 0)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("connect", ["sync"], indirect=True)
+def test__call_in_a_forked_process__names_the_fork(make_pool, connect, monkeypatch):
+    channel = connect(make_pool(workers=1).addresses)
+    channel.call()
+    monkeypatch.setattr(slots, "os", SimpleNamespace(getpid=lambda: -1))
+    with pytest.raises(grpc.RpcError, match="was forked"):
+        channel.call()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("connect", ["sync"], indirect=True)
+@pytest.mark.parametrize("knows_grpc", [True, False])
+def test__failures_that_only_the_queue_hears_of__eject_a_member(make_pool, connect, monkeypatch, knows_grpc):
+    field = make_pool(workers=0, balancers=0)
+    if not knows_grpc:
+        monkeypatch.setattr(slot_stream, "find_core_channel", lambda _: None)
+    good, bad = (field.start_worker(is_stock=True) for _ in range(2))
+    field.start_balancer(service={"has_queue": True, "request_capacity": 1}, knows_grpc=knows_grpc)
+    channel, bad.fails_with = connect(field.addresses), grpc.StatusCode.INTERNAL
+    with grpc.insecure_channel(field.addresses[0]) as plain:
+
+        def is_ejected():
+            assert channel.try_call() in {good.port, None}
+            answer = ServiceDiscoveryGrpcStub(plain).PollService(PollServiceRequest(service_name="Worker"))
+            return [each.port for each in answer.members if each.HasField("share")] == [bad.port]
+
+        wait_until(is_ejected, what="the ejection")

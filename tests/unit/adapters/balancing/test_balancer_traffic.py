@@ -18,7 +18,7 @@ from quaestor_actors.adapters.balancing import methods, service_polls
 from quaestor_actors.core.balancing.traffic import LocationEjected
 from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.rpc import orca_pb2
-from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, PollServiceRequest
+from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, PollServiceRequest, SlotRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 
 DEADLINE_S = 20.0
@@ -102,7 +102,7 @@ def test__member_in_slow_start__is_the_best_one_only_for_its_share_of_the_reques
 
 
 def test__poll__is_held_until_the_report_of_another_client_ejects_a_member(stack, monkeypatch):
-    monkeypatch.setattr(service_polls, "QUIET_TIMEOUT_S", 3600)
+    monkeypatch.setattr(service_polls, "MAX_LONG_POLL_S", 3600)
     broken, sound = (stack.enter_context(TinyServer()) for _ in range(2))
     running, poll = start(stack, [broken, sound])
     held = stack.enter_context(ThreadPoolExecutor(1)).submit(poll, version=poll().version)
@@ -118,9 +118,9 @@ def test__poll__is_held_until_the_report_of_another_client_ejects_a_member(stack
 
 @pytest.mark.parametrize("knows_grpc", [True, False], ids=["on arrival", "on threads"])
 def test__poll_without_news__is_answered_nevertheless(stack, monkeypatch, knows_grpc):
-    monkeypatch.setattr(service_polls, "QUIET_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(service_polls, "MAX_LONG_POLL_S", 0.05)
     if not knows_grpc:
-        monkeypatch.setattr(methods, "_GRPC_INTERNALS", None)
+        monkeypatch.setattr(methods, "GRPC_INTERNALS", None)
     _, poll = start(stack, [stack.enter_context(TinyServer())], affinity_key="user")
     first = poll()
     assert (poll(version=first.version), first.affinity_key, len(first.members)) == (first, "user", 1)
@@ -154,3 +154,15 @@ def test__poll_before_the_first_view__is_refused_so_that_the_client_keeps_its_lo
 def test__server_that_refuses_its_first_orca_stream__is_asked_again(stack):
     _, poll = start(stack, [stack.enter_context(OrcaServer(0.9, refusals=1))])
     wait_until(lambda: poll().members[0].load_rate == 0.9, what="the ORCA report")
+
+
+def test__call_that_a_client_reports_to_the_queue_and_in_its_poll__counts_once(stack):
+    server = TinyServer()
+    stack.callback(server.stop)
+    running, poll = start(stack, [server], has_queue=True, request_capacity=1)
+    stub = ServiceDiscoveryGrpcStub(stack.enter_context(grpc.insecure_channel(f"127.0.0.1:{running.port}")))
+    requests = [SlotRequest(service_name="Worker", call=1), SlotRequest(call=1, end=SlotRequest.FAILED)]
+    assert [each.address for each in stub.TakeSlots(iter(requests), timeout=DEADLINE_S)] == [f"localhost:{server.port}"]
+    wait_until(lambda: running.status_of(registration(server.port)).errors.total_calls.ended, what="the count")
+    poll(client_id="old", calls=[{"host_name": "localhost", "port": server.port, "ended": 1, "failed": 1}])
+    assert running.status_of(registration(server.port)).errors.total_calls == (1, 1)

@@ -374,7 +374,7 @@ def test__many_requests_before_the_first_view__all_wait_without_a_thread(
 ) -> None:
     if not is_known:
         # As with a version of gRPC whose own code has changed.
-        monkeypatch.setattr(methods, "_GRPC_INTERNALS", None)
+        monkeypatch.setattr(methods, "GRPC_INTERNALS", None)
     monkeypatch.setattr(frontend, "INITIAL_CHECKS_TIMEOUT_S", 60.0)
     running = start()
     stub = service_discovery_pb2_grpc.ServiceDiscoveryGrpcStub(running.channel())

@@ -288,7 +288,7 @@ def test__client_that_never_calls__does_not_keep_others_from_an_idle_worker(monk
     # Neither the end of the hand-out's lifetime nor the poll of a silent location comes in time.
     monkeypatch.setitem(TopLocations.__init__.__kwdefaults__, "lifetime_s", 10 * DEADLINE_S)
     monkeypatch.setattr(load_schedule, "BUSY_SILENCE_TIMEOUT_S", 10 * DEADLINE_S)
-    monkeypatch.setattr(load_schedule, "IDLE_SILENCE_TIMEOUT_S", 10 * DEADLINE_S)
+    monkeypatch.setattr(load_schedule, "IDLE_POLL_INTERVAL_S", 10 * DEADLINE_S)
     loads = [ServiceLoad(request_capacity=4) for _ in range(2)]
     with ExitStack() as stack:
         ports = [stack.enter_context(WatchedWorker(load, None)).port for load in loads]

@@ -58,10 +58,10 @@ def test__clients_come_and_go__the_interval_follows_them_for_their_service_alone
         work_until_watched_with(200)
         stub = ServiceDiscoveryGrpcStub(stack.enter_context(grpc.insecure_channel(f"127.0.0.1:{running.port}")))
         stub.PollService(PollServiceRequest(service_name="Worker"), timeout=DEADLINE_S)
-        monkeypatch.setattr(load_schedule, "CLIENT_PRESENCE_S", 3600.0)
+        monkeypatch.setattr(load_schedule, "CLIENT_DEMAND_WINDOW_S", 3600.0)
         assert running.top(max_count=1) == [port]
         work_until_watched_with(200, 0)
-        monkeypatch.setattr(load_schedule, "CLIENT_PRESENCE_S", 0.0)
+        monkeypatch.setattr(load_schedule, "CLIENT_DEMAND_WINDOW_S", 0.0)
         work_until_watched_with(200, 0, 200)
         assert reporter.intervals["Other"] == [200]
         assert running.all() == [port]

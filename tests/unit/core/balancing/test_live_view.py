@@ -26,7 +26,7 @@ from quaestor_actors.core.balancing.live_view import (
     is_service_known,
 )
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.load_schedule import CLIENT_ARRIVAL_S
+from quaestor_actors.core.balancing.timing import CLIENT_ARRIVAL_S
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Health
 

@@ -95,7 +95,7 @@ class AnyEvents(RuleBasedStateMachine):
         waiting = world.started - world.asked
         assert not waiting or world.wake_at is not None
         for key in waiting:
-            assert world.now - world.contact[key] <= load_schedule.IDLE_SILENCE_TIMEOUT_S + SLACK_S
+            assert world.now - world.contact[key] <= load_schedule.IDLE_POLL_INTERVAL_S + SLACK_S
 
     @invariant()
     def under_demand_nobody_is_stale(self) -> None:
@@ -159,7 +159,7 @@ def test__crowded_location__is_asked_and_watched_again_after_a_minute() -> None:
     assert world.watches() == {1: 2}
     world.hear(1)
     begin = world.now
-    world.pass_time(load_schedule.IDLE_SILENCE_TIMEOUT_S - EPSILON_S, answers=True)
+    world.pass_time(load_schedule.IDLE_POLL_INTERVAL_S - EPSILON_S, answers=True)
     assert not world.asks(since=begin)
 
 
@@ -211,7 +211,7 @@ def test__service_that_is_not_monitored_any_more__is_not_asked() -> None:
 def test__location_that_neither_refuses_the_watch_nor_reports__is_asked() -> None:
     world = World()
     world.start(1)
-    world.pass_time(load_schedule.FIRST_REPORT_TIMEOUT_S - EPSILON_S)
+    world.pass_time(load_schedule.BUSY_SILENCE_TIMEOUT_S - EPSILON_S)
     assert not world.asks()
     world.pass_time(SLACK_S)
     assert world.asks() == {1: 1}
@@ -281,7 +281,7 @@ def test__silent_locations_without_demand__are_asked_in_batches_and_none_waits_l
     for key in range(count):
         world.hear(key)
         world.pass_time(0.37, answers=True)
-    period_s = max(load_schedule.IDLE_SILENCE_TIMEOUT_S, count / load_schedule.IDLE_SILENCE_POLLS_PER_S)
+    period_s = max(load_schedule.IDLE_POLL_INTERVAL_S, count / load_schedule.IDLE_SILENCE_POLLS_PER_S)
     world.pass_time(3 * period_s, answers=True)
     begin = world.now
     world.pass_time(10 * period_s, answers=True)

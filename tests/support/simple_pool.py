@@ -1,0 +1,421 @@
+"""Clients, balancers and members of a pool, on a fake clock and fake connections.
+
+Real are the client's router, tries and slots, the balancer's queues with their pools, and the member's load, gate and
+pace of reports. This module stands in for gRPC and for the threads.
+"""
+
+import heapq
+import math
+from collections import deque
+from contextlib import contextmanager
+from functools import partial
+from itertools import count
+from pathlib import Path
+from types import SimpleNamespace
+
+import grpc
+import pytest
+
+from quaestor_actors.adapters.balancing import queues
+from quaestor_actors.client import ClientError, host_calls, retries, routing, service_watch, slots
+from quaestor_actors.client.connections import ChannelPool
+from quaestor_actors.core.balancing import live_view
+from quaestor_actors.core.balancing.load import LoadReport
+from quaestor_actors.core.balancing.load_schedule import DEFAULT_REPORT_INTERVAL_MS
+from quaestor_actors.core.balancing.pool import TICK_S
+from quaestor_actors.core.balancing.traffic import TrafficTracker
+from quaestor_actors.core.location import Location, Registration
+from quaestor_actors.core.member.state import Health
+from quaestor_actors.core.spec import BalancerSpec, ServiceSpec
+from quaestor_actors.rpc.load_reporting_pb2 import LoadReportRequest
+from quaestor_actors.rpc.service_discovery_pb2 import PollServiceResponse, SlotResponse
+from quaestor_actors.worker import ServiceLoad, reporter
+
+WAY_S = 0.001
+"""The time of each message."""
+MAX_TRIES = 3
+
+Code, State = grpc.StatusCode, grpc.ChannelConnectivity
+
+
+class Lane:
+    """A thread or an event loop. While it is held up, its work waits in order."""
+
+    def __init__(self, world):
+        self.world, self.held_until, self.is_dead, self._work = world, 0.0, False, deque()
+
+    def call_later(self, seconds, function, *arguments):
+        self.world.at(self.world.now + seconds, self._arrive, partial(function, *arguments))
+
+    def call_soon_threadsafe(self, function, *arguments):
+        self.call_later(0, function, *arguments)
+
+    def hold(self, seconds):
+        self.held_until = max(self.held_until, self.world.now + seconds)
+        self.world.at(self.held_until, self._run)
+
+    def _arrive(self, function):
+        self._work.append(function)
+        self._run()
+
+    def _run(self):
+        while self._work and self.world.now >= self.held_until and not self.is_dead:
+            self._work.popleft()()
+
+
+class Member:
+    """It also finishes the work of a client that has left."""
+
+    def __init__(self, world, port, capacity):
+        self.world, self.port, self.capacity, self.lane = world, port, capacity, Lane(world)
+        self.load = ServiceLoad(request_capacity=capacity, clock=lambda: world.now)
+        self.load.reports_orca = True
+        self.load.queued_services.update(world.services)
+        self.running, self.present = [], []
+        self.began_at, self.has_failed = -math.inf, False
+
+    def register(self, service):
+        return Registration(
+            location=Location(scope="", service_name=service, host_name="m", port=self.port), incarnation=1
+        )
+
+    def receive(self, call, reply):
+        visit = SimpleNamespace(call=call, reply=reply)
+        visit.wake = partial(self._begin, visit)
+        self.present.append(visit)
+        self.load.start_request()
+        if not self.world.has_sdk or self.load.gate.enter(visit.wake):
+            self._begin(visit)
+        else:
+            self.world.gated.append(call)
+
+    def forget(self, call):
+        """Learn that a client has left. Only a call that waits at the gate ends by that."""
+        for visit in [each for each in self.present if each.call is call and each not in self.running]:
+            self._end(visit)
+
+    def kill(self):
+        self.lane.is_dead = True
+        for visit in self.present:
+            visit.reply(Code.UNAVAILABLE, "Socket closed")
+
+    def _begin(self, visit):
+        self.running.append(visit)
+        self.began_at = self.world.now
+        visit.call.starts.append(self.began_at)
+        if len(self.running) > self.capacity:
+            self.world.overfilled.append(visit.call)
+        self.lane.call_later(visit.call.work_s, self._finish, visit)
+
+    def _finish(self, visit):
+        self.running.remove(visit)
+        self._end(visit)
+        self.has_failed = self.has_failed or visit.call.fails
+        visit.reply(Code.INTERNAL if visit.call.fails else Code.OK, "")
+
+    def _end(self, visit):
+        self.present.remove(visit)
+        self.load.end_request()
+        if self.world.has_sdk:
+            self.load.gate.leave(visit.wake)
+
+    def answer_poll(self, deliver):
+        deliver(reporter.find_load({"": self.load}, "", LoadReportRequest()).report())
+
+    def report_to(self, deliver):
+        """Send reports at the SDK's pace."""
+        turns = count()
+
+        def poll(turn):
+            if turn == wake.turn:
+                if (report := pacer.poll()) is not None:
+                    deliver(report)
+                wake(pacer.next_poll_s() + 1e-9)
+
+        def wake(after_s=0.0):
+            wake.turn = next(turns)
+            self.lane.call_later(after_s, poll, wake.turn)
+
+        pacer = reporter.Pacer(self.load, min_interval_ms=DEFAULT_REPORT_INTERVAL_MS, keep_alive_s=30, wake=wake)
+        self.load.on_change(pacer.on_change)
+        wake()
+
+
+class Balancer:
+    def __init__(self, world):
+        self.world, self.lane, self.wires, self.view = world, Lane(world), [], live_view.LiveView()
+        services = tuple(
+            ServiceSpec(name=each, has_queue=True, request_capacity=world.capacity) for each in world.services
+        )
+        spec = BalancerSpec(host_name="b", port=1, services=services)
+        self.traffic = TrafficTracker(lambda key: spec.find_service(key[1]))
+        self.queues = queues.ServiceQueues(
+            spec, view=lambda: self.view, traffic=self.traffic, on_client=bool, poll_load=self._poll
+        )
+        self._apply(live_view.LocationListReplaced(registrations=()))
+        for member in world.members:
+            self.add(member)
+        self._tick()
+
+    def add(self, member):
+        for registration in map(member.register, self.world.services):
+            self._apply(live_view.LocationsAddedOrRemoved(added=(registration,)))
+            self._apply(live_view.HealthChanged(registration=registration, health=Health.SERVING, detail=""))
+            self.traffic.track_member(registration, is_usable=True, is_new=False, now=self.world.now)
+            if self.world.has_sdk:
+                member.report_to(partial(self._carry, registration))
+            else:
+                report = self.traffic.estimate_load(registration.location)
+                self._apply(live_view.LoadReported(registration=registration, report=report))
+
+    def remove(self, member):
+        locations = tuple(member.register(each).location for each in self.world.services)
+        self._apply(live_view.LocationsAddedOrRemoved(removed=locations))
+
+    def kill(self):
+        self.lane.is_dead = True
+        for wire in self.wires:
+            wire.end(Code.UNAVAILABLE, "")
+
+    def _apply(self, event):
+        self.view, effects = live_view.decide(self.view, event, now=self.world.now)
+        if effects:
+            self.queues.update_members([("", each) for each in self.world.services])
+
+    def _poll(self, location):
+        for member in [each for each in self.world.members if each.port == location.port]:
+            registration = member.register(location.service_name)
+            member.lane.call_later(WAY_S, member.answer_poll, partial(self._carry, registration))
+
+    def _carry(self, registration, response):
+        stats = response.server_stats
+        report = LoadReport(
+            request_capacity=stats.request_capacity,
+            current_requests=stats.current_requests,
+            started_requests=response.started_requests,
+            failed_requests=response.failed_requests,
+            load_id=response.load_id,
+        )
+        self.world.reports.call_later(WAY_S, self.lane.call_soon_threadsafe, self._record, registration, report)
+
+    def _record(self, registration, report):
+        self.traffic.record_load_report(registration.location, report, now=self.world.now)
+        self._apply(live_view.LoadReported(registration=registration, report=report))
+        self.queues.record_load(registration.location, report)
+
+    def _tick(self):
+        self.queues.tick()
+        self.lane.call_later(self.world.tick_s, self._tick)
+
+
+class Wire:
+    """A `TakeSlots` stream. It is the balancer's end, and `client_end` is the other."""
+
+    peer, unsent = "ipv4:client:1", 0
+
+    def __init__(self, channel, on_response, on_end):
+        client, balancer = channel[0].client, channel[0].world.balancers[channel[0].address]
+        self._to_client = partial(client.reader.call_later, WAY_S)
+        self._on_response, self._on_end, self.has_ended = on_response, on_end, False
+        to_balancer = partial(balancer.lane.call_later, WAY_S, self._deliver)
+        self.client_end = SimpleNamespace(
+            send=lambda request: to_balancer(request.SerializeToString()), cancel=partial(to_balancer, None)
+        )
+        if balancer.lane.is_dead:
+            self.end(Code.UNAVAILABLE, "")
+        else:
+            balancer.wires.append(self)
+            balancer.queues.serve(self)
+
+    def _deliver(self, raw):
+        self._listener(raw)
+
+    def read(self, listener):
+        self._listener = listener
+
+    def send(self, raw):
+        if not self.has_ended:
+            self._to_client(self._on_response, SlotResponse.FromString(raw))
+
+    def end(self, code, _details):
+        if not self.has_ended:
+            self.has_ended = True
+            self._to_client(self._on_end, code)
+
+
+class Channel(SimpleNamespace):
+    def check_connectivity_state(self, _try_to_connect):
+        world = self.world
+        if (balancer := world.balancers.get(self.address)) is not None:
+            is_up = not balancer.lane.is_dead and world.now >= balancer.lane.held_until
+            state = State.READY if is_up else State.TRANSIENT_FAILURE
+        elif world.now < self.client.cut_until:
+            state = self.client.cut_state
+        else:
+            state = State.READY if world.find_member(self.address) else State.TRANSIENT_FAILURE
+        return state.value[0]
+
+
+class Client:
+    """An asyncio program on a host of its own. `reader` stands for the threads beside its loop."""
+
+    def __init__(self, world):
+        self.world, self.loop, self.reader = world, Lane(world), Lane(world)
+        self.cut_until, self.cut_state = 0.0, State.CONNECTING
+        connect = partial(Channel, world=world, client=self)
+        watches = service_watch.Watches(tuple(world.balancers), credentials=None, timeout_s=1.0, scope="")
+        watches.loop = self.loop
+        watches.connections = ChannelPool(lambda address: (connect(address=address), None), idle_s=math.inf)
+        members = ChannelPool(lambda location: connect(address=location.address), idle_s=math.inf)
+        self.routers = {
+            each: routing.Router(each, watches, members, stick_s=0, may_skip_balancer=True) for each in world.services
+        }
+        self.learn_members()
+
+    @property
+    def troubled_until(self):
+        return max(self.loop.held_until, self.cut_until)
+
+    def learn_members(self):
+        answer = PollServiceResponse(has_queue=True)
+        for member in self.world.members:
+            answer.members.add(host_name="m", port=member.port, capacity=member.capacity)
+        for router in self.routers.values():
+            router.watch.state = service_watch.WatchState.CURRENT
+            router.watch.picker.update(answer, (), self.world.now)
+
+
+class Call:
+    """A unary call, which takes the steps of a channel."""
+
+    def __init__(self, client, service, *, work_s, timeout_s=None, fails=False):
+        self.client, self.service, self.work_s, self.fails = client, service, work_s, fails
+        self.world, self.router = client.world, client.routers[service]
+        self.tries = retries.CallTries(self.router.budget, max_tries=MAX_TRIES, timeout_s=timeout_s)
+        self.began_at, self.deadline = self.tries.began_at, self.tries.deadline
+        self.starts, self.ends = [], []
+        self._attempt = self._turn = None
+        self.world.calls.append(self)
+        self._route()
+
+    def __repr__(self):
+        client = self.world.clients.index(self.client)
+        return f"<call of client {client} at {self.began_at:.3f}: began {self.starts}, ended {self.ends}>"
+
+    def cancel(self):
+        if self._attempt is not None:
+            self._on_status(self._attempt, Code.CANCELLED, "")
+        elif not self.ends:
+            self._turn = None
+            self._steps.close()
+            self.ends.append((self.world.now, Code.CANCELLED))
+
+    def _route(self):
+        self._steps = self.router.route(self.tries)
+        self._advance(self._turn)
+
+    def _advance(self, turn):
+        if turn is not self._turn:
+            return
+        self._turn = turn = object()
+        try:
+            wait = next(self._steps)
+        except StopIteration as stop:
+            self._send(stop.value)
+        except ClientError as error:
+            self.ends.append((self.world.now, error.code()))
+        else:
+            self.client.loop.call_later(wait.seconds + 1e-9, self._advance, turn)
+            if wait.until is not None:
+                wait.until(partial(self.client.loop.call_soon_threadsafe, self._advance, turn))
+
+    def _send(self, attempt):
+        self._attempt, location = attempt, attempt.connection.location
+        reply = partial(self.client.loop.call_later, WAY_S, self._on_status, attempt)
+        self.client.loop.call_later(
+            self.deadline - self.world.now, self._on_status, attempt, Code.DEADLINE_EXCEEDED, ""
+        )
+
+        def arrive():
+            if (member := self.world.find_member(location.address)) is None or self.world.now < self.client.cut_until:
+                reply(Code.UNAVAILABLE, f"failed to connect to all addresses; last error: {location.address}: refused")
+            else:
+                member.receive(self, reply)
+
+        self.world.at(self.world.now + WAY_S, arrive)
+
+    def _on_status(self, attempt, code, details):
+        if attempt is not self._attempt:
+            return
+        self._attempt, location = None, attempt.connection.location
+        if member := self.world.find_member(location.address):
+            member.lane.call_later(WAY_S, member.forget, self)
+        self.router.end(attempt, code, details)
+        status = SimpleNamespace(code=lambda: code, details=lambda: details)
+        if self.tries.should_retry(status, location):
+            self._route()
+        else:
+            self.ends.append((self.world.now, code))
+
+
+class World:
+    tick_s = TICK_S
+
+    def __init__(self, *, members, capacity, has_sdk, services, balancers, clients):
+        self.now, self._events, self._numbers, self._ports = 100.0, [], count(), count(1)
+        self.capacity, self.has_sdk, self.services = capacity, has_sdk, "AB"[:services]
+        self.calls, self.overfilled, self.gated = [], [], []
+        self.reports = Lane(self)
+        """Load reports pass it, so they can be late."""
+        self._sizes = members, balancers, clients
+
+    @contextmanager
+    def running(self):
+        members, balancers, clients = self._sizes
+        with pytest.MonkeyPatch.context() as patch:
+            for module in (queues, retries, routing, slots):
+                patch.setattr(module, "time", SimpleNamespace(monotonic=lambda: self.now))
+            patch.setattr(reporter, "monotonic", lambda: self.now)
+            patch.setattr(slots, "open_slot_stream", lambda *arguments: Wire(*arguments).client_end)
+            patch.setattr(host_calls, "SHARED_MEMORY_DIRECTORY", Path("/dev/null"))
+            self.members = [Member(self, next(self._ports), self.capacity) for _ in range(members)]
+            self.balancers = {f"b:{number}": Balancer(self) for number in range(balancers)}
+            self.clients = [Client(self) for _ in range(clients)]
+            self.run(1)
+            try:
+                yield self
+            finally:
+                for call in self.calls:
+                    call.cancel()
+
+    def at(self, time, function, *arguments):
+        heapq.heappush(self._events, (time, next(self._numbers), function, arguments))
+
+    def run(self, seconds, check=bool):
+        """Call `check` whenever all events of a moment are done."""
+        end = self.now + seconds
+        while self._events[0][0] <= end:
+            time, _, function, arguments = heapq.heappop(self._events)
+            self.now = max(self.now, time)
+            function(*arguments)
+            if self._events[0][0] > self.now:
+                check()
+        self.now = end
+
+    def find_member(self, address):
+        return next((each for each in self.members if address == f"m:{each.port}"), None)
+
+    def replace_member(self, number):
+        old, new = self.members[number], Member(self, next(self._ports), self.capacity)
+        self.members[number] = new
+        old.kill()
+        for balancer in self.balancers.values():
+            balancer.lane.call_later(5 * WAY_S, balancer.remove, old)
+            balancer.lane.call_later(10 * WAY_S, balancer.add, new)
+        for client in self.clients:
+            client.reader.call_later(20 * WAY_S, client.learn_members)
+
+    def kill_balancer(self, address, *, for_s):
+        if not self.balancers[address].lane.is_dead:
+            self.balancers[address].kill()
+            self.at(self.now + for_s, lambda: self.balancers.update({address: Balancer(self)}))

@@ -1,0 +1,267 @@
+"""Draws calls and faults for the real logic of clients and balancers, and judges by what the members really run."""
+
+import math
+import random
+from functools import partial
+from itertools import combinations
+
+import grpc
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+from support.profiles import examples
+from support.simple_pool import MAX_TRIES, WAY_S, Call, World
+
+HAND_OVER_S = 10 * WAY_S
+LAPSE_S = 0.5
+"""The longest that one unused slot, or a late word of an abandoned call, may keep a member idle."""
+RECOVERY_S = 4.0
+"""After a fault, a client may have lost its stream or yield, and clients may be at different balancers."""
+PATIENT_S = 600
+"""A timeout that no backlog of a story comes near."""
+
+SHAPES = st.fixed_dictionaries(
+    {
+        "members": st.integers(1, 3),
+        "capacity": st.integers(1, 2),
+        "has_sdk": st.booleans(),
+        "services": st.integers(1, 2),
+        "balancers": st.integers(1, 2),
+        "clients": st.sampled_from([2, 1, 3]),
+    }
+).map(lambda shape: shape if shape["has_sdk"] else {**shape, "services": 1})
+
+SMALL = {"members": 1, "capacity": 1, "has_sdk": True, "services": 1, "balancers": 1, "clients": 2}
+
+_NUMBERS = st.integers(0, 2)
+_SECONDS = st.sampled_from([0.2, 2, 5])
+_CALLS = _NUMBERS, _NUMBERS, st.integers(1, 8), st.sampled_from([0.3, 0.02, 1, 4])
+STEPS = {
+    "call": st.tuples(*_CALLS),
+    "fail": st.tuples(*_CALLS),
+    "hurry": st.tuples(*_CALLS, st.sampled_from([0.05, 0.5, 3])),
+    "cancel": st.tuples(*_CALLS, st.sampled_from([0.03, 0.5])),
+    "block": st.tuples(_NUMBERS, _SECONDS),
+    "pause": st.tuples(_NUMBERS, _SECONDS),
+    "cut": st.tuples(_NUMBERS, _SECONDS, st.sampled_from(["CONNECTING", "TRANSIENT_FAILURE"])),
+    "delay_reports": st.tuples(st.sampled_from([0.1, 1])),
+    "replace_member": st.tuples(_NUMBERS),
+    "kill_balancer": st.tuples(_NUMBERS, _SECONDS),
+    "hang_balancer": st.tuples(_NUMBERS, _SECONDS),
+}
+
+
+def draw_steps(faults):
+    """Half of the steps make calls. Each is followed by some seconds."""
+    names = st.just("call") | st.sampled_from(["call", *sorted(faults)])
+    step = names.flatmap(lambda name: st.tuples(st.just(name), STEPS[name], st.sampled_from([0.1, 0.02, 1])))
+    return st.lists(step, min_size=2, max_size=12)
+
+
+# Few kinds of faults at once leave few excuses.
+STORIES = st.sets(st.sampled_from(sorted(STEPS)), max_size=3).flatmap(draw_steps)
+
+
+class Story:
+    """Performs the steps, and notes what each of them excuses."""
+
+    def __init__(self, world):
+        self.world, self.faults = world, set()
+        self.idle_limit_s = HAND_OVER_S
+        self.disturbed_until = -math.inf
+        """Until then, no balancer can know which members are free."""
+        self.troubled = set()
+        self.idle_since = {}
+        self.unordered = []
+        """The spans in which calls may pass each other."""
+
+    def play(self, steps):
+        for name, arguments, pause_s in steps:
+            self.faults.add(name)
+            getattr(self, name)(*arguments)
+            self.world.run(pause_s, self.check_idle)
+        end = self.world.now + PATIENT_S / 2
+        while not self.is_quiet():
+            assert self.world.now < end, f"calls do not end: {[each for each in self.world.calls if not each.ends]}"
+            self.world.run(1, self.check_idle)
+
+    def is_quiet(self):
+        world = self.world
+        calm_at = max(self.disturbed_until, *(each.troubled_until + RECOVERY_S for each in world.clients))
+        return (
+            world.now > calm_at
+            and all(each.ends for each in world.calls)
+            and not any(each.present for each in world.members)
+        )
+
+    # Steps
+
+    def call(self, client, service, count, work_s, *, cancel_s=None, **options):
+        client, service = _pick(self.world.clients, client), _pick(self.world.services, service)
+
+        def make():
+            call = Call(client, service, work_s=work_s, **{"timeout_s": PATIENT_S, **options})
+            if cancel_s is not None:
+                client.loop.call_later(cancel_s, call.cancel)
+
+        for _ in range(count):
+            client.loop.call_soon_threadsafe(make)
+
+    def fail(self, *arguments):
+        self.call(*arguments, fails=True)
+
+    def hurry(self, *arguments):
+        self.idle_limit_s = max(self.idle_limit_s, LAPSE_S)
+        self.call(*arguments[:-1], timeout_s=arguments[-1])
+
+    def cancel(self, *arguments):
+        self.idle_limit_s = max(self.idle_limit_s, LAPSE_S)
+        self.call(*arguments[:-1], cancel_s=arguments[-1])
+
+    def block(self, client, seconds):
+        self._trouble(client).loop.hold(seconds)
+        if not self.world.has_sdk:
+            # Only the client knows that a call has ended there.
+            self._disturb(min(seconds, 3) + LAPSE_S)
+
+    def pause(self, client, seconds):
+        self.block(client, seconds)
+        self._trouble(client).reader.hold(seconds)
+
+    def cut(self, client, seconds, state):
+        client = self._trouble(client)
+        client.cut_until, client.cut_state = self.world.now + seconds, grpc.ChannelConnectivity[state]
+
+    def delay_reports(self, seconds):
+        self.world.reports.hold(seconds)
+        self._disturb(seconds + LAPSE_S)
+
+    def replace_member(self, number):
+        self.world.replace_member(number % len(self.world.members))
+        # For a second, a call stays away from the members at which it has failed.
+        self._disturb(1 + LAPSE_S)
+        self.unordered.append((self.world.now, self.disturbed_until))
+
+    def kill_balancer(self, number, seconds):
+        world = self.world
+        world.kill_balancer(_pick(list(world.balancers), number), for_s=seconds)
+        was_calm = world.now > self.disturbed_until
+        self._disturb(seconds + RECOVERY_S)
+        # With a second balancer, the order holds until clients begin to return to the first.
+        has_other = len(world.balancers) > 1 and was_calm
+        self.unordered.append((world.now + has_other * seconds, self.disturbed_until))
+
+    def hang_balancer(self, number, seconds):
+        _pick(list(self.world.balancers.values()), number).lane.hold(seconds)
+        self._disturb(seconds + RECOVERY_S)
+        self.unordered.append((self.world.now, self.disturbed_until))
+
+    def _trouble(self, number):
+        self.troubled.add(client := _pick(self.world.clients, number))
+        self.idle_limit_s = max(self.idle_limit_s, 2 * LAPSE_S)
+        return client
+
+    def _disturb(self, seconds):
+        self.disturbed_until = max(self.disturbed_until, self.world.now + seconds)
+
+    # Invariants
+
+    def check_capacity(self):
+        """A member without the SDK cannot defend itself, so it needs clients and balancers that tell the truth."""
+        if self.world.has_sdk or self.faults <= {"call", "fail", "cut", "replace_member"}:
+            assert self.world.overfilled == [], "a member has run more calls than its capacity"
+        # A report does not say which of several calls is missing, so the slot of another may return.
+        is_certain = self.world.capacity == 1 or not self.troubled
+        if is_certain and not self.faults & {"delay_reports", "kill_balancer", "hang_balancer"}:
+            assert self.world.gated == [], "a call was sent to a full member"
+
+    def check_idle(self):
+        world = self.world
+        is_wanted = world.now > self.disturbed_until and any(
+            not call.starts and not call.ends and call not in world.gated and call.client not in self.troubled
+            for call in world.calls
+        )
+        for member in world.members:
+            # One that fails calls rests for the time of a usual one.
+            if is_wanted and len(member.running) < member.capacity and not member.has_failed:
+                idle_s = world.now - max(self.idle_since.setdefault(member, world.now), member.began_at)
+                assert idle_s <= self.idle_limit_s, f"member {member.port} idles while a healthy client's call waits"
+            else:
+                self.idle_since.pop(member, None)
+
+    def check_order(self):
+        calls = [each for each in self.world.calls if each.starts and each.client not in self.troubled]
+        patient = [each for each in calls if each.deadline - each.began_at > PATIENT_S / 2]
+        for earlier, later in combinations(patient, 2):
+            is_excused = {earlier, later} & set(self.world.gated) or any(
+                begin <= later.starts[0] <= end + HAND_OVER_S for begin, end in self.unordered
+            )
+            # A member rests only for the service whose calls it has failed.
+            is_excused = is_excused or ("fail" in self.faults and earlier.service != later.service)
+            if later.began_at > earlier.began_at + HAND_OVER_S and not is_excused:
+                assert earlier.starts[0] <= later.starts[0] + HAND_OVER_S, f"{later} has passed {earlier}"
+
+    def check_ends(self):
+        for call in self.world.calls:
+            ((ended_at, code),) = call.ends
+            assert ended_at <= max(call.deadline, call.client.loop.held_until) + HAND_OVER_S, f"{call} is late"
+            assert len(call.starts) <= (MAX_TRIES if "replace_member" in self.faults else 1), f"{call} ran too often"
+            is_patient = call.deadline - call.began_at > PATIENT_S / 2
+            if is_patient and call.client not in self.troubled and "replace_member" not in self.faults:
+                assert code.name in {"CANCELLED", "INTERNAL" if call.fails else "OK"}, f"{call} is lost"
+
+    def check_second_round(self):
+        world, rounds, work_s = self.world, 4, 0.2
+        # A member that has failed rests for a usual call, or for as long as calls have waited.
+        waits = [each.ends[0][0] - each.began_at for each in world.calls if "fail" in self.faults]
+        world.run(RECOVERY_S + max(waits, default=0))
+        first, began = len(world.calls), world.now
+        for number in range(rounds * len(world.members) * world.capacity):
+            self.call(number, number // 2, 1, work_s)
+        world.run(rounds * (work_s + HAND_OVER_S))
+        late = [each for each in world.calls[first:] if not each.ends or each.ends[0][1].name != "OK"]
+        assert late == [], f"a second round from {began} lacks slots"
+
+
+def _pick(items, number):
+    return items[number % len(items)]
+
+
+def judge(shape, steps):
+    with World(**shape).running() as world:
+        story = Story(world)
+        story.play(steps)
+        story.check_capacity()
+        story.check_order()
+        story.check_ends()
+        story.check_second_round()
+
+
+@settings(max_examples=examples(300))
+@given(SHAPES, STORIES)
+# A client blocks while its calls wait: briefly, and until it has lost its slots.
+@example(SMALL, [("call", (0, 0, 3, 0.3), 0.1), ("call", (1, 0, 3, 0.3), 0.1), ("block", (0, 2), 0.1)])
+@example(SMALL, [("call", (0, 0, 3, 0.3), 0.1), ("call", (1, 0, 3, 4), 0.1), ("block", (0, 5), 0.1)])
+# A call is cancelled before a load report shows it.
+@example(SMALL, [("call", (0, 0, 1, 0.02), 0.1), ("cancel", (0, 0, 1, 1, 0.03), 0.02), ("call", (1, 0, 1, 0.3), 0.1)])
+# Two services share a load.
+@example({**SMALL, "services": 2}, [("call", (0, 0, 3, 0.3), 0.02), ("call", (1, 1, 3, 0.3), 0.1)])
+def test__pool__keeps_its_promises_through_faults(shape, steps):
+    judge(shape, steps)
+
+
+@settings(max_examples=examples(10))
+@given(SHAPES, st.sampled_from([1.5, 3]), st.integers(0, 1000))
+def test__lasting_overload__leaves_useful_work_in_every_window(shape, load, seed):
+    work_s, window_s, windows, chance = 0.5, 10, 4, random.Random(seed)
+    with World(**shape).running() as world:
+        slots, began = len(world.members) * world.capacity, world.now
+        while world.now < began + (windows + 1) * window_s:
+            call = partial(Call, work_s=work_s * chance.uniform(0.7, 1.3), timeout_s=6 * work_s)
+            call(chance.choice(world.clients), chance.choice(world.services))
+            world.run(chance.expovariate(load * slots / work_s))
+        useful_s = [0.0] * (windows + 2)
+        for call in [each for each in world.calls if each.ends and each.ends[0][1].name == "OK"]:
+            useful_s[min(int((call.ends[0][0] - began) // window_s), windows + 1)] += call.work_s
+        # In the first window, the pool has yet to learn how long calls take.
+        assert min(useful_s[1 : windows + 1]) >= 0.6 * slots * window_s, useful_s
+        assert world.overfilled == [] or not world.has_sdk

@@ -1,0 +1,176 @@
+"""A server of a service with a queue runs no more calls than its capacity."""
+
+import asyncio
+import threading
+from contextlib import ExitStack
+from functools import partial
+
+import grpc
+import pytest
+from testbed.waiting import wait_until
+
+from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
+from quaestor_actors.util.server_errors import SLOT_KEY
+from quaestor_actors.worker import CountRequests, LoadReporter, ServiceLoad, WorkerServer, aio, reporter
+from quaestor_actors.worker.aio.counting import _Turn
+
+DEADLINE_S = 20.0
+FROM_THE_QUEUE = ((SLOT_KEY, b"Worker"),)
+
+
+class Worker:
+    """Each call runs until the test lets it end."""
+
+    def __init__(self):
+        self.load, self.begun, self.ends = ServiceLoad(request_capacity=1), [], threading.Semaphore(0)
+        self.channel = None
+
+    def answer(self, request, _context):
+        self.begun.append(request)
+        assert self.ends.acquire(timeout=DEADLINE_S)
+        return request
+
+    def stream(self, request, context):
+        self.answer(request, context)
+        # An asyncio server's thread would wait for ever to send a cancelled response.
+        yield from [request] * (request != b"cancelled")
+
+    async def answer_on_loop(self, request, _context):
+        self.begun.append(request)
+        while not self.ends.acquire(blocking=False):  # noqa: ASYNC110 - the test is on another thread
+            await asyncio.sleep(0.005)
+        return request
+
+    def build_service(self, kind):
+        if kind.endswith("stream"):
+            handler = grpc.unary_stream_rpc_method_handler(self.stream)
+        else:
+            handler = grpc.unary_unary_rpc_method_handler(self.answer_on_loop if "coroutine" in kind else self.answer)
+        return grpc.method_handlers_generic_handler("Test", {"Work": handler})
+
+    def start(self, request, metadata=None):
+        return self.channel.unary_stream("/Test/Work")(request, timeout=DEADLINE_S, metadata=metadata)
+
+    def send(self, request, metadata=None):
+        """Return a call when the server counts it."""
+        before = self.load.report().started_requests
+        call = self.start(request, metadata)
+        wait_until(lambda: self.load.report().started_requests > before, what="the call to arrive")
+        return call
+
+    def tell(self, **fields):
+        request = load_reporting_pb2.LoadReportRequest(service_name="Worker", **fields)
+        load_reporting_pb2_grpc.LoadReportingGrpcStub(self.channel).ReportLoad(request, timeout=DEADLINE_S)
+
+    def expect(self, *begun, waiting):
+        gate = self.load.gate
+        wait_until(lambda: (self.begun, len(gate._waiting)) == (list(begun), waiting), what=f"{begun}, and {waiting}")
+
+
+@pytest.fixture
+def serve(sync_channel, aio_channel):
+    with ExitStack() as stack:
+
+        def start(kind):
+            worker, is_aio = Worker(), kind.startswith("aio")
+
+            def add(server):
+                servicer = (aio.LoadReporter if is_aio else LoadReporter)({"Worker": worker.load})
+                load_reporting_pb2_grpc.add_LoadReportingGrpcServicer_to_server(servicer, server)
+                server.add_generic_rpc_handlers([worker.build_service(kind)])
+
+            counter = (aio.CountRequests if is_aio else CountRequests)(worker.load)
+            run = aio_channel if is_aio else partial(sync_channel, threads=8)
+            worker.channel = stack.enter_context(run(add, interceptors=[counter]))
+            stack.callback(worker.ends.release, 10)
+            return worker
+
+        yield start
+
+
+@pytest.mark.parametrize("kind", ["sync", "sync stream", "aio function", "aio stream", "aio coroutine"])
+def test__calls_above_the_capacity__wait_in_order__also_behind_a_cancelled_one(serve, kind):
+    worker = serve(kind)
+    worker.tell(has_queue=True)
+    cancelled = worker.send(b"cancelled")
+    worker.expect(b"cancelled", waiting=0)
+    gone = worker.send(b"gone")
+    worker.expect(b"cancelled", waiting=1)
+    gone.cancel()
+    worker.expect(b"cancelled", waiting=0)
+    first = worker.send(b"first")
+    worker.expect(b"cancelled", waiting=1)
+    second = worker.send(b"second")
+    cancelled.cancel()
+    if kind != "aio coroutine":
+        worker.ends.release()
+    worker.expect(b"cancelled", b"first", waiting=1)
+    worker.ends.release(2)
+    assert [*first, *second] == [b"first", b"second"]
+
+
+@pytest.mark.parametrize("kind", ["sync", "aio coroutine"])
+def test__capacity__holds_only_with_a_queue__as_a_balancer_or_the_call_says(serve, kind):
+    worker = serve(kind)
+    worker.tell(has_queue=True)
+    worker.tell()
+    _calls = [worker.send(b"a"), worker.send(b"a")]
+    worker.expect(b"a", waiting=1)
+    worker.tell(has_queue=False)
+    _calls += [worker.send(b"free"), worker.send(b"marked", FROM_THE_QUEUE)]
+    worker.expect(b"a", b"free", waiting=2)
+    worker.load.request_capacity = 2
+    worker.expect(b"a", b"free", b"a", waiting=1)
+
+
+@pytest.mark.parametrize("kind", ["sync", "aio coroutine"])
+def test__server_without_count_requests__holds_back_the_calls_that_come_from_the_queue(event_loop_thread, kind):
+    worker = Worker()
+    arguments = {"port": 0, "loads": {"Worker": worker.load}, "handlers": [worker.build_service(kind)]}
+
+    async def start_on_loop():
+        server = aio.WorkerServer(**arguments).grpc_server
+        port = server.add_insecure_port("127.0.0.1:0")
+        await server.start()
+        return server, port
+
+    with ExitStack() as stack:
+        if kind == "sync":
+            server = WorkerServer(**arguments).grpc_server
+            port = server.add_insecure_port("127.0.0.1:0")
+            server.start()
+            stack.callback(server.stop, None)
+        else:
+            server, port = event_loop_thread.run(start_on_loop())
+            stack.callback(lambda: event_loop_thread.run(server.stop(None)))
+        worker.channel = stack.enter_context(grpc.insecure_channel(f"127.0.0.1:{port}"))
+        calls = [worker.start(b"a", FROM_THE_QUEUE) for _ in range(2)]
+        worker.expect(b"a", waiting=1)
+        worker.ends.release(2)
+        assert [list(each) for each in calls] == [[b"a"]] * 2
+
+
+def test__reports_for_a_queue__skip_other_totals_for_a_second__unless_a_poll_came_between(monkeypatch):
+    load, now = ServiceLoad(), 0.0
+    monkeypatch.setattr(reporter, "monotonic", lambda: now)
+    request = load_reporting_pb2.LoadReportRequest(service_name="Worker", has_queue=True)
+    pacer, sent = reporter.Pacer(load, min_interval_ms=200, keep_alive_s=30, wake=bool), []
+    for step in range(10):
+        now = step * 0.21
+        if step in {0, 7}:
+            reporter.find_load({"Worker": load}, "", request)
+        load.start_request()
+        if step < 9:
+            load.end_request()
+        sent += [step] * (pacer.poll() is not None)
+    assert sent == [0, 5, 7, 9]
+
+
+def test__stream_on_a_thread__ends_its_turn_with_its_call__although_nobody_closes_it():
+    gate = ServiceLoad().gate
+    turn = _Turn(gate, bool)
+    assert gate.enter(turn.wake)
+    responses = turn.stream(iter, [b"", b"unread"])
+    assert next(responses) == b""
+    turn.release()
+    assert (gate.enter(int), list(responses)) == (True, [])
