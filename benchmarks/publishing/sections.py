@@ -56,7 +56,7 @@ def write_page(results: Results) -> str:
     blocks = [
         "# Figures",
         _wrap(
-            f"All figures come from one run of quaestor {version}, on {dates}. On shared CPUs, times differ up to "
+            f"All figures come from quaestor {version}, on {dates}. On shared CPUs, times differ up to "
             "twofold between runs, so compare the figures within one table. This was the machine:"
         ),
         f"`{machine}`",
@@ -65,6 +65,7 @@ def write_page(results: Results) -> str:
             "[results](../../benchmarks/results) the whole output."
         ),
         *_write_pool(results["pool"]),
+        *_write_queue_costs(results["queues"]),
         *_write_balancing(results),
         *_write_supervision(results),
         *_write_failures(results),
@@ -122,6 +123,22 @@ def _write_pool(pool: Result) -> list[str]:
                 "100 ms, stock servers: mean, ms": _read_queues(pool, "stock servers, one call", _MEAN),
             },
         ),
+    )
+
+
+def _write_queue_costs(queues: Result) -> list[str]:
+    rows = {
+        "a member's idle time between two calls, µs": "idle between two calls",
+        "empty calls a second, from one thread": "empty calls of 1 thread",
+        "the same from eight threads": "empty calls of 8 threads",
+        "members' busy time under a backlog, with 200 clients, %": "members' busy time with 200 clients",
+        "the same with a client that blocks, %": "members' busy time with a client that blocks",
+    }
+    return _write_section(
+        "What the queue costs",
+        queues,
+        "Members take one call at a time. All clients run on the same machine as they do.",
+        _write_table(("with the queue", "without"), {title: queues.read_row(row)[:2] for title, row in rows.items()}),
     )
 
 

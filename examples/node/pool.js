@@ -13,7 +13,7 @@ const { loadSync } = require('@grpc/proto-loader');
 const definition = loadSync(path.join(__dirname, 'service_discovery.proto'), { longs: Number, defaults: true });
 const Balancer = grpc.loadPackageDefinition(definition).Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc;
 const { status } = grpc;
-const { READY } = grpc.connectivityState;
+const { READY, TRANSIENT_FAILURE } = grpc.connectivityState;
 
 const TICK_MS = 200;
 const PING_TICKS = 4;
@@ -30,18 +30,22 @@ const CHANNEL_OPTIONS = {
 };
 
 const now = () => performance.now();
-const isReady = (stub) => stub.getChannel().getConnectivityState(true) === READY;
+const getState = (stub) => stub.getChannel().getConnectivityState(true);
+const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 const failure = (code, details) => Object.assign(new Error(`${code} ${status[code]}: ${details}`), { code, details });
 
 function nameEnd(error) {
   if (!error) return 'ANSWERED';
-  if (error.metadata?.get('quaestor-refused').length) return 'REFUSED';
+  // That is grpcio's answer at its `maximum_concurrent_rpcs`.
+  const isFull = error.code === status.RESOURCE_EXHAUSTED && /^Concurrent RPC limit exceeded!?$/.test(error.details);
+  if (error.metadata?.get('quaestor-refused').length || isFull) return 'REFUSED';
   if (error.code === status.DEADLINE_EXCEEDED || error.code === status.CANCELLED) return 'ABANDONED';
   return MEMBER_ERRORS.includes(status[error.code]) ? 'FAILED' : 'ANSWERED';
 }
 
 class Pool {
   #service;
+  #methods;
   #connectMember;
   #connectBalancer;
   #balancers;
@@ -50,12 +54,18 @@ class Pool {
   #lastNumber = 0;
   #link = null;
   #trouble = '';
+  #connectFailure = '';
+  #isClosed = false;
   #timer;
 
   // All clients must name the same balancers. `Stub` is the service's client class, and `options` are gRPC's.
   constructor(service, Stub, balancers, { credentials, balancerCredentials, options } = {}) {
+    if (!Array.isArray(balancers) || !balancers.length || !balancers.every((each) => /.:\d+$/.test(each))) {
+      throw new TypeError(`balancers must be a list of at least one 'host:port', got ${JSON.stringify(balancers)}`);
+    }
     const plain = grpc.credentials.createInsecure();
     this.#service = service;
+    this.#methods = Stub.service;
     this.#connectMember = (address) => new Stub(address, credentials ?? plain, { ...CHANNEL_OPTIONS, ...options });
     this.#connectBalancer = (address) => new Balancer(address, balancerCredentials ?? plain, CHANNEL_OPTIONS);
     this.#balancers = [...balancers].sort().map((address) => ({ address, stub: this.#connectBalancer(address) }));
@@ -66,50 +76,66 @@ class Pool {
   // repeated up to `maxTries`, so it can run twice. A call that no member has begun costs no try.
   async call(method, request, { timeoutMs, metadata = new grpc.Metadata(), maxTries = 2 } = {}) {
     if (!(timeoutMs > 0 && timeoutMs < 2 ** 31)) throw new RangeError('give each call a timeoutMs, below 24 days');
-    const call = { beganAt: now(), timeoutMs: Math.ceil(timeoutMs), avoid: [], reason: 'no member was free' };
+    if (!Object.hasOwn(this.#methods, method)) throw new TypeError(`the service has no method ${method}`);
+    const { path: name, requestSerialize, responseDeserialize } = this.#methods[method];
+    // Before it has a slot, so that a bad request does not count against a member.
+    const bytes = requestSerialize(request);
+    const send = (stub, deadline, done) =>
+      stub.makeUnaryRequest(name, () => bytes, responseDeserialize, request, metadata, { deadline }, done);
+    const call = { beganAt: now(), timeoutMs: Math.ceil(timeoutMs), avoid: [], reason: '' };
     for (let tries = 0; ; ) {
-      const { error, answer, end } = await this.#try(call, (stub, deadline, done) =>
-        stub[method](request, metadata, { deadline }, done),
-      );
+      const { error, answer, end } = await this.#try(call, send);
       if (!error) return answer;
       const wasBegun = end !== 'UNUSED' && end !== 'REFUSED';
       if (wasBegun && (error.code !== status.UNAVAILABLE || ++tries >= maxTries)) throw error;
       call.reason = error.details;
-      await new Promise((resolve) => setTimeout(resolve, TICK_MS));
+      await sleep(Math.max(0, Math.min(TICK_MS, this.#leftMs(call))));
     }
   }
 
-  // Ends the calls that wait. Those that run go on to their end.
+  // Ends the calls that wait. Those that run keep their slots, and the connections close after the last of them.
   close() {
-    clearInterval(this.#timer);
-    this.#timer = null;
-    this.#leaveBalancer();
+    this.#isClosed = true;
     for (const call of this.#calls.values()) call.wake?.();
+    if (this.#calls.size) return;
+    clearInterval(this.#timer);
+    const stream = this.#link?.stream;
+    this.#link = null;
+    stream?.end();
+    // Not at once, so that the last outcomes arrive.
+    setTimeout(() => stream?.cancel(), TICK_MS).unref();
     for (const { stub } of [...this.#balancers, ...this.#members.values()]) stub.close();
   }
 
   async #try(call, send) {
+    if (this.#isClosed) throw failure(status.CANCELLED, 'the pool is closed');
     let end = 'UNUSED';
     Object.assign(call, { number: ++this.#lastNumber, slot: null, runsAt: '' });
     this.#calls.set(call.number, call);
     try {
-      const address = await this.#takeSlot(call);
-      if (!this.#members.has(address)) this.#members.set(address, { stub: this.#connectMember(address), usedUntil: 0 });
-      const member = this.#members.get(address);
-      member.usedUntil = Math.max(member.usedUntil, call.beganAt + call.timeoutMs);
-      call.avoid = [address];
-      if (!isReady(member.stub)) {
-        const error = await new Promise((resolve) => member.stub.waitForReady(Date.now() + CONNECT_MS, resolve));
-        if (error) return { error: failure(status.UNAVAILABLE, `no connection to ${address}`), end };
-        if (now() > call.useBy) return { error: failure(status.UNAVAILABLE, `a slow connection to ${address}`), end };
+      const slot = await this.#takeSlot(call);
+      const { address } = slot;
+      const stub = this.#getMember(address, call);
+      if (![READY, TRANSIENT_FAILURE].includes(getState(stub))) {
+        const waitMs = Math.min(CONNECT_MS, this.#leftMs(call), this.#validMs(call));
+        await new Promise((resolve) => stub.waitForReady(Date.now() + waitMs, resolve));
       }
+      call.avoid = [address];
+      if (getState(stub) !== READY || call.slot !== slot || this.#validMs(call) < 0) {
+        this.#connectFailure = `no connection to ${address} in time`;
+        return { error: failure(status.UNAVAILABLE, this.#connectFailure), end };
+      }
+      this.#connectFailure = '';
+      call.runsAt = address;
+      if (slot.wantsReceipt) this.#describe(call);
       const deadline = Date.now() + this.#leftMs(call);
-      const [error, answer] = await new Promise((resolve) => send(member.stub, deadline, (...got) => resolve(got)));
+      const [error, answer] = await new Promise((resolve) => send(stub, deadline, (...got) => resolve(got)));
       end = nameEnd(error);
       return { error, answer, end };
     } finally {
       this.#calls.delete(call.number);
       this.#write({ call: call.number, end });
+      if (this.#isClosed && !this.#calls.size) this.close();
     }
   }
 
@@ -117,23 +143,31 @@ class Pool {
     this.#describe(call);
     if (!this.#link) this.#followFirstBalancer(false);
     for (;;) {
-      if (!this.#timer) throw failure(status.CANCELLED, 'the pool is closed');
-      if (this.#leftMs(call) <= 0) throw failure(status.DEADLINE_EXCEEDED, `no slot: ${this.#trouble || call.reason}`);
-      const { slot } = call;
-      call.slot = null;
-      if (slot?.refusal) throw failure(status.RESOURCE_EXHAUSTED, `no slot: ${slot.refusal}`);
-      const useBy = call.beganAt + (slot?.useByMs || Infinity);
-      if (slot && now() <= useBy) {
-        Object.assign(call, { runsAt: slot.address, useBy: slot.wantsReceipt ? Infinity : useBy });
-        if (slot.wantsReceipt) this.#describe(call);
-        return slot.address;
+      if (this.#isClosed) throw failure(status.CANCELLED, 'the pool is closed');
+      if (this.#leftMs(call) <= 0) {
+        const reason = this.#trouble || call.reason || this.#connectFailure || 'no member was free';
+        throw failure(status.DEADLINE_EXCEEDED, `no slot: ${reason}`);
       }
+      if (call.slot?.refusal) throw failure(status.RESOURCE_EXHAUSTED, `no slot: ${call.slot.refusal}`);
+      if (call.slot && this.#validMs(call) > 0) return call.slot;
       // The slot has lapsed.
-      if (slot) this.#describe(call);
+      if (call.slot) this.#describe(call);
+      call.slot = null;
       const timer = setTimeout(() => call.wake(), this.#leftMs(call));
       await new Promise((resolve) => (call.wake = resolve));
       clearTimeout(timer);
     }
+  }
+
+  #getMember(address, call) {
+    if (!this.#members.has(address)) this.#members.set(address, { stub: this.#connectMember(address), usedUntil: 0 });
+    const member = this.#members.get(address);
+    member.usedUntil = Math.max(member.usedUntil, call.beganAt + call.timeoutMs);
+    return member.stub;
+  }
+
+  #validMs(call) {
+    return call.beganAt + (call.slot.useByMs || Infinity) - now();
   }
 
   #leftMs(call) {
@@ -160,9 +194,10 @@ class Pool {
 
   // Opens a stream to the first balancer that has not failed, or is back.
   #followFirstBalancer(isResumed) {
+    const isReady = (each) => getState(each.stub) === READY;
     const current = this.#link?.balancer;
-    const isUsable = (each) => each === current || !each.retryAt || (isReady(each.stub) && now() > each.retryAt);
-    const balancer = this.#timer && this.#balancers.find(isUsable);
+    const isUsable = (each) => each === current || !each.retryAt || (isReady(each) && now() > each.retryAt);
+    const balancer = this.#balancers.find(isUsable);
     if (!balancer || balancer === current) return;
     this.#leaveBalancer();
     const link = { balancer, stream: balancer.stub.TakeSlots(), ticks: 0, quietTicks: PING_TICKS, hasAnswered: false };

@@ -110,6 +110,8 @@ class Router(Generic[ChannelT]):
         self._preference = Preference(stick_s)
         self._may_skip_balancer = may_skip_balancer
         self._skip_balancers_until = 0.0
+        self._connect_failure = ""
+        """That of the last try. Such a client yields in a queue, so most of its calls get no try of their own."""
 
     def route(self, tries: CallTries, *, may_queue: bool = True) -> Steps[Attempt[ChannelT]]:
         """Prepare a call's next try. The channel must close the generator, which gives back what it has taken so far.
@@ -224,12 +226,12 @@ class Router(Generic[ChannelT]):
                 return None
             if has_failed or now >= since + patience_s:
                 self._preference.avoid(connection.location, now)
-                tries.wait_reason = f"no connection to {connection.location.address} yet"
+                tries.wait_reason = self._connect_failure = f"no connection to {connection.location.address} yet"
                 return CONNECT_POLL_S if connection.location in avoided else 0.0
             yield Wait(min(CONNECT_POLL_S, 0.001 + (now - since) / 4))
             self._check_open()
             has_waited = True
-        connection.connecting_since = None
+        connection.connecting_since, self._connect_failure = None, ""
         return 0.0 if has_waited and attempt.ticket and time.monotonic() > attempt.ticket.lapses_at else None
 
     def end(
@@ -313,6 +315,8 @@ class Router(Generic[ChannelT]):
             if now < tries.deadline:
                 raise QueueError(grpc.StatusCode.RESOURCE_EXHAUSTED, self.service, ticket.refusal)  # noqa: TRY301
             reason = f"{slots.explain_wait()} within {now - tries.began_at:.3g} s"
+            if failure := tries.wait_reason or self._connect_failure:
+                reason += f"; the last failure: {failure}"
             raise QueueError(grpc.StatusCode.DEADLINE_EXCEEDED, self.service, reason)  # noqa: TRY301
         except BaseException:
             slots.leave(ticket, SlotRequest.UNUSED)

@@ -120,7 +120,7 @@ class Slots:
     def enter(self, *, began_at: float, deadline: float, avoided: Collection[ServiceLocation]) -> Ticket:
         """Ask for a slot. `leave` must follow."""
         if self._pid not in {None, os.getpid()}:
-            reason = "this process was forked from one that uses the channel; make the first call after the fork"
+            reason = "this process was forked from one that uses the channel; make no call before the fork"
             raise ClientError(grpc.StatusCode.FAILED_PRECONDITION, reason, grpc.StatusCode.FAILED_PRECONDITION, reason)
         with self._lock:
             ticket = Ticket(next(self._numbers), began_at, deadline, avoided)

@@ -80,7 +80,7 @@ class LoadReportResponse(google.protobuf.message.Message):
     tenth. Unset: not measured.
     """
     load_id: builtins.int
-    """The same in the reports of services that share their capacity at this server, so that their queues do, too. 0: none."""
+    """The same in the reports of services that share their capacity at this server. Their queues do, too. 0: none."""
     @property
     def server_stats(self) -> Global___ServerStats: ...
     def __init__(

@@ -299,12 +299,14 @@ class SlotRequest(google.protobuf.message.Message):
         counts against the member, for its ejection and for the trial of a release.
         """
         ABANDONED: SlotRequest._End.ValueType  # 3
-        """The call was cancelled, or has reached its deadline. The member may still work on it."""
+        """The call was cancelled, or has reached its deadline. The member may still work on it. Within 0.1 s of the
+        deadline, this counts against the member, too.
+        """
         UNUSED: SlotRequest._End.ValueType  # 4
-        """The call was not sent: it no longer waits, or there is no connection to the member."""
+        """The call was not sent: it no longer waits, cannot be encoded, or has no connection to the member."""
         REFUSED: SlotRequest._End.ValueType  # 5
         """The member has not begun the call, because it is full or ending. SDK servers then send the trailer
-        `quaestor-refused`.
+        `quaestor-refused`, and grpcio says "Concurrent RPC limit exceeded".
         """
 
     class End(_End, metaclass=_EndEnumTypeWrapper): ...
@@ -317,12 +319,14 @@ class SlotRequest(google.protobuf.message.Message):
     counts against the member, for its ejection and for the trial of a release.
     """
     ABANDONED: SlotRequest.End.ValueType  # 3
-    """The call was cancelled, or has reached its deadline. The member may still work on it."""
+    """The call was cancelled, or has reached its deadline. The member may still work on it. Within 0.1 s of the
+    deadline, this counts against the member, too.
+    """
     UNUSED: SlotRequest.End.ValueType  # 4
-    """The call was not sent: it no longer waits, or there is no connection to the member."""
+    """The call was not sent: it no longer waits, cannot be encoded, or has no connection to the member."""
     REFUSED: SlotRequest.End.ValueType  # 5
     """The member has not begun the call, because it is full or ending. SDK servers then send the trailer
-    `quaestor-refused`.
+    `quaestor-refused`, and grpcio says "Concurrent RPC limit exceeded".
     """
 
     SCOPE_FIELD_NUMBER: builtins.int
@@ -340,7 +344,7 @@ class SlotRequest(google.protobuf.message.Message):
     """Only those of a stream's first request count."""
     service_name: builtins.str
     call: builtins.int
-    """The client's number for a call, from 1. 0: this is a ping, which gets an empty response at once."""
+    """The client's number for a call, from 1. 0, also in a first request: a ping, which is answered at once."""
     end: Global___SlotRequest.End.ValueType
     timeout_ms: builtins.int
     """The call's whole timeout, after which it loses its place or its slot; 0: none."""
@@ -349,10 +353,12 @@ class SlotRequest(google.protobuf.message.Message):
     runs_at: builtins.str
     """The address at which the call runs already, or is about to. It then holds a slot there, and gets no response."""
     is_resumed: builtins.bool
-    """In a first request: the client comes from another stream. So may others, with calls that run already."""
+    """In a first request: the client comes with calls from another stream. If it is the first, the queue waits a moment
+    for other such clients, whose calls may hold slots.
+    """
     sends_receipts: builtins.bool
-    """In a first request: the client follows `use_by_ms` and `wants_receipt`, and reports UNUSED. Otherwise a slot that it
-    does not use stays idle until its stream ends, unless the member counts its calls.
+    """In a first request: the client follows `use_by_ms` and `wants_receipt`, and reports UNUSED. Otherwise a slot that
+    it does not use stays idle until its stream ends, unless the member counts its calls.
     """
     next_call: builtins.int
     """With `end`, if `pass_on_ms` allows it: this waiting call takes over the slot at `runs_at`, and gets no response."""
@@ -396,20 +402,22 @@ class SlotResponse(google.protobuf.message.Message):
     address: builtins.str
     """The member at which the call has its slot, as `host:port`."""
     refusal: builtins.str
-    """Instead of an address: why it gets none. The queue is full, or the timeout has passed."""
+    """Instead of an address: why it gets none. The timeout has passed, or else the queue is full."""
     use_by_ms: builtins.int
-    """The slot lapses when the call is so old, counted like `waited_ms`. If the call has not been sent by then, the client
-    must not use the address. It repeats its request instead, with the same number. 0: it never lapses.
+    """The slot lapses when the call is so old, counted like `waited_ms`. If the call has not been sent by then, the
+    client must not use the address. It repeats its request instead, with the same number. 0: it never lapses.
     """
     wants_receipt: builtins.bool
-    """Before it sends the call, the client must repeat its request with this address as `runs_at`."""
+    """When it has a connection and is about to send the call, the client must repeat its request with this address as
+    `runs_at`. The slot then no longer lapses.
+    """
     wants_ping: builtins.bool
     """With `call` 0: a slot of this client has lapsed, so it gets no further one until it has sent something."""
     takes_receipts: builtins.bool
     """In the answer to a ping: the balancer knows `sends_receipts`. One of version 0.4.0 does not."""
     pass_on_ms: builtins.int
     """Not 0: if the call is answered, its slot may go to the client's oldest waiting call by `next_call`, and so on. That
-    saves a round trip. Each such call has so long to use the slot.
+    saves a round trip. Each such call must be sent within this time after the answer to the one before.
     """
     ends_passing_on: builtins.bool
     """With `call` 0: none of the client's present slots may be passed on any more."""

@@ -100,6 +100,11 @@ class Call:
         return self.deadline - self.began_at
 
     @property
+    def ends_at(self) -> float:
+        """At a member, its client has a moment to say how it has ended."""
+        return self.deadline if self.address is None else self.deadline + CLIENT_ARRIVAL_S
+
+    @property
     def lapses_at(self) -> float:
         return self.held_since + self.grant_s
 
@@ -249,7 +254,8 @@ class Pool:
             return
         member = self._get_member(call.address)
         has_expired = had_slot and outcome is Outcome.ABANDONED and now >= call.deadline - TICK_S
-        if has_expired or outcome in {Outcome.ANSWERED, Outcome.FAILED}:
+        # A client that is late to say so may have missed the answer, or may never have sent the call.
+        if (has_expired and now <= call.ends_at) or outcome in {Outcome.ANSWERED, Outcome.FAILED}:
             results = self._results.setdefault(call.client.network, {})
             counts = CallCounts(1, outcome is not Outcome.ANSWERED)
             results[call.address] = counts.add(results.get(call.address, CallCounts()))
@@ -397,7 +403,7 @@ class Pool:
             if silent_s > IDLE_SILENCE_S or (silent_s > CLIENT_SILENCE_S and _must_speak(client, now)):
                 self._effects.append(Disconnect(client, f"the client has sent nothing for {silent_s:.0f} s"))
                 self.disconnect(client, now=now)
-            for call in [each for each in client.calls.values() if now >= each.deadline]:
+            for call in [each for each in client.calls.values() if now > each.ends_at]:
                 if call.address is None:
                     self._effects.append(Refuse(call, "its timeout has passed in the queue"))
                 self.end(call, Outcome.ABANDONED, now=now)

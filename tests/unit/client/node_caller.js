@@ -4,7 +4,7 @@ const readline = require('node:readline');
 const grpc = require('@grpc/grpc-js');
 const { Pool } = require('./pool.js');
 
-const method = { path: '/Echo/UnaryUnary', requestSerialize: Buffer.from, responseDeserialize: String };
+const method = { path: '/Echo/UnaryUnary', requestSerialize: (text) => Buffer.from(text), responseDeserialize: String };
 const pool = new Pool('Worker', grpc.makeGenericClientConstructor({ method }), process.argv.slice(2));
 
 readline

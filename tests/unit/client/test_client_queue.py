@@ -338,6 +338,18 @@ def test__calls_that_wait__end_as_cancelled_at_a_close(make_pool, connect, close
 
 @pytest.mark.long
 @pytest.mark.parametrize("connect", ["sync"], indirect=True)
+def test__client_with_wrong_tls__is_told_so__and_delays_no_other(make_pool, connect):
+    field = make_pool(workers=2)
+    healthy, wrong = connect(field.addresses), connect(field.addresses, credentials=grpc.ssl_channel_credentials())
+    _held = healthy.start(b"hold")
+    wait_until(lambda: count_requests(field), what="a call at one worker")
+    calls = [wrong.start(b"a", timeout=3) for _ in range(20)]
+    assert len({healthy.call() for _ in range(20)}) == 1
+    assert [each for each in calls if "connect" not in each.exception().details()] == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("connect", ["sync"], indirect=True)
 def test__call_in_a_forked_process__names_the_fork(make_pool, connect, monkeypatch):
     channel = connect(make_pool(workers=1).addresses)
     channel.call()

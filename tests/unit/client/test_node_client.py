@@ -109,3 +109,17 @@ def test__outcomes__eject_a_failing_member__but_the_callers_errors_do_not(make_f
         assert wait_until(list_ejected, what="an ejection") == [broken.port]
     field.balancers.pop().kill()
     assert node.call(ms=500).startswith("4 DEADLINE_EXCEEDED: no slot: the balancer 127.0.0.1:")
+
+
+@pytest.mark.parametrize("connect", ["sync"], indirect=True)
+def test__close__ends_the_calls_that_wait__and_keeps_the_slots_of_those_that_run(make_field, start_node, connect):
+    field = make_field(workers=1, is_stock=True, **QUEUE)
+    (worker,), node = field.workers, start_node(field.addresses)
+    for request in ("hold", "a"):
+        node.send(request)
+    wait_until(lambda: worker.requests, what="the first call")
+    node.process.stdin.close()
+    assert node.read() == "1 CANCELLED: the pool is closed"
+    assert connect(field.addresses).try_call(timeout=0.5) is None
+    worker.held.set_result(None)
+    assert (node.read(), node.process.wait(20)) == (f"{worker.port}:hold", 0)

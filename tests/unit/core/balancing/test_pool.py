@@ -208,8 +208,13 @@ def test__results__count_what_a_member_has_begun__by_the_network_of_the_client()
     queue = queue_of(a=1)
     for now, outcome in enumerate(Outcome):
         leave(queue, enter(queue, 100 * now, client=Client(network="here")), 100 * now + 1, outcome)
-    enter(queue, 1000, deadline=1001, client=connect(queue, network="there"))
-    tick(queue, 1001)
+    expired = enter(queue, 1000, deadline=1001, client=(client := connect(queue, network="there")))
+    tick(queue, 1001.01)
+    leave(queue, expired, 1001.02, Outcome.ABANDONED)
+    # Its client does not say that it was sent.
+    enter(queue, 1002, deadline=1003, client=client)
+    tick(queue, 1004)
+    assert client.calls == {}
     assert queue.collect_results() == {"here": {"a": CallCounts(2, 1)}, "there": {"a": CallCounts(1, 1)}}
     assert queue.collect_results() == {}
 
