@@ -9,8 +9,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
-from functools import cache, partial
-from queue import Empty, SimpleQueue
+from functools import cache
 from typing import NamedTuple
 
 OWN_THREAD_NAME = "waiting calls"
@@ -31,11 +30,18 @@ def wait_for_future(seconds: float, future: Future[None]) -> Wait:
 
 
 def block(wait: Wait) -> None:
-    woken = SimpleQueue[None]()
+    # Not a `SimpleQueue`: it waits for ever if its timeout passes before the wait has begun.
+    asleep = threading.Lock()
+    asleep.acquire()
+
+    def wake() -> None:
+        # The error of a second wake.
+        with suppress(RuntimeError):
+            asleep.release()
+
     if wait.until is not None:
-        wait.until(partial(woken.put, None))
-    with suppress(Empty):
-        woken.get(timeout=wait.seconds)
+        wait.until(wake)
+    asleep.acquire(timeout=wait.seconds)
 
 
 async def wait_on_loop(wait: Wait) -> None:

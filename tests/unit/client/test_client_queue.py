@@ -17,6 +17,7 @@ import pytest
 from testbed.waiting import wait_until
 
 from quaestor_actors.client import QueueError, aio, slot_stream, slots
+from quaestor_actors.client.waiting import Wait, block
 from quaestor_actors.core.balancing.pool import CLIENT_SILENCE_S, GATHERING_S, MAX_WAITING_CALLS, TICK_S
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, SlotRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
@@ -376,3 +377,12 @@ def test__failures_that_only_the_queue_hears_of__eject_a_member(make_pool, conne
             return [each.port for each in answer.members if each.HasField("share")] == [bad.port]
 
         wait_until(is_ejected, what="the ejection")
+
+
+@pytest.mark.timeout(DEADLINE_S)
+def test__wait_whose_time_is_up_before_it_has_begun__ends():
+    began = time.monotonic()
+    for seconds in (1e-7, 1e-6) * 1000:
+        block(Wait(seconds))
+    block(Wait(DEADLINE_S, lambda wake: [wake(), wake()]))
+    assert time.monotonic() < began + DEADLINE_S
