@@ -74,15 +74,15 @@ class CountRequests(grpc.aio.ServerInterceptor):
         self._load.start_request()
         get_call_task().add_done_callback(lambda _: self._load.end_request())
         if self._load.queued_services or read_slot(handler_call_details):
-            return await pass_gate(
-                handler, self._load.gate, lambda each: _make_wrapper(each, self._load, self._trailer)()
-            )
-        known = self._wrappers.get(handler_call_details.method)
+            return await pass_gate(handler, self._load.gate, partial(self._wrap, handler_call_details.method))
+        return self._wrap(handler_call_details.method, handler)
+
+    def _wrap(self, method: str, handler: Handler) -> Handler:
+        known = self._wrappers.get(method)
         if known is None or known[0] is not handler:
             if len(self._wrappers) >= MAX_CACHED_METHODS:
                 self._wrappers.clear()
-            known = handler, _make_wrapper(handler, self._load, self._trailer)
-            self._wrappers[handler_call_details.method] = known
+            known = self._wrappers[method] = handler, _make_wrapper(handler, self._load, self._trailer)
         return known[1]()
 
 
