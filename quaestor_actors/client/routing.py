@@ -232,7 +232,11 @@ class Router(Generic[ChannelT]):
             self._check_open()
             has_waited = True
         connection.connecting_since, self._connect_failure = None, ""
-        return 0.0 if has_waited and attempt.ticket and time.monotonic() > attempt.ticket.lapses_at else None
+        if (ticket := attempt.ticket) is not None:
+            if has_waited and time.monotonic() > ticket.lapses_at:
+                return 0.0
+            self.watch.slots.confirm(ticket)
+        return None
 
     def end(
         self,
@@ -304,7 +308,7 @@ class Router(Generic[ChannelT]):
             raise DiscoveryTimeoutError(tuple(BalancerFailure(each, TIMEOUT_REASON) for each in watches.addresses))
 
     def _take_slot(self, tries: CallTries, avoided: Collection[ServiceLocation]) -> Steps[tuple[Ticket, Member]]:
-        slots = self.watch.slots
+        slots, member = self.watch.slots, None
         ticket = slots.enter(began_at=tries.began_at, deadline=tries.deadline, avoided=avoided)
         try:
             while (now := time.monotonic()) < tries.deadline and not ticket.refusal:
@@ -313,14 +317,14 @@ class Router(Generic[ChannelT]):
                     return ticket, member
                 yield Wait(tries.clamp(threading.TIMEOUT_MAX, now), partial(slots.call_when_answered, ticket))
             if now < tries.deadline:
-                raise QueueError(grpc.StatusCode.RESOURCE_EXHAUSTED, self.service, ticket.refusal)  # noqa: TRY301
+                raise QueueError(grpc.StatusCode.RESOURCE_EXHAUSTED, self.service, ticket.refusal)
             reason = f"{slots.explain_wait()} within {now - tries.began_at:.3g} s"
             if failure := tries.wait_reason or self._connect_failure:
                 reason += f"; the last failure: {failure}"
-            raise QueueError(grpc.StatusCode.DEADLINE_EXCEEDED, self.service, reason)  # noqa: TRY301
-        except BaseException:
-            slots.leave(ticket, SlotRequest.UNUSED)
-            raise
+            raise QueueError(grpc.StatusCode.DEADLINE_EXCEEDED, self.service, reason)
+        finally:
+            if member is None:
+                slots.leave(ticket, SlotRequest.UNUSED)
 
     @property
     def _is_closed(self) -> bool:

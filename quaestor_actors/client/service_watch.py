@@ -262,8 +262,9 @@ class ServiceWatch:
         if began < self._poll_unsupported_until:
             self._discover(number, stub, timeout_s)
             return
-        hold_s = (IDLE_TIMEOUT_S if self.picker.has_queue else MAX_LONG_POLL_S) if version else 0.0
-        call = stub.PollService.future(self._make_request(version), timeout=timeout_s + hold_s)
+        request = self._make_request(version)
+        hold_s = (request.max_wait_ms / 1000 or MAX_LONG_POLL_S) if version else 0.0
+        call = stub.PollService.future(request, timeout=timeout_s + hold_s)
         call.add_done_callback(lambda _: self._wake.set())
         if version:
             allowed_at = self._throttled_until - QUICK_REPORT_BURST * THROTTLED_INTERVAL_S

@@ -1,8 +1,8 @@
 """Takes a slot for each call from the queue of a service, over one `TakeSlots` stream.
 
-A call takes the path `enter`, `use`, `leave`. All clients try the balancers in the same order, so they meet at the
-first that answers. A new stream begins with the calls that wait or run, so these keep their places and their slots at
-another balancer. While none answers, the waiting calls get the members that this host's calls leave free.
+A call takes the path `enter`, `use`, `confirm`, `leave`. All clients try the balancers in the same order, so they meet
+at the first that answers. A new stream begins with the calls that wait or run, so these keep their places and their
+slots at another balancer. While none answers, the waiting calls get the members that this host's calls leave free.
 """
 
 from __future__ import annotations
@@ -144,13 +144,16 @@ class Slots:
                 return None
             if time.monotonic() > ticket.lapses_at:
                 self._withdraw(ticket)
-            else:
-                ticket.is_used = True
-                if not ticket.wants_receipt:
-                    return ticket.member
-                ticket.lapses_at = math.inf
-            self._send(self._describe(ticket))
+                self._send(self._describe(ticket))
+                return None
+            ticket.is_used = True
             return ticket.member
+
+    def confirm(self, ticket: Ticket) -> None:
+        """Send the receipt, if the balancer wants one. The call has its connection, and is about to be sent."""
+        if ticket.wants_receipt:
+            with self._lock:
+                self._send(self._describe(ticket))
 
     def leave(self, ticket: Ticket, end: SlotRequest.End.ValueType) -> None:
         """End a call's wait, or free its slot. If it has used that, the caller first ends the picker's count."""
@@ -158,7 +161,7 @@ class Slots:
             request = SlotRequest(call=ticket.number, end=end)
             del self.tickets[ticket.number]
             self._waiting.pop(ticket, None)
-            if ticket.pass_on_s and end == SlotRequest.ANSWERED and ticket.member is not None and self._waiting:
+            if end == SlotRequest.ANSWERED and ticket.member is not None and self._may_pass_on(ticket):
                 heir, location = min(self._waiting, key=attrgetter("began_at")), ticket.member.location
                 if location not in heir.avoided:
                     heir.member, heir.pass_on_s = self._picker.start(location), ticket.pass_on_s
@@ -366,6 +369,13 @@ class Slots:
                 self._answer(ticket)
             elif not ticket.avoided:
                 return
+
+    def _may_pass_on(self, ticket: Ticket) -> bool:
+        """Once in a tick, a slot goes by the balancer. Its grant shows that it is there, so no ping is needed."""
+        if not ticket.pass_on_s or not self._waiting or self._link is None or self._link.unheard_s:
+            return False
+        # Later, the answer may have lain unread while this process was paused, and the slot may be another's.
+        return time.monotonic() <= ticket.lapses_at
 
     def _end_passing_on(self) -> None:
         for ticket in list(self.tickets.values()):

@@ -416,8 +416,8 @@ class SlotResponse(google.protobuf.message.Message):
     takes_receipts: builtins.bool
     """In the answer to a ping: the balancer knows `sends_receipts`. One of version 0.4.0 does not."""
     pass_on_ms: builtins.int
-    """Not 0: if the call is answered, its slot may go to the client's oldest waiting call by `next_call`, and so on. That
-    saves a round trip. Each such call must be sent within this time after the answer to the one before.
+    """Not 0: if the call is answered before `use_by_ms`, its slot may go to the client's oldest waiting call by
+    `next_call`. That saves a round trip. The next call then has this time to be sent, and to pass the slot on in turn.
     """
     ends_passing_on: builtins.bool
     """With `call` 0: none of the client's present slots may be passed on any more."""

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections import namedtuple
 from collections.abc import Callable, Collection, Iterator
-from functools import lru_cache
+from contextlib import contextmanager
+from functools import lru_cache, partial
+from queue import SimpleQueue
 from time import monotonic
 from typing import Any, TypeAlias
 
@@ -13,7 +15,7 @@ import grpc
 from quaestor_actors.rpc import load_reporting_pb2, process_admin_pb2
 from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSAL_TRAILER, SERVER_ERROR_CODES, SLOT_KEY
 from quaestor_actors.worker.gate import Gate
-from quaestor_actors.worker.load import ServiceLoad
+from quaestor_actors.worker.load import ServiceLoad, get_gate
 from quaestor_actors.worker.reporter import ORCA_SERVICE_NAME, OrcaTrailer
 from quaestor_actors.worker.threads import OnPool, pool_of
 
@@ -88,8 +90,8 @@ class CountRequests(grpc.ServerInterceptor):
             # gRPC answers with UNIMPLEMENTED.
             self._load.add_failure()
             return None
-        if self._load.queued_services or read_slot(handler_call_details):
-            handler = put_behind_gate(handler, self._load.gate)
+        if (gate := get_gate(self._load)).queued_services or read_slot(handler_call_details):
+            handler = put_behind_gate(handler, gate)
         serializer = CountingSerializer(handler, (bytes,))
         request = _CountedRequest(function_of(handler), self._load, self._trailer, serializer)
         function = request.stream if handler.response_streaming else request.answer
@@ -298,15 +300,26 @@ def put_behind_gate(handler: Handler, gate: Gate) -> Handler:
     function = function_of(handler)
 
     def answer(request: Any, context: Any) -> Any:
-        with gate.wait(context.add_callback) as should_run:
+        with _take_turn(gate, context) as should_run:
             return function(request, context) if should_run else context.abort(*_LEFT)
 
     def stream(request: Any, context: Any) -> Iterator[Any]:
-        with gate.wait(context.add_callback) as should_run:
+        with _take_turn(gate, context) as should_run:
             if should_run:
                 yield from function(request, context)
 
     return with_function(handler, stream if handler.response_streaming else answer)
+
+
+@contextmanager
+def _take_turn(gate: Gate, context: Any) -> Iterator[bool]:
+    """Block until a call may run or its client has left, and yield whether it should run."""
+    woken = SimpleQueue[bool]()
+    is_admitted = gate.enter(wake := partial(woken.put, item=True))
+    try:
+        yield is_admitted or (context.add_callback(partial(woken.put, item=False)) and woken.get())
+    finally:
+        gate.leave(wake)
 
 
 def refuse_call(context: Any, code: grpc.StatusCode, reason: str) -> Any:

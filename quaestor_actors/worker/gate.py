@@ -6,10 +6,7 @@ The queue sends no further call by itself. But a balancer may be away, a client 
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from functools import partial
-from queue import SimpleQueue
+from collections.abc import Callable
 
 Wake = Callable[[], object]
 """Tells a call that it may run. It must not block."""
@@ -24,6 +21,9 @@ class Gate:
         self._lock = threading.RLock()
         self._running = 0
         self._waiting: dict[Wake, None] = {}
+        self.queued_services: set[str] = set()
+        """While there is one, all counted calls pass the gate. A balancer says that whenever it asks for the load."""
+        self.times_asked = 0
 
     def enter(self, wake: Wake) -> bool:
         """Return whether a call may run at once. Otherwise `wake` is called when it may. `leave` must follow."""
@@ -49,19 +49,6 @@ class Gate:
                 del self._waiting[wake := next(iter(self._waiting))]
                 self._running += 1
                 wake()
-
-    @contextmanager
-    def wait(self, on_disconnect: Callable[[Wake], bool]) -> Iterator[bool]:
-        """Block until a call may run or its client has left, and yield whether it should run.
-
-        `on_disconnect` registers a function for the latter, and returns False if it has already happened.
-        """
-        woken = SimpleQueue[bool]()
-        is_admitted = self.enter(wake := partial(woken.put, item=True))
-        try:
-            yield is_admitted or (on_disconnect(partial(woken.put, item=False)) and woken.get())
-        finally:
-            self.leave(wake)
 
     def _has_room(self) -> bool:
         # With a capacity of 0, a call that was already on its way would never run.

@@ -86,11 +86,7 @@ class ServiceLoad:
         self._meter = ThroughputMeter()
         self._guard = OverloadGuard()
         self._id = secrets.randbits(63) + 1
-        self.gate = Gate(lambda: self._capacity)
-        self.queued_services: set[str] = set()
-        """Those of its services that have a queue, as a balancer has said. While there is one, calls pass the gate."""
-        self.times_asked = 0
-        """By balancers."""
+        self._gate = Gate(lambda: self._capacity)
         self.reports_orca = False
         """Whether each response reports the load to the client in an ORCA trailer. `CountRequests` sets this."""
         self._utilization, self._memory_percent = server_utilization, server_memory_usage_percent
@@ -219,7 +215,7 @@ class ServiceLoad:
             self._book_time()
             self._capacity = capacity
             listeners = self._mark_changed()
-        self.gate.admit()
+        self._gate.admit()
         _notify(listeners)
 
     @property
@@ -288,6 +284,10 @@ class ServiceLoad:
         """Call this with the lock held, and notify the listeners after releasing it."""
         self._changed_at = self._clock()
         return self._listeners
+
+
+def get_gate(load: ServiceLoad) -> Gate:
+    return load._gate  # noqa: SLF001 - the attribute must not become a part of the public class
 
 
 def _notify(listeners: _Listeners) -> None:

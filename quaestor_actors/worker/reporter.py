@@ -22,7 +22,7 @@ import grpc
 
 from quaestor_actors.rpc import load_reporting_pb2_grpc, orca_pb2
 from quaestor_actors.rpc.load_reporting_pb2 import LoadReportRequest, LoadReportResponse
-from quaestor_actors.worker.load import ServiceLoad
+from quaestor_actors.worker.load import ServiceLoad, get_gate
 from quaestor_actors.worker.meters import MIN_MACHINE_INTERVAL_S
 from quaestor_actors.worker.threads import assign_thread_pools
 
@@ -128,11 +128,12 @@ def find_load(loads: Mapping[str, ServiceLoad], own_scope: str, request: LoadRep
     if load is None:
         name, scope = request.service_name[:MAX_QUOTED_LENGTH], request.scope[:MAX_QUOTED_LENGTH]
         raise UnknownServiceError(f"the service {name!r} is not offered for monitoring in the scope {scope!r}")
-    load.times_asked += 1
+    gate = get_gate(load)
+    gate.times_asked += 1
     if request.has_queue:
-        load.queued_services.add(request.service_name)
+        gate.queued_services.add(request.service_name)
     elif request.HasField("has_queue"):
-        load.queued_services.discard(request.service_name)
+        gate.queued_services.discard(request.service_name)
     return load
 
 
@@ -179,7 +180,7 @@ class Pacer:
         if self._may_skip(report, now):
             self._delay_s = now - self._reported_at + self._interval_s
             return None
-        self._times_asked = self._load.times_asked
+        self._times_asked = get_gate(self._load).times_asked
         is_first = was_quiet and now >= self._reported_at + self._interval_s
         self._last_report, self._reported_at = report, now
         self._reported_capacity = report.server_stats.request_capacity
@@ -190,8 +191,8 @@ class Pacer:
 
     def _may_skip(self, report: LoadReportResponse, now: float) -> bool:
         """A queue sees its calls come and go, so other totals are no news, unless a poll has told it another load."""
-        load, last = self._load, self._last_report
-        if not load.queued_services or last is None or load.times_asked != self._times_asked:
+        gate, last = get_gate(self._load), self._last_report
+        if not gate.queued_services or last is None or gate.times_asked != self._times_asked:
             return False
         is_same = (report.server_stats, report.known_load_rate) == (last.server_stats, last.known_load_rate)
         return is_same and now < self._reported_at + MAX_SKIPPED_REPORTS * self._interval_s

@@ -33,7 +33,7 @@ from quaestor_actors.worker.counting import (
     refuse_call,
     with_function,
 )
-from quaestor_actors.worker.load import ServiceLoad
+from quaestor_actors.worker.load import ServiceLoad, get_gate
 from quaestor_actors.worker.reporter import MAX_LOAD_WATCHERS, LoadReporter, OrcaStreamHandler, build_orca_service
 from quaestor_actors.worker.shared_port import GrpcServerOptions
 from quaestor_actors.worker.threads import RequestExecutor, RequestPool, assign_thread_pools, pool_of
@@ -280,7 +280,7 @@ class _Admission(grpc.ServerInterceptor):
         if handler is None:
             return None
         if self._uncounted and (load := self._uncounted.get(read_slot(details))) is not None:
-            handler = put_behind_gate(handler, load.gate)
+            handler = put_behind_gate(handler, get_gate(load))
         request.function = function_of(handler)
         return with_function(handler, request.stream if handler.response_streaming else request.answer)
 

@@ -6,7 +6,7 @@ import logging
 import threading
 from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
-from queue import Empty, SimpleQueue
+from queue import Empty, Queue
 from typing import Any, Final, TypeVar
 
 IDLE_THREAD_TIMEOUT_S = 0.1
@@ -76,7 +76,8 @@ class RequestPool(Executor):
     def __init__(self, threads: int) -> None:
         self._executor = ThreadPoolExecutor(threads, thread_name_prefix="request")
         self._max_threads = threads
-        self._calls: SimpleQueue[tuple[Callable[..., Any], tuple[Any, ...], dict[str, Any]]] = SimpleQueue()
+        # Not a `SimpleQueue`: its `get` may miss the timeout, and the process would then never end.
+        self._calls: Queue[tuple[Callable[..., Any], tuple[Any, ...], dict[str, Any]]] = Queue()
         self._lock = threading.Lock()
         self._unfinished_calls = 0
         self._borrowed_threads = 0

@@ -30,6 +30,7 @@ from quaestor_actors.core.spec import BalancerSpec, ServiceSpec
 from quaestor_actors.rpc.load_reporting_pb2 import LoadReportRequest
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceResponse, SlotResponse
 from quaestor_actors.worker import ServiceLoad, reporter
+from quaestor_actors.worker.load import get_gate
 
 WAY_S = 0.001
 """The time of each message."""
@@ -70,7 +71,8 @@ class Member:
         self.world, self.port, self.capacity, self.lane = world, port, capacity, Lane(world)
         self.load = ServiceLoad(request_capacity=capacity, clock=lambda: world.now)
         self.load.reports_orca = True
-        self.load.queued_services.update(world.services)
+        self.gate = get_gate(self.load)
+        self.gate.queued_services.update(world.services)
         self.running, self.present = [], []
         self.began_at, self.has_failed = -math.inf, False
 
@@ -84,7 +86,7 @@ class Member:
         visit.wake = partial(self._begin, visit)
         self.present.append(visit)
         self.load.start_request()
-        if not self.world.has_sdk or self.load.gate.enter(visit.wake):
+        if not self.world.has_sdk or self.gate.enter(visit.wake):
             self._begin(visit)
         else:
             self.world.gated.append(call)
@@ -117,7 +119,7 @@ class Member:
         self.present.remove(visit)
         self.load.end_request()
         if self.world.has_sdk:
-            self.load.gate.leave(visit.wake)
+            self.gate.leave(visit.wake)
 
     def answer_poll(self, deliver):
         deliver(reporter.find_load({"": self.load}, "", LoadReportRequest()).report())
@@ -215,12 +217,16 @@ class Wire:
 
     def __init__(self, channel, on_response, on_end):
         client, balancer = channel[0].client, channel[0].world.balancers[channel[0].address]
-        self._to_client = partial(client.reader.call_later, WAY_S)
+        there, back = client.ways[channel[0].address]
+        self._to_client = partial(back.call_later, WAY_S, client.reader.call_soon_threadsafe)
         self._on_response, self._on_end, self.has_ended = on_response, on_end, False
-        to_balancer = partial(balancer.lane.call_later, WAY_S, self._deliver)
-        self.client_end = SimpleNamespace(
-            send=lambda request: to_balancer(request.SerializeToString()), cancel=partial(to_balancer, None)
-        )
+        to_balancer = partial(there.call_later, WAY_S, balancer.lane.call_soon_threadsafe, self._deliver)
+
+        def send(request):
+            client.pings += not request.call and not request.service_name
+            to_balancer(request.SerializeToString())
+
+        self.client_end = SimpleNamespace(send=send, cancel=partial(to_balancer, None))
         if balancer.lane.is_dead:
             self.end(Code.UNAVAILABLE, "")
         else:
@@ -247,7 +253,8 @@ class Channel(SimpleNamespace):
     def check_connectivity_state(self, _try_to_connect):
         world = self.world
         if (balancer := world.balancers.get(self.address)) is not None:
-            is_up = not balancer.lane.is_dead and world.now >= balancer.lane.held_until
+            lanes = balancer.lane, *self.client.ways[self.address]
+            is_up = not balancer.lane.is_dead and all(world.now >= each.held_until for each in lanes)
             state = State.READY if is_up else State.TRANSIENT_FAILURE
         elif world.now < self.client.cut_until:
             state = self.client.cut_state
@@ -262,6 +269,9 @@ class Client:
     def __init__(self, world):
         self.world, self.loop, self.reader = world, Lane(world), Lane(world)
         self.cut_until, self.cut_state = 0.0, State.CONNECTING
+        self.ways = {address: (Lane(world), Lane(world)) for address in world.balancers}
+        """To each balancer, and back. As with TCP, a partition only holds the messages up."""
+        self.pings = 0
         connect = partial(Channel, world=world, client=self)
         watches = service_watch.Watches(tuple(world.balancers), credentials=None, timeout_s=1.0, scope="")
         watches.loop = self.loop

@@ -118,7 +118,7 @@ class Stream:
 
     def _start(self, token: str, operation: Any, on_done: Callable[[Any], None]) -> bool:
         """Start an operation, unless the call has ended. By the token, gRPC keeps the call until that is done."""
-        state, internals = self._context._state, self._internals  # noqa: SLF001
+        state, internals = self._context._state, self._internals  # noqa: SLF001 - only with a known gRPC
 
         def finish(event: Any) -> Any:
             with state.condition:
@@ -130,5 +130,5 @@ class Stream:
             if not internals.is_rpc_active(state):
                 return False
             state.due.add(token)
-            self._context._rpc_event.call.start_server_batch((operation,), finish)  # noqa: SLF001
+            self._context._rpc_event.call.start_server_batch((operation,), finish)  # noqa: SLF001 - as above
             return True

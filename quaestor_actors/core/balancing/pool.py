@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import math
 from bisect import insort
-from collections.abc import Callable, Collection, Iterator, Mapping, MutableMapping
+from collections.abc import Callable, Collection, Mapping, MutableMapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from operator import attrgetter
@@ -39,6 +39,7 @@ IDLE_SILENCE_S = 60.0
 """The same for a client without calls, whose host may be gone."""
 YIELD_FACTOR = 10
 """A client that has left a slot unused lets others go first, until the pool has worked so many times as much."""
+MAX_YIELD_S = 3.0
 LONG_BACKLOG = 0.25
 """The share of a call's timeout that the backlog must take, and have taken, before the call can lose its turn."""
 FRESH_SHARE = 0.9
@@ -171,6 +172,15 @@ class Load:
         self.calls_without_slot = max(excess, kept)
         self.fewer_since = min(self.fewer_since, now) if kept > excess else math.inf
 
+    def find_unreported(self, at: float) -> set[Call]:
+        """Return the calls that should have begun by a time, but are more than the last report has."""
+        due = [call for each in self.members for call in each.held if at >= call.lapses_at]
+        if not self.counts_calls or len(due) <= self.reported_calls:
+            return set()
+        # A report does not say which calls run. Those of the clients that were heard last are the most likely.
+        due.sort(key=lambda each: (each.client.silent_ticks, each.held_since))
+        return set(due[self.reported_calls :])
+
     def count_held(self) -> int:
         return len(self.members[0].held) if len(self.members) == 1 else sum(len(each.held) for each in self.members)
 
@@ -222,6 +232,7 @@ class Pool:
     def enter(self, call: Call, *, now: float) -> None:
         """Let a call wait. One whose number is known asks again, because it was too late for its slot."""
         if (earlier := call.client.calls.get(call.number)) is not None:
+            # A client that needs longer counts as hung.
             call.grant_s = min(2 * earlier.grant_s, CLIENT_SILENCE_S)
             # Otherwise only the message was late by which the call has told its age.
             if self._release(earlier) and now >= earlier.lapses_at:
@@ -280,9 +291,8 @@ class Pool:
 
     def grant(self, chance: Callable[[], float], *, now: float) -> list[Effect]:
         """Give the free slots to waiting calls, also of pools that share them. Return the effects of all changes."""
-        while bids := [bid for pool in self.sharing if pool.waiting and (bid := pool.bid(now))]:
-            call, free = min(bids, key=lambda bid: (now < bid[0].client.yields_until, bid[0].began_at))
-            member = _choose_member(free, chance)
+        while bids := [bid for pool in self.sharing if pool.waiting and (bid := pool.bid(chance, now))]:
+            call, member = min(bids, key=lambda bid: (now < bid[0].client.yields_until, bid[0].began_at))
             member.pool.waiting.remove(call)
             self._seat(call, member, now)
             call.owes_receipt = call.client.sends_receipts and not member.load.counts_calls
@@ -323,17 +333,38 @@ class Pool:
             self._charge(call, now)
 
     def _estimate_duration_s(self, now: float) -> float:
-        """Return the usual duration of a call or, before the first answer, how long the oldest call has waited."""
-        return self._durations.mean_s or (now - self.waiting[0].began_at if self.waiting else 0.0)
+        """Return the usual duration of a call or, before the first answer, how long the oldest call has waited.
+
+        That has a limit, because a rest adds to the wait. If all members fail, each rest would be twice the last.
+        """
+        return self._durations.mean_s or min(now - self.waiting[0].began_at if self.waiting else 0.0, AVOID_S)
 
     # Which call is next
 
-    def bid(self, now: float) -> tuple[Call, list[_Member]] | None:
-        """Return the next call, and the free members that it can use."""
+    def bid(self, chance: Callable[[], float], now: float) -> tuple[Call, _Member] | None:
+        """Return the next call, and the free member that it would get."""
         free = [each for each in self._members.values() if each.taken < each.slots and now >= each.rests_until]
         if not free or now < self._paused_until or (call := self._find_next_call(free, now)) is None:
             return None
-        return call, self._list_usable(call, free, now)
+        return call, self._choose_member(self._list_usable(call, free, now), chance)
+
+    def _choose_member(self, free: list[_Member], chance: Callable[[], float]) -> _Member:
+        """Return the least loaded of some free members, and of equal ones the least recently used.
+
+        One with a reduced share gets the call only if a lot among all members falls on it, or if there is no other.
+        """
+        if len(free) == 1:
+            return free[0]
+        shares = {each: each.share for each in self._members.values() if each.share is not None and each.share < 1}
+        if shares:
+            others = sum(each.share == 1 for each in self._members.values())
+            if (drawn := pick_member_by_share(shares, others=others, chance=chance())) is not None and drawn in free:
+                return drawn
+        slow_s = CLEARLY_SLOWER * min(each.durations.mean_s or math.inf for each in free)
+        return min(
+            free,
+            key=lambda each: (each in shares, each.durations.mean_s > slow_s, each.taken / each.slots, each.granted_at),
+        )
 
     def _find_next_call(self, free: list[_Member], now: float) -> Call | None:
         """Return the oldest call that can use a free slot, unless overload has left it too little time.
@@ -417,10 +448,14 @@ class Pool:
         load = member.load
         if load.fewer_since < math.inf:
             self._effects.append(PollLoad(member.address))
-        for call in list(_find_missing(member, now)):
+        unreported = load.find_unreported(now)
+        # Silence is no evidence: a member may be too busy to report.
+        proven = load.find_unreported(load.reported_at or 0.0) if unreported else unreported
+        for call in list(member.held):
+            if call not in unreported and not (call.owes_receipt and now >= call.lapses_at):
+                continue
             self._missing.add(call)
-            if not call.owes_receipt and (load.reported_at or 0.0) < call.lapses_at:
-                # Silence is no evidence: a member may be too busy to report.
+            if not call.owes_receipt and call not in proven:
                 self._effects.append(PollLoad(member.address))
             elif call in missed_before:
                 self._release(call)
@@ -432,7 +467,7 @@ class Pool:
         """Let a client yield for the time that its slot was idle, as far as that is known."""
         idle_s = min(now - call.held_since, call.grant_s + 2 * TICK_S)
         until = max(call.client.yields_until, now) + YIELD_FACTOR * idle_s / self._count_slots()
-        call.client.yields_until = min(until, now + CLIENT_SILENCE_S)
+        call.client.yields_until = min(until, now + MAX_YIELD_S)
 
     # Members
 
@@ -488,32 +523,4 @@ def _must_speak(client: Client, now: float) -> bool:
     return any(
         not client.sends_receipts or (each.address is not None and now > each.held_since + CLIENT_SILENCE_S)
         for each in client.calls.values()
-    )
-
-
-def _find_missing(member: _Member, now: float) -> Iterator[Call]:
-    """Yield the calls that should have begun at a member, but do not seem to run there."""
-    load = member.load
-    due = [call for each in load.members for call in each.held if now >= call.lapses_at]
-    # A report does not say which calls run. Those of the clients that were heard last are the most likely.
-    due.sort(key=lambda each: (each.client.silent_ticks, each.held_since))
-    for place, call in enumerate(due):
-        if (call.owes_receipt or (load.counts_calls and place >= load.reported_calls)) and call in member.held:
-            yield call
-
-
-def _choose_member(free: list[_Member], chance: Callable[[], float]) -> _Member:
-    """Return the least loaded of some free members, and of equal ones the least recently used.
-
-    One with a reduced share gets the call only by lot, or if there is no other.
-    """
-    if len(free) == 1:
-        return free[0]
-    shares = {each: each.share for each in free if each.share is not None and each.share < 1}
-    if shares and (drawn := pick_member_by_share(shares, others=len(free) - len(shares), chance=chance())):
-        return drawn
-    slow_s = CLEARLY_SLOWER * min(each.durations.mean_s or math.inf for each in free)
-    return min(
-        free,
-        key=lambda each: (each in shares, each.durations.mean_s > slow_s, each.taken / each.slots, each.granted_at),
     )

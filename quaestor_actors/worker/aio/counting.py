@@ -28,7 +28,7 @@ from quaestor_actors.worker.counting import (
     with_function,
 )
 from quaestor_actors.worker.gate import Gate, Wake
-from quaestor_actors.worker.load import ServiceLoad
+from quaestor_actors.worker.load import ServiceLoad, get_gate
 from quaestor_actors.worker.reporter import OrcaTrailer
 
 Continuation: TypeAlias = "Callable[[grpc.HandlerCallDetails], Awaitable[Handler | None]]"
@@ -73,8 +73,8 @@ class CountRequests(grpc.aio.ServerInterceptor):
             return None
         self._load.start_request()
         get_call_task().add_done_callback(lambda _: self._load.end_request())
-        if self._load.queued_services or read_slot(handler_call_details):
-            return await pass_gate(handler, self._load.gate, partial(self._wrap, handler_call_details.method))
+        if (gate := get_gate(self._load)).queued_services or read_slot(handler_call_details):
+            return await pass_gate(handler, gate, partial(self._wrap, handler_call_details.method))
         return self._wrap(handler_call_details.method, handler)
 
     def _wrap(self, method: str, handler: Handler) -> Handler:

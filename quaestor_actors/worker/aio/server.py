@@ -26,7 +26,7 @@ from quaestor_actors.worker import shared_port
 from quaestor_actors.worker.aio.counting import Continuation, CountRequests, get_call_task, pass_gate
 from quaestor_actors.worker.cancellation import CancellableRequests
 from quaestor_actors.worker.counting import CountedMethods, Handler, read_slot, refuse_call
-from quaestor_actors.worker.load import ServiceLoad
+from quaestor_actors.worker.load import ServiceLoad, get_gate
 from quaestor_actors.worker.reporter import (
     KEEP_ALIVE_S,
     MAX_LOAD_WATCHERS,
@@ -229,7 +229,7 @@ class _Admission(grpc.aio.ServerInterceptor):
             task.add_done_callback(self._running.discard)
             if self._uncounted and (load := self._uncounted.get(read_slot(details))) is not None:
                 handler = await continuation(details)
-                return None if handler is None else await pass_gate(handler, load.gate)
+                return None if handler is None else await pass_gate(handler, get_gate(load))
         return await continuation(details)
 
     async def _refuse_overload(self, details: grpc.HandlerCallDetails) -> Handler | None:

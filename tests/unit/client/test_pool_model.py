@@ -6,10 +6,13 @@ from functools import partial
 from itertools import combinations
 
 import grpc
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from support.profiles import examples
 from support.simple_pool import MAX_TRIES, WAY_S, Call, World
+
+from quaestor_actors.client.routing import CONNECT_PATIENCE_S
 
 HAND_OVER_S = 10 * WAY_S
 LAPSE_S = 0.5
@@ -47,6 +50,7 @@ STEPS = {
     "replace_member": st.tuples(_NUMBERS),
     "kill_balancer": st.tuples(_NUMBERS, _SECONDS),
     "hang_balancer": st.tuples(_NUMBERS, _SECONDS),
+    "partition": st.tuples(_NUMBERS, _NUMBERS, _NUMBERS, _SECONDS),
 }
 
 
@@ -73,6 +77,8 @@ class Story:
         self.idle_since = {}
         self.unordered = []
         """The spans in which calls may pass each other."""
+        self.delay_s = 0.0
+        """How late the message may be by which a call tells its age. It then counts as so much younger."""
 
     def play(self, steps):
         for name, arguments, pause_s in steps:
@@ -152,6 +158,15 @@ class Story:
 
     def hang_balancer(self, number, seconds):
         _pick(list(self.world.balancers.values()), number).lane.hold(seconds)
+        self._delay_messages(seconds)
+
+    def partition(self, client, balancer, direction, seconds):
+        ways = _pick(list(_pick(self.world.clients, client).ways.values()), balancer)
+        _pick(ways, direction).hold(seconds)
+        self._delay_messages(seconds)
+
+    def _delay_messages(self, seconds):
+        self.delay_s += seconds
         self._disturb(seconds + RECOVERY_S)
         self.unordered.append((self.world.now, self.disturbed_until))
 
@@ -171,7 +186,7 @@ class Story:
             assert self.world.overfilled == [], "a member has run more calls than its capacity"
         # A report does not say which of several calls is missing, so the slot of another may return.
         is_certain = self.world.capacity == 1 or not self.troubled
-        if is_certain and not self.faults & {"delay_reports", "kill_balancer", "hang_balancer"}:
+        if is_certain and not self.faults & {"delay_reports", "kill_balancer", "hang_balancer", "partition"}:
             assert self.world.gated == [], "a call was sent to a full member"
 
     def check_idle(self):
@@ -195,9 +210,9 @@ class Story:
             is_excused = {earlier, later} & set(self.world.gated) or any(
                 begin <= later.starts[0] <= end + HAND_OVER_S for begin, end in self.unordered
             )
-            # A member rests only for the service whose calls it has failed.
-            is_excused = is_excused or ("fail" in self.faults and earlier.service != later.service)
-            if later.began_at > earlier.began_at + HAND_OVER_S and not is_excused:
+            # A member rests only for the service whose calls it has failed. Each service changes its balancer alone.
+            is_excused = is_excused or (self.faults & {"fail", "kill_balancer"} and earlier.service != later.service)
+            if later.began_at > earlier.began_at + self.delay_s + HAND_OVER_S and not is_excused:
                 assert earlier.starts[0] <= later.starts[0] + HAND_OVER_S, f"{later} has passed {earlier}"
 
     def check_ends(self):
@@ -211,9 +226,7 @@ class Story:
 
     def check_second_round(self):
         world, rounds, work_s = self.world, 4, 0.2
-        # A member that has failed rests for a usual call, or for as long as calls have waited.
-        waits = [each.ends[0][0] - each.began_at for each in world.calls if "fail" in self.faults]
-        world.run(RECOVERY_S + max(waits, default=0))
+        world.run(RECOVERY_S)
         first, began = len(world.calls), world.now
         for number in range(rounds * len(world.members) * world.capacity):
             self.call(number, number // 2, 1, work_s)
@@ -245,6 +258,10 @@ def judge(shape, steps):
 @example(SMALL, [("call", (0, 0, 1, 0.02), 0.1), ("cancel", (0, 0, 1, 1, 0.03), 0.02), ("call", (1, 0, 1, 0.3), 0.1)])
 # Two services share a load.
 @example({**SMALL, "services": 2}, [("call", (0, 0, 3, 0.3), 0.02), ("call", (1, 1, 3, 0.3), 0.1)])
+# One of two clients no longer reaches the balancer, and sends calls beside the other's.
+@example(SMALL, [("call", (0, 0, 8, 1), 0.1), ("partition", (1, 0, 0, 20), 0.1), ("call", (1, 0, 8, 1), 0.1)])
+# All calls fail.
+@example(SMALL, [("fail", (0, 0, 8, 4), 1), ("fail", (0, 0, 8, 4), 1)])
 def test__pool__keeps_its_promises_through_faults(shape, steps):
     judge(shape, steps)
 
@@ -265,3 +282,45 @@ def test__lasting_overload__leaves_useful_work_in_every_window(shape, load, seed
         # In the first window, the pool has yet to learn how long calls take.
         assert min(useful_s[1 : windows + 1]) >= 0.6 * slots * window_s, useful_s
         assert world.overfilled == [] or not world.has_sdk
+
+
+@pytest.mark.parametrize("has_sdk", [True, False])
+@pytest.mark.parametrize("clients", [1, 3])
+def test__busy_streams__carry_no_pings(has_sdk, clients):
+    with World(**{**SMALL, "members": 3, "has_sdk": has_sdk, "clients": clients}).running() as world:
+        for client in world.clients * (900 // clients):
+            Call(client, "A", work_s=0.05, timeout_s=PATIENT_S)
+        world.run(10)
+        assert sum(len(each.ends) for each in world.calls) > 500
+        assert [each.pings for each in world.clients] == [0] * clients
+
+
+def test__clients_that_only_wait__ping_every_few_seconds():
+    with World(**{**SMALL, "clients": 20}).running() as world:
+        for client in world.clients:
+            Call(client, "A", work_s=100, timeout_s=PATIENT_S)
+        world.run(30)
+        assert {5 <= each.pings <= 10 for each in world.clients[1:]} == {True}
+
+
+@pytest.mark.parametrize("has_sdk", [True, False])
+def test__slot_of_a_client_that_gets_no_connection__lapses_before_that_client_gives_up(has_sdk):
+    with World(**{**SMALL, "has_sdk": has_sdk}).running() as world:
+        world.clients[0].cut_until = math.inf
+        _, healthy = (Call(each, "A", work_s=1, timeout_s=PATIENT_S) for each in world.clients)
+        world.run(0.6 * CONNECT_PATIENCE_S)
+        assert healthy.starts
+
+
+def test__only_client_that_pauses_during_a_call__does_not_pass_on_the_slot_that_it_has_lost():
+    with World(**SMALL).running() as world:
+        paused, other = world.clients
+        for _ in range(2):
+            Call(paused, "A", work_s=0.05)
+        world.run(0.02)
+        for lane in (paused.loop, paused.reader):
+            lane.hold(0.4)
+        world.run(0.1)
+        Call(other, "A", work_s=1)
+        world.run(2)
+        assert (world.gated, [len(each.ends) for each in world.calls]) == ([], [1, 1, 1])

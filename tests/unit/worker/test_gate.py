@@ -13,6 +13,7 @@ from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
 from quaestor_actors.util.server_errors import SLOT_KEY
 from quaestor_actors.worker import CountRequests, LoadReporter, ServiceLoad, WorkerServer, aio, reporter
 from quaestor_actors.worker.aio.counting import _Turn
+from quaestor_actors.worker.load import get_gate
 
 DEADLINE_S = 20.0
 FROM_THE_QUEUE = ((SLOT_KEY, b"Worker"),)
@@ -63,7 +64,7 @@ class Worker:
         load_reporting_pb2_grpc.LoadReportingGrpcStub(self.channel).ReportLoad(request, timeout=DEADLINE_S)
 
     def expect(self, *begun, waiting):
-        gate = self.load.gate
+        gate = get_gate(self.load)
         wait_until(lambda: (self.begun, len(gate._waiting)) == (list(begun), waiting), what=f"{begun}, and {waiting}")
 
 
@@ -167,7 +168,7 @@ def test__reports_for_a_queue__skip_other_totals_for_a_second__unless_a_poll_cam
 
 
 def test__stream_on_a_thread__ends_its_turn_with_its_call__although_nobody_closes_it():
-    gate = ServiceLoad().gate
+    gate = get_gate(ServiceLoad())
     turn = _Turn(gate, bool)
     assert gate.enter(turn.wake)
     responses = turn.stream(iter, [b"", b"unread"])

@@ -164,6 +164,15 @@ def test__slot_that_a_counting_member_does_not_report__goes_to_another_client__b
     assert queue.collect_results() == {"": {"a": CallCounts(2, 0)}}
 
 
+def test__report_that_is_older_than_one_call__is_no_evidence_against_another():
+    queue = queue_of(a=2)
+    enter(queue, client=connect(queue))
+    report(queue, "a", 1, 5, request_capacity=2, **COUNTING)
+    tick(queue, 5)
+    enter(queue, 5.01, client=connect(queue))
+    assert tick(queue, 5.2, times=3) == [PollLoad("a")] * 3
+
+
 @pytest.mark.parametrize("receipt", ["sent", "missing", "unknown to the client"])
 def test__slot_at_a_member_that_does_not_count__lapses_without_its_receipt(receipt):
     queue = queue_of(a=1)
@@ -302,6 +311,16 @@ def test__reduced_share__gets_a_call_by_lot_or_when_the_others_are_full():
     queue.set_members({"new": Offer(4, 0.1), "old": Offer(2)}, now=0)
     queue.enter(make_call(began_at=0), now=0)
     assert decide(queue, 0, chance=0.05)[0].address == "new"
+
+
+@pytest.mark.parametrize(("chance", "address"), [(0.01, "new"), (0.05, "free")])
+def test__lot_of_a_reduced_share__is_drawn_among_busy_members_too(chance, address):
+    queue = queue_of()
+    queue.set_members({"new": Offer(1, 0.1), "free": Offer(1), "a": Offer(1), "b": Offer(1)}, now=0)
+    for busy in "ab":
+        queue.hold(make_call(began_at=0), busy, now=0)
+    queue.enter(make_call(began_at=0), now=0)
+    assert decide(queue, 0, chance)[0].address == address
 
 
 def test__free_members__take_turns__unless_one_is_clearly_slower():
