@@ -22,8 +22,8 @@ TOKENS = {
 }
 """The lines of the file of tokens, by name."""
 
-ANSWER_S = 60.0
-"""The time in which the server must answer."""
+ANSWER_S = 90.0
+"""The time in which the server must answer. After a `wait` of a minute, its answer says what has not ended."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -161,6 +161,14 @@ class WorkerServer:
         signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=self.stop, name="drain").start())
         fork_guard.arm()
         self.grpc_server.start()
+        # `atexit` is too late: Python first waits for the threads of watchers, which never end by themselves.
+        at_exit = threading._register_atexit  # type: ignore[attr-defined] # noqa: SLF001 - there is no public way
+        at_exit(self._stop_at_exit, os.getpid())
+
+    def _stop_at_exit(self, pid: int) -> None:
+        """Let the process end with its main thread, as after an exception. A forked child leaves the server alone."""
+        if os.getpid() == pid and not self._stopped.is_set():
+            self.stop()
 
     def _add_builtin_services(self) -> None:
         # On the threads of the requests, health checks would wait for them, and the cluster would restart a service
