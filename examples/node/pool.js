@@ -179,13 +179,16 @@ class Pool {
   }
 
   #write(request) {
-    this.#link?.stream.write(request);
+    if (!this.#link) return;
+    this.#link.unsentTicks = 0;
+    this.#link.stream.write(request);
   }
 
   #tick() {
     const link = this.#link;
     if (link && ++link.quietTicks > PING_TICKS + SILENT_TICKS) this.#loseBalancer(link, 'it does not answer');
-    else if (link && ++link.ticks % PING_TICKS === 0) this.#write({});
+    // A ping, if the stream has been quiet in either direction.
+    else if (link && (++link.unsentTicks >= PING_TICKS || link.quietTicks === PING_TICKS)) this.#write({});
     if (this.#calls.size) this.#followFirstBalancer(true);
     for (const [address, { stub, usedUntil }] of this.#members) {
       if (now() > usedUntil + IDLE_MS && this.#members.delete(address)) stub.close();
@@ -200,7 +203,7 @@ class Pool {
     const balancer = this.#balancers.find(isUsable);
     if (!balancer || balancer === current) return;
     this.#leaveBalancer();
-    const link = { balancer, stream: balancer.stub.TakeSlots(), ticks: 0, quietTicks: PING_TICKS, hasAnswered: false };
+    const link = { balancer, stream: balancer.stub.TakeSlots(), quietTicks: PING_TICKS, hasAnswered: false };
     this.#link = link;
     link.stream.on('data', (response) => link === this.#link && this.#onResponse(link, response));
     link.stream.on('error', (error) => this.#loseBalancer(link, error.details));

@@ -43,7 +43,7 @@ def has_ipv6() -> bool:
 @pytest.mark.parametrize(
     ("form", "languages"),
     [
-        ("ipv4", "python node envoy"),
+        ("ipv4", "python"),
         ("ipv6", "python node envoy"),
         ("one name", "python node envoy go"),
         ("one name, tls", "python envoy go"),

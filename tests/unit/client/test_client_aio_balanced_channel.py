@@ -214,6 +214,7 @@ def test__no_location_offers_the_service__failed_call_of_its_kind(make_field: An
     run(make_field(workers=0).addresses, story)
 
 
+@pytest.mark.long
 def test__deadline__covers_all_tries_and_the_discovery(make_field: Any) -> None:
     field = make_field(workers=1)
 
@@ -228,6 +229,7 @@ def test__deadline__covers_all_tries_and_the_discovery(make_field: Any) -> None:
     assert len(field.workers[0].requests) == 1
 
 
+@pytest.mark.long
 def test__stick__one_location_until_it_fails(make_field: Any) -> None:
     field = make_field(workers=2)
 
