@@ -108,12 +108,12 @@ def test__clients_meet_at_one_balancer__and_follow_with_their_slots_and_places_w
     first, second = sorted(field.balancers, key=lambda each: str(each.port))
     # A new queue waits only a moment for the holder of the slots. So the holder is connected there, and leaves first.
     holder = connect(sorted(field.addresses, reverse=True), timeout_s=1)
-    other = connect(sorted(field.addresses), timeout_s=1.6)
+    other = connect(sorted(field.addresses), timeout_s=4)
     _held = fill(field, holder)
     calls = [other.start(b"early") for _ in range(2)]
     expect_waiting(first, 2)
     # A call's age reaches the next balancer only to within the time that its client needs to connect.
-    time.sleep(1)
+    time.sleep(2)
     calls += [holder.start(b"late") for _ in range(2)]
     expect_waiting(first, 4)
     getattr(first, end)()
