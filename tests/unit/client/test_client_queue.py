@@ -30,6 +30,19 @@ def make_pool(make_field):
     return lambda **counts: make_field(is_stock=True, has_queue=True, request_capacity=1, **counts)
 
 
+@pytest.fixture
+def make_ordered_pool(make_pool):
+    """Its grants last. On a busy machine, a first connection can take longer than a usual one, which costs the turn."""
+
+    def make(*, workers, balancers=1):
+        field = make_pool(workers=workers, balancers=0)
+        for _ in range(balancers):
+            field.start_balancer(service={"has_queue": True, "request_capacity": 1}, grant_s=DEADLINE_S)
+        return field
+
+    return make
+
+
 def count_requests(field):
     return sum(len(worker.requests) for worker in field.workers)
 
@@ -45,8 +58,8 @@ def expect_waiting(balancer, count):
     wait_until(lambda: balancer.waiting == count, what=f"{count} waiting calls")
 
 
-def test__calls_of_two_clients__wait_for_the_first_free_member_in_their_order(make_pool, connect):
-    field = make_pool(workers=2)
+def test__calls_of_two_clients__wait_for_the_first_free_member_in_their_order(make_ordered_pool, connect):
+    field = make_ordered_pool(workers=2)
     channels, calls = [connect(field.addresses) for _ in range(2)], []
     _held = fill(field, channels[0])
     for number in range(4):
@@ -103,8 +116,10 @@ def test__call_that_has_reached_its_deadline__keeps_its_slot_while_its_member_re
 
 
 @pytest.mark.parametrize("end", ["kill", pytest.param("hang", marks=pytest.mark.long)])
-def test__clients_meet_at_one_balancer__and_follow_with_their_slots_and_places_when_it_is_lost(make_pool, connect, end):
-    field = make_pool(workers=2, balancers=2)
+def test__clients_meet_at_one_balancer__and_follow_with_their_slots_and_places_when_it_is_lost(
+    make_ordered_pool, connect, end
+):
+    field = make_ordered_pool(workers=2, balancers=2)
     first, second = sorted(field.balancers, key=lambda each: str(each.port))
     # A new queue waits only a moment for the holder of the slots. So the holder is connected there, and leaves first.
     holder = connect(sorted(field.addresses, reverse=True), timeout_s=1)
@@ -113,7 +128,7 @@ def test__clients_meet_at_one_balancer__and_follow_with_their_slots_and_places_w
     calls = [other.start(b"early") for _ in range(2)]
     expect_waiting(first, 2)
     # A call's age reaches the next balancer only to within the time that its client needs to connect.
-    time.sleep(2)
+    time.sleep(1)
     calls += [holder.start(b"late") for _ in range(2)]
     expect_waiting(first, 4)
     getattr(first, end)()

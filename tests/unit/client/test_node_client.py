@@ -62,7 +62,9 @@ def test__balancer_is_lost__calls_follow_with_their_slots__and_return(make_field
     field = make_field(workers=1, balancers=2, is_stock=True, **QUEUE)
     (worker,), (first, second) = field.workers, sorted(field.balancers, key=lambda each: str(each.port))
     node = start_node(sorted(field.addresses, reverse=True))
-    for request in ("hold", "a", "b"):
+    node.send("hold")
+    wait_until(lambda: worker.requests, what="the first call")
+    for request in ("a", "b"):
         node.send(request)
     expect_waiting(first, 2)
     field.balancers.remove(first)
@@ -115,9 +117,10 @@ def test__outcomes__eject_a_failing_member__but_the_callers_errors_do_not(make_f
 def test__close__ends_the_calls_that_wait__and_keeps_the_slots_of_those_that_run(make_field, start_node, connect):
     field = make_field(workers=1, is_stock=True, **QUEUE)
     (worker,), node = field.workers, start_node(field.addresses)
-    for request in ("hold", "a"):
-        node.send(request)
+    node.send("hold")
     wait_until(lambda: worker.requests, what="the first call")
+    node.send("a")
+    expect_waiting(field.balancers[0], 1)
     node.process.stdin.close()
     assert node.read() == "1 CANCELLED: the pool is closed"
     assert connect(field.addresses).try_call(timeout=0.5) is None
