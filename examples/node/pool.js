@@ -6,6 +6,7 @@
 //
 // A call waits in the queue, goes to the member that the balancer names, and tells the balancer how it has ended. If
 // the balancer is lost, the calls move to the next one with their places and slots. While none answers, they wait.
+const diagnostics = require('node:diagnostics_channel');
 const path = require('node:path');
 const grpc = require('@grpc/grpc-js');
 const { loadSync } = require('@grpc/proto-loader');
@@ -21,6 +22,9 @@ const PING_TICKS = 4;
 const SILENT_TICKS = 8;
 const CONNECT_MS = 500;
 const IDLE_MS = 60000;
+const KEEPALIVE_MS = 1000;
+const SURVEY_MS = 1000;
+const MAX_FREE_REFUSALS = 10;
 const MEMBER_ERRORS = ['UNKNOWN', 'RESOURCE_EXHAUSTED', 'UNIMPLEMENTED', 'INTERNAL', 'UNAVAILABLE', 'DATA_LOSS'];
 const CHANNEL_OPTIONS = {
   'grpc.enable_http_proxy': 0,
@@ -34,18 +38,19 @@ const getState = (stub) => stub.getChannel().getConnectivityState(true);
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 const failure = (code, details) => Object.assign(new Error(`${code} ${status[code]}: ${details}`), { code, details });
 
-function nameEnd(error) {
+function nameEnd(error, stub) {
   if (!error) return 'ANSWERED';
-  // That is grpcio's answer at its `maximum_concurrent_rpcs`.
-  const isFull = error.code === status.RESOURCE_EXHAUSTED && /^Concurrent RPC limit exceeded!?$/.test(error.details);
-  if (error.metadata?.get('quaestor-refused').length || isFull) return 'REFUSED';
-  if (error.code === status.DEADLINE_EXCEEDED || error.code === status.CANCELLED) return 'ABANDONED';
-  return MEMBER_ERRORS.includes(status[error.code]) ? 'FAILED' : 'ANSWERED';
+  if (error.metadata?.get('quaestor-refused').length) return 'REFUSED';
+  const isLost = error.code === status.UNAVAILABLE && stub.getChannel().getConnectivityState(false) !== READY;
+  if (isLost || error.code === status.DEADLINE_EXCEEDED || error.code === status.CANCELLED) return 'ABANDONED';
+  const isLarge = error.code === status.RESOURCE_EXHAUSTED && /larger than max|exceeds (the )?max/.test(error.details);
+  return MEMBER_ERRORS.includes(status[error.code]) && !isLarge ? 'FAILED' : 'ANSWERED';
 }
 
 class Pool {
   #service;
   #methods;
+  #background;
   #connectMember;
   #connectBalancer;
   #balancers;
@@ -57,24 +62,29 @@ class Pool {
   #connectFailure = '';
   #isClosed = false;
   #timer;
+  #surveyedAt = -Infinity;
 
   // All clients must name the same balancers. `Stub` is the service's client class, and `options` are gRPC's.
-  constructor(service, Stub, balancers, { credentials, balancerCredentials, options } = {}) {
+  // With `background`, here or for one call, a call takes only a slot that no other wants.
+  constructor(service, Stub, balancers, { credentials, balancerCredentials, options, background = false } = {}) {
     if (!Array.isArray(balancers) || !balancers.length || !balancers.every((each) => /.:\d+$/.test(each))) {
       throw new TypeError(`balancers must be a list of at least one 'host:port', got ${JSON.stringify(balancers)}`);
     }
     const plain = grpc.credentials.createInsecure();
     this.#service = service;
     this.#methods = Stub.service;
+    this.#background = background;
     this.#connectMember = (address) => new Stub(address, credentials ?? plain, { ...CHANNEL_OPTIONS, ...options });
     this.#connectBalancer = (address) => new Balancer(address, balancerCredentials ?? plain, CHANNEL_OPTIONS);
     this.#balancers = [...balancers].sort().map((address) => ({ address, stub: this.#connectBalancer(address) }));
     this.#timer = setInterval(() => this.#tick(), TICK_MS);
+    diagnostics.subscribe('net.client.socket', this.#onSocket);
   }
 
   // Makes a unary call. Its errors have gRPC's `code` and `details`. After UNAVAILABLE, as when a member crashes, it is
-  // repeated up to `maxTries`, so it can run twice. A call that no member has begun costs no try.
-  async call(method, request, { timeoutMs, metadata = new grpc.Metadata(), maxTries = 2 } = {}) {
+  // repeated up to `maxTries`, so it can run twice. A call that no member has begun costs no try, unless it is
+  // refused very often.
+  async call(method, request, { timeoutMs, metadata = new grpc.Metadata(), maxTries = 2, background } = {}) {
     if (!(timeoutMs > 0 && timeoutMs < 2 ** 31)) throw new RangeError('give each call a timeoutMs, below 24 days');
     if (!Object.hasOwn(this.#methods, method)) throw new TypeError(`the service has no method ${method}`);
     const { path: name, requestSerialize, responseDeserialize } = this.#methods[method];
@@ -83,10 +93,11 @@ class Pool {
     const send = (stub, deadline, done) =>
       stub.makeUnaryRequest(name, () => bytes, responseDeserialize, request, metadata, { deadline }, done);
     const call = { beganAt: now(), timeoutMs: Math.ceil(timeoutMs), avoid: [], reason: '' };
-    for (let tries = 0; ; ) {
+    call.isBackground = Boolean(background ?? this.#background);
+    for (let tries = 0, refusals = 0; ; ) {
       const { error, answer, end } = await this.#try(call, send);
       if (!error) return answer;
-      const wasBegun = end !== 'UNUSED' && end !== 'REFUSED';
+      const wasBegun = end !== 'UNUSED' && (end !== 'REFUSED' || ++refusals > MAX_FREE_REFUSALS);
       if (wasBegun && (error.code !== status.UNAVAILABLE || ++tries >= maxTries)) throw error;
       call.reason = error.details;
       await sleep(Math.max(0, Math.min(TICK_MS, this.#leftMs(call))));
@@ -99,6 +110,7 @@ class Pool {
     for (const call of this.#calls.values()) call.wake?.();
     if (this.#calls.size) return;
     clearInterval(this.#timer);
+    diagnostics.unsubscribe('net.client.socket', this.#onSocket);
     const stream = this.#link?.stream;
     this.#link = null;
     stream?.end();
@@ -110,17 +122,21 @@ class Pool {
   async #try(call, send) {
     if (this.#isClosed) throw failure(status.CANCELLED, 'the pool is closed');
     let end = 'UNUSED';
+    let avoid = [];
     Object.assign(call, { number: ++this.#lastNumber, slot: null, runsAt: '' });
     this.#calls.set(call.number, call);
     try {
       const slot = await this.#takeSlot(call);
       const { address } = slot;
-      const stub = this.#getMember(address, call);
+      const member = this.#getMember(address, call);
+      const { stub } = member;
       if (![READY, TRANSIENT_FAILURE].includes(getState(stub))) {
         const waitMs = Math.min(CONNECT_MS, this.#leftMs(call), this.#validMs(call));
         await new Promise((resolve) => stub.waitForReady(Date.now() + waitMs, resolve));
       }
       call.avoid = [address];
+      member.connectingSince = getState(stub) === READY ? undefined : (member.connectingSince ?? now());
+      if (getState(stub) === TRANSIENT_FAILURE || now() > member.connectingSince + CONNECT_MS) avoid = [address];
       if (getState(stub) !== READY || call.slot !== slot || this.#validMs(call) < 0) {
         this.#connectFailure = `no connection to ${address} in time`;
         return { error: failure(status.UNAVAILABLE, this.#connectFailure), end };
@@ -130,11 +146,12 @@ class Pool {
       if (slot.wantsReceipt) this.#describe(call);
       const deadline = Date.now() + this.#leftMs(call);
       const [error, answer] = await new Promise((resolve) => send(stub, deadline, (...got) => resolve(got)));
-      end = nameEnd(error);
+      end = nameEnd(error, stub);
+      if (error?.code === status.DEADLINE_EXCEEDED) this.#dropMember(address);
       return { error, answer, end };
     } finally {
       this.#calls.delete(call.number);
-      this.#write({ call: call.number, end });
+      this.#write({ call: call.number, end, avoid });
       if (this.#isClosed && !this.#calls.size) this.close();
     }
   }
@@ -163,8 +180,21 @@ class Pool {
     if (!this.#members.has(address)) this.#members.set(address, { stub: this.#connectMember(address), usedUntil: 0 });
     const member = this.#members.get(address);
     member.usedUntil = Math.max(member.usedUntil, call.beganAt + call.timeoutMs);
-    return member.stub;
+    return member;
   }
+
+  // Its running calls go on. The next one is sent only when a new connection has shown that the path works.
+  #dropMember(address) {
+    this.#members.get(address)?.stub.close();
+    this.#members.delete(address);
+  }
+
+  // TCP's keepalive ends the calls at a lost host after about 10 s. Servers would punish gRPC's own pings.
+  #onSocket = ({ socket }) =>
+    socket.once('connect', () => {
+      const isMember = [...this.#members.keys()].some((address) => address.endsWith(`:${socket.remotePort}`));
+      if (isMember) socket.setKeepAlive(true, KEEPALIVE_MS);
+    });
 
   #validMs(call) {
     return call.beganAt + (call.slot.useByMs || Infinity) - now();
@@ -174,8 +204,8 @@ class Pool {
     return call.beganAt + call.timeoutMs - now();
   }
 
-  #describe({ number, timeoutMs, beganAt, avoid, runsAt }) {
-    this.#write({ call: number, timeoutMs, waitedMs: Math.floor(now() - beganAt), avoid, runsAt });
+  #describe({ number, timeoutMs, beganAt, avoid, runsAt, isBackground }) {
+    this.#write({ call: number, timeoutMs, waitedMs: Math.floor(now() - beganAt), avoid, runsAt, isBackground });
   }
 
   #write(request) {
@@ -189,18 +219,34 @@ class Pool {
     if (link && ++link.quietTicks > PING_TICKS + SILENT_TICKS) this.#loseBalancer(link, 'it does not answer');
     // A ping, if the stream has been quiet in either direction.
     else if (link && (++link.unsentTicks >= PING_TICKS || link.quietTicks === PING_TICKS)) this.#write({});
+    if (link?.isCutOff || this.#balancers.some((each) => this.#isPassedOver(each))) this.#survey();
     if (this.#calls.size) this.#followFirstBalancer(true);
-    for (const [address, { stub, usedUntil }] of this.#members) {
-      if (now() > usedUntil + IDLE_MS && this.#members.delete(address)) stub.close();
+    for (const [address, { usedUntil }] of this.#members) {
+      if (now() > usedUntil + IDLE_MS) this.#dropMember(address);
     }
   }
 
-  // Opens a stream to the first balancer that has not failed, or is back.
+  // Asks what each balancer offers.
+  #survey() {
+    if (now() < this.#surveyedAt + SURVEY_MS || this.#balancers.length === 1) return;
+    this.#surveyedAt = now();
+    const deadline = Date.now() + SURVEY_MS;
+    for (const balancer of this.#balancers) {
+      balancer.stub.PollService({ serviceName: this.#service }, { deadline }, (_, offer) => (balancer.offer = offer));
+    }
+  }
+
+  #isPassedOver({ offer }) {
+    return offer?.isCutOff && this.#balancers.some((each) => each.offer?.members.length > offer.members.length);
+  }
+
+  // Opens a stream to the first balancer that has not failed, or is back. One that is cut off comes last.
   #followFirstBalancer(isResumed) {
     const isReady = (each) => getState(each.stub) === READY;
     const current = this.#link?.balancer;
     const isUsable = (each) => each === current || !each.retryAt || (isReady(each) && now() > each.retryAt);
-    const balancer = this.#balancers.find(isUsable);
+    const usable = this.#balancers.filter(isUsable);
+    const balancer = usable.find((each) => !this.#isPassedOver(each)) ?? usable[0];
     if (!balancer || balancer === current) return;
     this.#leaveBalancer();
     const link = { balancer, stream: balancer.stub.TakeSlots(), quietTicks: PING_TICKS, hasAnswered: false };
@@ -218,7 +264,12 @@ class Pool {
   #onResponse(link, response) {
     Object.assign(link, { quietTicks: 0, hasAnswered: true });
     this.#trouble = '';
-    if (response.wantsPing) this.#write({});
+    if (response.takesReceipts) link.isCutOff = response.isCutOff;
+    if (response.wantsPing) {
+      // A slot has lapsed, perhaps because its call went into a dead path.
+      for (const { runsAt } of this.#calls.values()) this.#dropMember(runsAt);
+      this.#write({});
+    }
     const call = this.#calls.get(response.call);
     if (call && !call.runsAt) {
       call.slot = response;

@@ -14,10 +14,12 @@ from quaestor_actors.client.errors import (
     NotReadyError,
     QueueError,
 )
+from quaestor_actors.client.routing import BACKGROUND
 from quaestor_actors.client.service_discovery import ServiceDiscovery
 from quaestor_actors.client.service_location import ServiceLocation
 
 __all__ = [
+    "BACKGROUND",
     "BalancerFailure",
     "Balancers",
     "BalancersUnavailableError",

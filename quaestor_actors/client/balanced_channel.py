@@ -25,6 +25,7 @@ from quaestor_actors.client.errors import ClientError
 from quaestor_actors.client.retries import CallTries
 from quaestor_actors.client.routing import AskBalancer, Attempt, MustQueueError, Router
 from quaestor_actors.client.service_location import ServiceLocation
+from quaestor_actors.client.status import CANCELLED, SUCCEEDED
 from quaestor_actors.client.waiting import Wait, block
 from quaestor_actors.util.tracing import add_trace_metadata, bypass_interceptors
 
@@ -45,6 +46,7 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
     stick_s: float = 0.0,
     idle_s: float = 60.0,
     xds: bool = True,
+    background: bool = False,
 ) -> grpc.Channel:
     """Return a channel for generated stubs that sends each call to the best location of the service.
 
@@ -70,6 +72,8 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
         stick_s: For how long calls go to the same location before the channel chooses again; 0: for one call.
         idle_s: The next call closes connections that no call has used for this long.
         xds: False: ask a balancer before each call, if all members report their load.
+        background: In a queue, the calls take only slots that no other call wants. For one call, put `BACKGROUND`
+            into its metadata.
 
     Raises:
         ValueError: `max_tries` is below 1.
@@ -80,7 +84,9 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
     connections = ChannelPool[ServiceLocation, grpc.Channel](
         lambda location: open_channel(grpc, location.address, credentials, options, compression), idle_s=idle_s
     )
-    router = Router(service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds)
+    router = Router(
+        service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds, is_background=background
+    )
     return _BalancedChannel(_Caller(router, balancers), max_tries=max_tries)
 
 
@@ -262,20 +268,20 @@ class _UnaryMethod(_Method):
         """Make the call with retries, and return the response and the gRPC call that succeeded."""
         tries, request, options = self._prepare(self._max_tries, *arguments, **named)
         while True:
-            attempt, code, details = self._caller.route(tries), None, None
+            attempt, status = self._caller.route(tries), CANCELLED
             try:
                 method = self._bind(attempt.connection.channel)
                 timeout_s, metadata = tries.remaining_s(time.monotonic()), attempt.mark(tries.metadata)
                 result = method.with_call(request, timeout=timeout_s, metadata=metadata, **options)
             except grpc.RpcError as error:
-                code, details = error.code(), error.details()
-                if not tries.should_retry(error, attempt.connection.location):
+                status = attempt.read_status(error)
+                if not tries.should_retry(status, attempt.connection.location):
                     raise
             else:
-                code = grpc.StatusCode.OK
+                status = SUCCEEDED
                 return result
             finally:
-                self._caller.router.end(attempt, code, details, self._usual_duration)
+                self._caller.router.end(attempt, status)
 
     def future(self, *arguments: Any, **named: Any) -> BalancedCall:
         """Start a call that is not retried once it has reached a server, and return its future."""

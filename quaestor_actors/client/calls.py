@@ -21,6 +21,7 @@ from quaestor_actors.client.errors import CallCancelledError, ChannelClosedError
 from quaestor_actors.client.retries import CallTries
 from quaestor_actors.client.routing import AskBalancer, Attempt, Router, route_on_loop
 from quaestor_actors.client.service_location import ServiceLocation
+from quaestor_actors.client.status import CANCELLED
 from quaestor_actors.client.waiting import OWN_THREAD_NAME, get_own_loop
 
 log = logging.getLogger(__name__)
@@ -115,7 +116,7 @@ class CallRunner:
         try:
             call = self._start(attempt, self.tries.remaining_s(time.monotonic()))
         except BaseException:
-            self._router.end(attempt, None)
+            self._router.end(attempt, CANCELLED)
             raise
         with self._changed:
             is_cancelled = self._is_final
@@ -152,11 +153,11 @@ class CallRunner:
         self._finish()
 
     def _on_done(self, attempt: Attempt[grpc.Channel], call: Any) -> None:
-        self._router.end(attempt, call.code(), call.details(), self.tries.usual_duration)
+        self._router.end(attempt, status := attempt.read_status(call))
         with self._changed:
             if self._call is not call:
                 return
-            should_retry = not self._is_final and self.tries.should_retry(call, attempt.connection.location)
+            should_retry = not self._is_final and self.tries.should_retry(status, attempt.connection.location)
             if should_retry:
                 self._call = None
                 self._changed.notify_all()

@@ -108,17 +108,17 @@ class ChannelPool(Generic[LocationT, ChannelT]):
             return channels
 
 
-def read_state(channel: Any) -> grpc.ChannelConnectivity:
-    """Return the connectivity of either kind of channel, and have it connect.
+def read_state(channel: Any, *, connects: bool = True) -> grpc.ChannelConnectivity:
+    """Return the connectivity of either kind of channel. A closed one may raise a ValueError.
 
     The public way for a synchronous channel takes a thread, which delays its closing. A channel of a version of gRPC
     that lacks the private way counts as ready.
     """
     if isinstance(channel, grpc.aio.Channel):
-        return channel.get_state(try_to_connect=True)
+        return channel.get_state(try_to_connect=connects)
     if (core := find_core_channel(channel)) is None:
         return grpc.ChannelConnectivity.READY
-    return _STATES[core.check_connectivity_state(True)]  # noqa: FBT003 - gRPC's
+    return _STATES[core.check_connectivity_state(connects)]
 
 
 def find_core_channel(channel: Any) -> Any:

@@ -7,7 +7,6 @@ its server, so its tries are limited, and so are those of its whole channel.
 from __future__ import annotations
 
 import math
-import re
 import time
 from collections.abc import Iterable
 from typing import Any
@@ -23,25 +22,19 @@ from quaestor_actors.client.errors import (
     NotReadyError,
 )
 from quaestor_actors.client.service_location import ServiceLocation
-from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSAL_TRAILER, SDK_REFUSALS
+from quaestor_actors.client.status import Cause, Status
+from quaestor_actors.util.server_errors import DEADLINE_REFUSAL
 
 REDISCOVERY_DELAY_S = 0.15
 """The pause of a call that has no location left. A member's successor may serve a moment before balancers know it."""
 MAX_FREE_REPEATS = 10
-"""The locations that a call may fail to reach, or be refused at, before that costs it a try."""
+"""How often a call may fail to reach a location, or be refused there, before that costs it a try."""
 
 RETRIES_PER_CALL = 0.2
 FIRST_SAVED_RETRIES = 10
 MAX_SAVED_RETRIES = 100
 
-REFUSALS = SDK_REFUSALS | {
-    # Those of grpcio's synchronous and asyncio servers.
-    (grpc.StatusCode.RESOURCE_EXHAUSTED, "Concurrent RPC limit exceeded!"),
-    (grpc.StatusCode.RESOURCE_EXHAUSTED, "Concurrent RPC limit exceeded"),
-}
-
-_BROKEN_CONNECTION = re.compile("Socket closed|Connection reset|Broken pipe|Stream removed|Cancelling all calls")
-"""How gRPC describes a call whose server has ended under it. The status is that of a server's own UNAVAILABLE."""
+_RETRIED_CODES = grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
 class RetryBudget:
@@ -80,7 +73,7 @@ class CallTries:
         self._budget = budget
         self._left = max_tries
         """The tries that may still reach a server."""
-        self._may_run_twice = max_tries > 1
+        self._free_repeats = MAX_FREE_REPEATS
         self._has_lost_server = False
         self.has_begun = False
         self.began_at = time.monotonic()
@@ -124,26 +117,29 @@ class CallTries:
     def has_time_to_rediscover(self, now: float) -> bool:
         return now + REDISCOVERY_DELAY_S < self.deadline
 
-    def should_retry(self, call: Any, location: ServiceLocation) -> bool:
-        """Record an attempt that failed before any response, given its call or error. Return whether to retry."""
-        code, details = call.code(), call.details() or ""
-        # gRPC also answers so to a message that is too large, which it would be anywhere.
-        is_full = code is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" not in details
-        if not (is_full or code is grpc.StatusCode.UNAVAILABLE) or not self._can_repeat:
+    def should_retry(self, status: Status, location: ServiceLocation) -> bool:
+        """Record an attempt that failed before any response, and return whether to retry."""
+        cause, code, details = status
+        if code is None or code not in _RETRIED_CODES or not self._can_repeat:
+            return False
+        if cause in {Cause.ANSWER, Cause.LONG_ERROR}:
+            # It would be too large anywhere.
             return False
         if (code, details) == DEADLINE_REFUSAL and self.wait_reason == details:
             # Its other tries would only add to the overload.
             return False
-        is_new = location not in self.failed and len(self.failed) < MAX_FREE_REPEATS
+        is_new = location not in self.failed
         self.failed.pop(location, None)
         self.failed[location] = None
         self.wait_reason = details or code.name
-        if is_unsent(code, details, location) and self._may_trust(call):
-            may_wait = self.is_queued if (code, details) in REFUSALS else self.wait_for_ready
-            if may_wait:
-                return True
-            self._left -= not is_new
-        elif _BROKEN_CONNECTION.search(details):
+        if cause is Cause.NO_CONNECTION and self.wait_for_ready:
+            return True
+        if cause in {Cause.NO_CONNECTION, Cause.REFUSAL}:
+            # A queue gives the same member again only when it expects that to be free.
+            is_free = self._free_repeats > 0 and (is_new or (self.is_queued and cause is Cause.REFUSAL))
+            self._free_repeats -= is_free
+            self._left -= not is_free
+        elif cause is Cause.LOST_CONNECTION:
             # The call itself may end each server that gets it. The other calls of a server that has ended come all at
             # once and only once, so they need no budget.
             self._left -= 2 if self._has_lost_server else 1
@@ -153,19 +149,3 @@ class CallTries:
             if self._left > 0 and not self._budget.take_retry():
                 return False
         return self._left > 0 and time.monotonic() < self.deadline
-
-    def _may_trust(self, call: Any) -> bool:
-        """Return whether a refusal counts as the server's own. It may have done its work, and passed on another's."""
-        status = call.code(), call.details()
-        if status in SDK_REFUSALS:
-            return REFUSAL_TRAILER in tuple(call.trailing_metadata() or ())
-        return status not in REFUSALS or self.is_queued or self._may_run_twice
-
-
-def is_unsent(code: grpc.StatusCode | None, details: str, location: ServiceLocation) -> bool:
-    """Return whether a status shows that no server has begun the call.
-
-    The port of a failed connection must match, because a server may pass on the same text from one of its own calls.
-    """
-    is_connect_failure = details.startswith("failed to connect to all addresses") and f":{location.port}:" in details
-    return (code, details) in REFUSALS or (code is grpc.StatusCode.UNAVAILABLE and is_connect_failure)

@@ -22,7 +22,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 
 import grpc
 
-from quaestor_actors.client.choice import Member, UsualDuration
+from quaestor_actors.client.choice import Member
 from quaestor_actors.client.connections import ChannelPool, Connection, read_state
 from quaestor_actors.client.errors import (
     BalancerFailure,
@@ -33,11 +33,12 @@ from quaestor_actors.client.errors import (
     NoLocationError,
     QueueError,
 )
-from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, REFUSALS, CallTries, RetryBudget, is_unsent
+from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, CallTries, RetryBudget
 from quaestor_actors.client.rotation import TIMEOUT_REASON
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.client.service_watch import Watches, WatchState
 from quaestor_actors.client.slots import Ticket
+from quaestor_actors.client.status import Cause, Status, read_status
 from quaestor_actors.client.waiting import Wait, wait_for_future, wait_on_loop
 from quaestor_actors.core.balancing.timing import AVOID_S
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
@@ -56,6 +57,19 @@ SUSPECT_CONNECTION_AFTER_S = 1.0
 Its host may be lost. When that host returns, TCP may not retry the old connection for as long again as the outage has
 lasted, while a new connection works at once. A shorter deadline may not even leave the time to connect.
 """
+
+BACKGROUND = "quaestor-background", "1"
+"""The metadata of a call that takes only slots of a queue that no other call wants."""
+
+_ENDS = {
+    Cause.ANSWER: SlotRequest.ANSWERED,
+    Cause.FAILURE: SlotRequest.FAILED,
+    Cause.LONG_ERROR: SlotRequest.FAILED,
+    Cause.GIVEN_UP: SlotRequest.ABANDONED,
+    Cause.LOST_CONNECTION: SlotRequest.ABANDONED,
+    Cause.NO_CONNECTION: SlotRequest.UNUSED,
+    Cause.REFUSAL: SlotRequest.REFUSED,
+}
 
 ChannelT = TypeVar("ChannelT")
 ResultT = TypeVar("ResultT")
@@ -76,8 +90,12 @@ class Attempt(NamedTuple, Generic[ChannelT]):
 
     connection: Connection[ServiceLocation, ChannelT]
     member: Member
+    tries: CallTries
     began_at: float
     ticket: Ticket | None = None
+
+    def read_status(self, ended: Any) -> Status:
+        return read_status(ended, self.connection, self.tries.metadata)
 
     def mark(self, metadata: Any) -> Any:
         """Return the metadata to send. By them, a member knows of the queue even if no balancer has told it."""
@@ -101,6 +119,7 @@ class Router(Generic[ChannelT]):
         *,
         stick_s: float,
         may_skip_balancer: bool,
+        is_background: bool,
     ) -> None:
         self.service = service
         self.watch = watches.get_or_create(service)
@@ -109,6 +128,7 @@ class Router(Generic[ChannelT]):
         self._watches = watches
         self._preference = Preference(stick_s)
         self._may_skip_balancer = may_skip_balancer
+        self._is_background = is_background
         self._skip_balancers_until = 0.0
         self._connect_failure = ""
         """That of the last try. Such a client yields in a queue, so most of its calls get no try of their own."""
@@ -175,7 +195,7 @@ class Router(Generic[ChannelT]):
             with watch.lock:
                 member = watch.picker.start(sticky)
         try:
-            return Attempt(self.connections.acquire(member.location), member, time.monotonic(), ticket)
+            return Attempt(self.connections.acquire(member.location), member, tries, time.monotonic(), ticket)
         except BaseException:
             watch.end_call(member, has_failed=None, lag=None, now=time.monotonic())
             if ticket is not None:
@@ -202,7 +222,7 @@ class Router(Generic[ChannelT]):
                 self._skip_balancers_until = time.monotonic() + SKIP_BALANCERS_S
         with watch.lock:
             if picker.members and (location is None or picker.distrusts(location)):
-                affinity = _read_affinity(tries.metadata, picker.affinity_key) if picker.affinity_key else None
+                affinity = _read_metadata(tries.metadata, picker.affinity_key) if picker.affinity_key else None
                 location = picker.choose(affinity=affinity, avoided=avoided).location
             if location is None:
                 raise NoLocationError(self.service, self._watches.scope)
@@ -222,8 +242,8 @@ class Router(Generic[ChannelT]):
             since = connection.connecting_since = connection.connecting_since or now
             has_failed = state is grpc.ChannelConnectivity.TRANSIENT_FAILURE
             if has_failed and all(each.location in avoided for each in self.watch.picker.members):
-                # The call fails at once, with gRPC's reason.
-                return None
+                # The call fails at once, with gRPC's reason, unless the connection is just being made.
+                return self._confirm(attempt, has_waited=has_waited)
             if has_failed or now >= since + patience_s:
                 self._preference.avoid(connection.location, now)
                 tries.wait_reason = self._connect_failure = f"no connection to {connection.location.address} yet"
@@ -231,31 +251,31 @@ class Router(Generic[ChannelT]):
             yield Wait(min(CONNECT_POLL_S, 0.001 + (now - since) / 4))
             self._check_open()
             has_waited = True
+        if connection.connecting_since is not None:
+            self.watch.paths.watch(connection.location)
+        elif self.watch.paths.is_silent(connection.location):
+            # A new connection shows whether the path is back, and no call is sent before.
+            self.connections.retire(connection)
+            return 0.0
         connection.connecting_since, self._connect_failure = None, ""
+        return self._confirm(attempt, has_waited=has_waited)
+
+    def _confirm(self, attempt: Attempt[ChannelT], *, has_waited: bool) -> float | None:
         if (ticket := attempt.ticket) is not None:
             if has_waited and time.monotonic() > ticket.lapses_at:
                 return 0.0
             self.watch.slots.confirm(ticket)
         return None
 
-    def end(
-        self,
-        attempt: Attempt[ChannelT],
-        code: grpc.StatusCode | None,
-        details: str | None = None,
-        usual_duration: UsualDuration | None = None,
-    ) -> None:
-        """Learn from the status of a try, and free what it holds. It closes no channel, so gRPC's threads may call it.
-
-        `code` is None if the caller has cancelled the try or made an error.
-        """
-        now, connection = time.monotonic(), attempt.connection
-        end = _name_end(code, details or "", connection.location)
+    def end(self, attempt: Attempt[ChannelT], status: Status) -> None:
+        """Learn from the status of a try, and free what it holds. It closes no channel, so gRPC may call it."""
+        now, connection, (cause, code, _) = time.monotonic(), attempt.connection, status
+        is_late = code is grpc.StatusCode.DEADLINE_EXCEEDED
         # A call that was not begun says nothing against the member. The cause may be this client's network.
-        is_judged = code is grpc.StatusCode.DEADLINE_EXCEEDED or end in {SlotRequest.ANSWERED, SlotRequest.FAILED}
+        is_judged = is_late or cause not in {Cause.GIVEN_UP, Cause.NO_CONNECTION, Cause.REFUSAL}
         is_counted = attempt.ticket is not None and self.watch.slots.reports_outcomes
         lag = None
-        if usual_duration is not None and code is grpc.StatusCode.OK:
+        if (usual_duration := attempt.tries.usual_duration) is not None and code is grpc.StatusCode.OK:
             lag = usual_duration.record(now - attempt.began_at)
 
         if code is grpc.StatusCode.UNAVAILABLE:
@@ -263,11 +283,10 @@ class Router(Generic[ChannelT]):
             self.connections.retire(connection)
         elif code in SERVER_ERROR_CODES:
             self._preference.unstick(connection.location)
-            if code is grpc.StatusCode.DEADLINE_EXCEEDED and now - attempt.began_at >= SUSPECT_CONNECTION_AFTER_S:
+            if is_late and now - attempt.began_at >= SUSPECT_CONNECTION_AFTER_S:
                 self.connections.retire(connection)
-        self._release(
-            attempt, end, has_failed=code in SERVER_ERROR_CODES if is_judged and not is_counted else None, lag=lag
-        )
+        has_failed = cause is not Cause.ANSWER if is_judged and not is_counted else None
+        self._release(attempt, _ENDS[cause], has_failed=has_failed, lag=lag)
 
     def close(self) -> list[ChannelT]:
         """End the calls that wait, and return the channels. The caller closes them."""
@@ -286,7 +305,8 @@ class Router(Generic[ChannelT]):
         now = time.monotonic()
         self.watch.end_call(attempt.member, has_failed=has_failed, lag=lag, now=now)
         if attempt.ticket is not None:
-            self.watch.slots.leave(attempt.ticket, end)
+            is_unreached = end == SlotRequest.UNUSED and attempt.connection.location in self._preference.avoided(now)
+            self.watch.slots.leave(attempt.ticket, end, is_unreached=is_unreached)
         self.connections.release(attempt.connection, now)
 
     def _await_members(self, tries: CallTries) -> Steps[None]:
@@ -309,7 +329,9 @@ class Router(Generic[ChannelT]):
 
     def _take_slot(self, tries: CallTries, avoided: Collection[ServiceLocation]) -> Steps[tuple[Ticket, Member]]:
         slots, member = self.watch.slots, None
-        ticket = slots.enter(began_at=tries.began_at, deadline=tries.deadline, avoided=avoided)
+        mark = _read_metadata(tries.metadata, BACKGROUND[0])
+        is_background = self._is_background if mark is None else mark != b"0"
+        ticket = slots.enter(tries, avoided=avoided, is_background=is_background)
         try:
             while (now := time.monotonic()) < tries.deadline and not ticket.refusal:
                 self._check_open()
@@ -392,15 +414,7 @@ async def route_on_loop(steps: Steps[ResultT], ask: Callable[[AskBalancer], Awai
         steps.close()
 
 
-def _name_end(code: grpc.StatusCode | None, details: str, location: ServiceLocation) -> SlotRequest.End.ValueType:
-    if code not in SERVER_ERROR_CODES:
-        return SlotRequest.ABANDONED if code in {None, grpc.StatusCode.CANCELLED} else SlotRequest.ANSWERED
-    if not is_unsent(code, details, location):
-        return SlotRequest.ABANDONED if code is grpc.StatusCode.DEADLINE_EXCEEDED else SlotRequest.FAILED
-    return SlotRequest.REFUSED if (code, details) in REFUSALS else SlotRequest.UNUSED
-
-
-def _read_affinity(metadata: Iterable[tuple[str, Any]] | None, key: str) -> bytes | None:
+def _read_metadata(metadata: Iterable[tuple[str, Any]] | None, key: str) -> bytes | None:
     """Join the values of a key by commas, as gRPC does for its own hashing."""
     names = key, key.encode()
     values = [value.encode() if isinstance(value, str) else value for name, value in metadata or () if name in names]

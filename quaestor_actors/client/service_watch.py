@@ -28,6 +28,7 @@ from quaestor_actors.client.choice import Member, Picker
 from quaestor_actors.client.connections import make_balancer_pool
 from quaestor_actors.client.errors import BalancerFailure
 from quaestor_actors.client.host_calls import HostCallTable
+from quaestor_actors.client.paths import Paths
 from quaestor_actors.client.rotation import FIRST_BACKOFF_S, BalancerRotation, Failover
 from quaestor_actors.client.slots import Slots
 from quaestor_actors.core.balancing.timing import MAX_LONG_POLL_S, MIN_LONG_POLL_S
@@ -121,6 +122,7 @@ class ServiceWatch:
         self._table = HostCallTable(repr((watches.scope, service, sorted(watches.addresses))))
         self.picker = Picker(service, self._table)
         self.slots = Slots(service, self.picker, self.lock, watches)
+        self.paths = Paths()
         self._client_id = secrets.token_hex(8)
         self._listeners: tuple[Callable[[], None], ...] = ()
         self._thread: threading.Thread | None = None
@@ -130,6 +132,7 @@ class ServiceWatch:
         """The number of the one that answered most recently."""
         self._version = ""
         """That of the list of members. A balancer answers a request without one at once."""
+        self._is_cut_off = False
         self._poll_unsupported_until = -math.inf
         self._call_failed_at = -math.inf
         self._quick_report_at = math.inf
@@ -226,10 +229,15 @@ class ServiceWatch:
         for channel, _ in watches.connections.sweep(time.monotonic()):
             channel.close()
         failover = watches.begin_failover(None)
-        last = self._last_balancer
+        last, survey = self._last_balancer, self.slots.survey
+        survey.refresh(watches.addresses, is_cut_off=self._is_cut_off, now=time.monotonic())
+        passed_over = {number for number, each in enumerate(watches.addresses) if each in survey.passed_over}
+        if last in passed_over:
+            last = None
         if last is not None and self._ask(last, failover):
             return True
-        if any(self._ask(each, failover) for each in watches.rotation.next_order(time.monotonic()) if each != last):
+        order = sorted(watches.rotation.next_order(time.monotonic()), key=passed_over.__contains__)
+        if any(self._ask(each, failover) for each in order if each != last):
             return True
         self._publish(None, failover.final_error(time.monotonic()).failures)
         return False
@@ -281,7 +289,7 @@ class ServiceWatch:
             self._discover(number, stub, timeout_s)
             return
         answer = call.result()
-        self._version = answer.version
+        self._version, self._is_cut_off = answer.version, answer.is_cut_off
         self._watches.rotation.record_success(number)
         self._publish(answer)
         if answer.version == version and time.monotonic() < began + MIN_LONG_POLL_S / 2:
@@ -334,6 +342,9 @@ class ServiceWatch:
             self.state, self.failures = WatchState.FAILING if answer is None else WatchState.CURRENT, failures
             update, self.next_update = self.next_update, _uncancellable_future()
         update.set_result(None)
+        # A balancer that is cut off cannot tell that a member is lost.
+        if answer is not None and not self.slots.survey.passed_over:
+            self.paths.set_listed({each.location for each in self.picker.members})
         for listener in self._listeners:
             listener()
 

@@ -1,8 +1,9 @@
 """Takes a slot for each call from the queue of a service, over one `TakeSlots` stream.
 
 A call takes the path `enter`, `use`, `confirm`, `leave`. All clients try the balancers in the same order, so they meet
-at the first that answers. A new stream begins with the calls that wait or run, so these keep their places and their
-slots at another balancer. While none answers, the waiting calls get the members that this host's calls leave free.
+at the first that answers, unless survey.py passes it over. A new stream begins with the calls that wait or run, so
+these keep their places and their slots at another balancer. While none answers, the waiting calls get the members that
+this host's calls leave free.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import math
 import os
 import threading
 import time
+from bisect import bisect_left, insort
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
@@ -25,11 +27,12 @@ import grpc
 from quaestor_actors.client.choice import Member, Picker
 from quaestor_actors.client.connections import ChannelPool, Connection, read_state
 from quaestor_actors.client.errors import ClientError
-from quaestor_actors.client.retries import REDISCOVERY_DELAY_S
+from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, CallTries
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.client.slot_stream import SlotStream, open_slot_stream
+from quaestor_actors.client.survey import Survey
 from quaestor_actors.client.waiting import Wake, get_own_loop
-from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest, SlotResponse
+from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, SlotRequest, SlotResponse
 
 TICK_S = 0.5
 """A stream that has been quiet for a whole tick gets a ping. So a pause of this process does not count as silence."""
@@ -41,6 +44,7 @@ running call sends one anyway. Otherwise the process that frees a slot would alw
 """
 
 _MAX_UINT32 = 2**32 - 1
+_TURN = attrgetter("is_background", "began_at", "number")
 
 
 class BalancerAccess(Protocol):
@@ -62,6 +66,8 @@ class Ticket:
     began_at: float
     deadline: float
     avoided: Collection[ServiceLocation]
+    is_background: bool
+    is_waiting: bool = False
     wake: Wake | None = None
     member: Member | None = None
     """Where the call has its slot. The picker counts it from then on."""
@@ -91,6 +97,7 @@ class _Link:
     unanswered_s: float | None = -TICK_S
     """The ticks since a ping after which nothing has come. The first request is one, and falls between two ticks."""
     is_silent: bool = False
+    is_cut_off: bool = False
 
 
 class Slots:
@@ -106,7 +113,10 @@ class Slots:
         self._balancers = balancers
         self._numbers = count(1)
         self.tickets: dict[int, Ticket] = {}
-        self._waiting: dict[Ticket, None] = {}
+        self._waiting: list[Ticket] = []
+        """In the order of their turns."""
+        request = PollServiceRequest(scope=balancers.scope, service_name=service)
+        self.survey = Survey(request, balancers.connections, timeout_s=balancers.timeout_s)
         self._link: _Link | None = None
         self._retry_at: dict[str, float] = {}
         """The balancers that have failed."""
@@ -117,14 +127,15 @@ class Slots:
         """The number of that tick. Earlier ones are void."""
         self._pid: int | None = None
 
-    def enter(self, *, began_at: float, deadline: float, avoided: Collection[ServiceLocation]) -> Ticket:
+    def enter(self, tries: CallTries, *, avoided: Collection[ServiceLocation], is_background: bool) -> Ticket:
         """Ask for a slot. `leave` must follow."""
         if self._pid not in {None, os.getpid()}:
             reason = "this process was forked from one that uses the channel; make no call before the fork"
             raise ClientError(grpc.StatusCode.FAILED_PRECONDITION, reason, grpc.StatusCode.FAILED_PRECONDITION, reason)
         with self._lock:
-            ticket = Ticket(next(self._numbers), began_at, deadline, avoided)
-            self.tickets[ticket.number], self._waiting[ticket] = ticket, None
+            ticket = Ticket(next(self._numbers), tries.began_at, tries.deadline, avoided, is_background)
+            self.tickets[ticket.number] = ticket
+            self._line_up(ticket)
             self._send(self._describe(ticket))
             if self._loop is None or self._balancers.loop not in {None, self._loop}:
                 self._go_on(is_resumed=False)
@@ -134,7 +145,7 @@ class Slots:
     def call_when_answered(self, ticket: Ticket, wake: Wake) -> None:
         with self._lock:
             ticket.wake = wake
-            if ticket not in self._waiting:
+            if not ticket.is_waiting:
                 wake()
 
     def use(self, ticket: Ticket) -> Member | None:
@@ -155,14 +166,17 @@ class Slots:
             with self._lock:
                 self._send(self._describe(ticket))
 
-    def leave(self, ticket: Ticket, end: SlotRequest.End.ValueType) -> None:
+    def leave(self, ticket: Ticket, end: SlotRequest.End.ValueType, *, is_unreached: bool = False) -> None:
         """End a call's wait, or free its slot. If it has used that, the caller first ends the picker's count."""
         with self._lock:
             request = SlotRequest(call=ticket.number, end=end)
             del self.tickets[ticket.number]
-            self._waiting.pop(ticket, None)
+            if ticket.is_waiting:
+                self._step_out(ticket)
+            if is_unreached and ticket.member is not None:
+                request.avoid.append(ticket.member.location.address)
             if end == SlotRequest.ANSWERED and ticket.member is not None and self._may_pass_on(ticket):
-                heir, location = min(self._waiting, key=attrgetter("began_at")), ticket.member.location
+                heir, location = self._waiting[0], ticket.member.location
                 if location not in heir.avoided:
                     heir.member, heir.pass_on_s = self._picker.start(location), ticket.pass_on_s
                     heir.lapses_at = time.monotonic() + ticket.pass_on_s
@@ -204,7 +218,8 @@ class Slots:
             if link is not self._link:
                 return
             link.unheard_s, link.unanswered_s = 0.0, None
-            link.takes_receipts |= response.takes_receipts
+            if response.takes_receipts:
+                link.takes_receipts, link.is_cut_off = True, response.is_cut_off
             if link.is_silent or not link.has_answered:
                 link.has_answered, link.is_silent, self._outage_since = True, False, math.inf
                 self._retry_at.pop(link.connection.location, None)
@@ -212,7 +227,7 @@ class Slots:
                 self._post(self._ping)
             if response.ends_passing_on:
                 self._end_passing_on()
-            if (ticket := self.tickets.get(response.call)) is None or ticket not in self._waiting:
+            if (ticket := self.tickets.get(response.call)) is None or not ticket.is_waiting:
                 return
             if response.address:
                 host, _, port = response.address.rpartition(":")
@@ -240,7 +255,9 @@ class Slots:
         A silent stream stays until there is another, because its balancer may only be late.
         """
         pool, link, now = self._balancers.connections, self._link, time.monotonic()
-        for address in (*self._picker.queue_balancers, *sorted(self._balancers.addresses)):
+        addresses = *self._picker.queue_balancers, *sorted(self._balancers.addresses)
+        self.survey.refresh(addresses, is_cut_off=link is not None and link.is_cut_off, now=now)
+        for address in sorted(addresses, key=self.survey.passed_over.__contains__):
             if link is not None and link.connection.location == address and not link.is_silent:
                 return
             connection = pool.acquire(address)
@@ -291,6 +308,7 @@ class Slots:
             timeout_ms=math.ceil(timeout_ms) if timeout_ms < _MAX_UINT32 else 0,
             waited_ms=min(int((time.monotonic() - ticket.began_at) * 1000), _MAX_UINT32),
             avoid=[each.address for each in ticket.avoided] if ticket.avoided else None,
+            is_background=ticket.is_background,
             runs_at="" if ticket.member is None else ticket.member.location.address,
         )
 
@@ -358,7 +376,7 @@ class Slots:
         picker, now = self._picker, time.monotonic()
         if picker.has_queue and picker.running and picker.find_free(avoided=()) is None:
             return
-        for ticket in sorted(self._waiting, key=attrgetter("began_at")):
+        for ticket in list(self._waiting):
             member = picker.find_free(avoided=ticket.avoided)
             is_overdue = not picker.running and now >= max(self._outage_since, ticket.began_at) + ticket.patience_s
             if member is None and picker.members and (is_overdue or not picker.has_queue):
@@ -381,8 +399,16 @@ class Slots:
         for ticket in list(self.tickets.values()):
             ticket.pass_on_s = 0.0
 
+    def _line_up(self, ticket: Ticket) -> None:
+        ticket.is_waiting = True
+        insort(self._waiting, ticket, key=_TURN)
+
+    def _step_out(self, ticket: Ticket) -> None:
+        ticket.is_waiting = False
+        del self._waiting[bisect_left(self._waiting, _TURN(ticket), key=_TURN)]
+
     def _answer(self, ticket: Ticket) -> None:
-        del self._waiting[ticket]
+        self._step_out(ticket)
         if ticket.wake is not None:
             ticket.wake()
 
@@ -390,4 +416,5 @@ class Slots:
         """Let a call wait again, which has not used its slot."""
         if ticket.member is not None:
             self._picker.end(ticket.member, has_failed=None)
-        ticket.member, ticket.lapses_at, ticket.wants_receipt, self._waiting[ticket] = None, math.inf, False, None
+        ticket.member, ticket.lapses_at, ticket.wants_receipt = None, math.inf, False
+        self._line_up(ticket)

@@ -537,6 +537,8 @@ class ServiceSpec:
     """The maximum number of times that an xDS client repeats a call. gRPC allows no more than 4."""
     has_queue: bool = False
     """Whether calls wait at the balancer until a member has a free slot."""
+    max_waiting_calls: int = 1_000
+    """The most calls of one client that may wait there, and the most clients."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -200,6 +200,7 @@ class PollServiceResponse(google.protobuf.message.Message):
     HAS_OWN_RANKING_FIELD_NUMBER: builtins.int
     HAS_QUEUE_FIELD_NUMBER: builtins.int
     QUEUE_BALANCERS_FIELD_NUMBER: builtins.int
+    IS_CUT_OFF_FIELD_NUMBER: builtins.int
     version: builtins.str
     """Changes with the locations, their shares and capacities, and the settings, but not with the loads."""
     affinity_key: builtins.str
@@ -210,6 +211,10 @@ class PollServiceResponse(google.protobuf.message.Message):
     """DiscoverTopServices has another ranking than the least load, so only the balancer knows the best location."""
     has_queue: builtins.bool
     """Each call should take a slot with TakeSlots."""
+    is_cut_off: builtins.bool
+    """The balancer fails to reach at least half of the service's locations, or has no list of them from etcd. Use
+    another, if that offers more.
+    """
     @property
     def members(self) -> google.protobuf.internal.containers.RepeatedCompositeFieldContainer[Global___MemberMsg]: ...
     @property
@@ -226,8 +231,9 @@ class PollServiceResponse(google.protobuf.message.Message):
         has_own_ranking: builtins.bool = ...,
         has_queue: builtins.bool = ...,
         queue_balancers: collections.abc.Iterable[builtins.str] | None = ...,
+        is_cut_off: builtins.bool = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["affinity_key", b"affinity_key", "has_own_ranking", b"has_own_ranking", "has_queue", b"has_queue", "members", b"members", "queue_balancers", b"queue_balancers", "same_host_first", b"same_host_first", "version", b"version"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["affinity_key", b"affinity_key", "has_own_ranking", b"has_own_ranking", "has_queue", b"has_queue", "is_cut_off", b"is_cut_off", "members", b"members", "queue_balancers", b"queue_balancers", "same_host_first", b"same_host_first", "version", b"version"]) -> None: ...
 
 Global___PollServiceResponse: typing_extensions.TypeAlias = PollServiceResponse
 
@@ -296,17 +302,18 @@ class SlotRequest(google.protobuf.message.Message):
         """The member has answered, perhaps with an error of the caller, such as INVALID_ARGUMENT or NOT_FOUND."""
         FAILED: SlotRequest._End.ValueType  # 2
         """The call has ended with UNKNOWN, RESOURCE_EXHAUSTED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE or DATA_LOSS. That
-        counts against the member, for its ejection and for the trial of a release.
+        counts against the member, for its ejection and for the trial of a release. Report a message that is too large
+        as ANSWERED.
         """
         ABANDONED: SlotRequest._End.ValueType  # 3
-        """The call was cancelled, or has reached its deadline. The member may still work on it. Within 0.1 s of the
-        deadline, this counts against the member, too.
+        """The call was cancelled, has lost its connection, or has reached its deadline. The member may still work on it.
+        Within 0.1 s of the deadline, this counts against the member, too.
         """
         UNUSED: SlotRequest._End.ValueType  # 4
         """The call was not sent: it no longer waits, cannot be encoded, or has no connection to the member."""
         REFUSED: SlotRequest._End.ValueType  # 5
-        """The member has not begun the call, because it is full or ending. SDK servers then send the trailer
-        `quaestor-refused`, and grpcio says "Concurrent RPC limit exceeded".
+        """The member has not begun the call, because it is full or ending. Only the trailer `quaestor-refused` of SDK
+        servers shows that. The text of a status may come from a call of the member's own.
         """
 
     class End(_End, metaclass=_EndEnumTypeWrapper): ...
@@ -316,17 +323,18 @@ class SlotRequest(google.protobuf.message.Message):
     """The member has answered, perhaps with an error of the caller, such as INVALID_ARGUMENT or NOT_FOUND."""
     FAILED: SlotRequest.End.ValueType  # 2
     """The call has ended with UNKNOWN, RESOURCE_EXHAUSTED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE or DATA_LOSS. That
-    counts against the member, for its ejection and for the trial of a release.
+    counts against the member, for its ejection and for the trial of a release. Report a message that is too large
+    as ANSWERED.
     """
     ABANDONED: SlotRequest.End.ValueType  # 3
-    """The call was cancelled, or has reached its deadline. The member may still work on it. Within 0.1 s of the
-    deadline, this counts against the member, too.
+    """The call was cancelled, has lost its connection, or has reached its deadline. The member may still work on it.
+    Within 0.1 s of the deadline, this counts against the member, too.
     """
     UNUSED: SlotRequest.End.ValueType  # 4
     """The call was not sent: it no longer waits, cannot be encoded, or has no connection to the member."""
     REFUSED: SlotRequest.End.ValueType  # 5
-    """The member has not begun the call, because it is full or ending. SDK servers then send the trailer
-    `quaestor-refused`, and grpcio says "Concurrent RPC limit exceeded".
+    """The member has not begun the call, because it is full or ending. Only the trailer `quaestor-refused` of SDK
+    servers shows that. The text of a status may come from a call of the member's own.
     """
 
     SCOPE_FIELD_NUMBER: builtins.int
@@ -340,6 +348,7 @@ class SlotRequest(google.protobuf.message.Message):
     IS_RESUMED_FIELD_NUMBER: builtins.int
     SENDS_RECEIPTS_FIELD_NUMBER: builtins.int
     NEXT_CALL_FIELD_NUMBER: builtins.int
+    IS_BACKGROUND_FIELD_NUMBER: builtins.int
     scope: builtins.str
     """Only those of a stream's first request count."""
     service_name: builtins.str
@@ -362,9 +371,13 @@ class SlotRequest(google.protobuf.message.Message):
     """
     next_call: builtins.int
     """With `end`, if `pass_on_ms` allows it: this waiting call takes over the slot at `runs_at`, and gets no response."""
+    is_background: builtins.bool
+    """The call takes only a slot that no other call wants."""
     @property
     def avoid(self) -> google.protobuf.internal.containers.RepeatedScalarFieldContainer[builtins.str]:
-        """The addresses of members that the call should not get for a second, unless there are no others."""
+        """The addresses of members that the call should not get for a second, unless there are no others. With `end`:
+        those to which the client gets no connection. None of its calls then gets them for a second.
+        """
 
     def __init__(
         self,
@@ -380,8 +393,9 @@ class SlotRequest(google.protobuf.message.Message):
         is_resumed: builtins.bool = ...,
         sends_receipts: builtins.bool = ...,
         next_call: builtins.int = ...,
+        is_background: builtins.bool = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["avoid", b"avoid", "call", b"call", "end", b"end", "is_resumed", b"is_resumed", "next_call", b"next_call", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "timeout_ms", b"timeout_ms", "waited_ms", b"waited_ms"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["avoid", b"avoid", "call", b"call", "end", b"end", "is_background", b"is_background", "is_resumed", b"is_resumed", "next_call", b"next_call", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "timeout_ms", b"timeout_ms", "waited_ms", b"waited_ms"]) -> None: ...
 
 Global___SlotRequest: typing_extensions.TypeAlias = SlotRequest
 
@@ -398,6 +412,7 @@ class SlotResponse(google.protobuf.message.Message):
     TAKES_RECEIPTS_FIELD_NUMBER: builtins.int
     PASS_ON_MS_FIELD_NUMBER: builtins.int
     ENDS_PASSING_ON_FIELD_NUMBER: builtins.int
+    IS_CUT_OFF_FIELD_NUMBER: builtins.int
     call: builtins.int
     address: builtins.str
     """The member at which the call has its slot, as `host:port`."""
@@ -417,10 +432,13 @@ class SlotResponse(google.protobuf.message.Message):
     """In the answer to a ping: the balancer knows `sends_receipts`. One of version 0.4.0 does not."""
     pass_on_ms: builtins.int
     """Not 0: if the call is answered before `use_by_ms`, its slot may go to the client's oldest waiting call by
-    `next_call`. That saves a round trip. The next call then has this time to be sent, and to pass the slot on in turn.
+    `next_call`, and to a background call only if no other waits. That saves a round trip. The next call then has this
+    time to be sent, and to pass the slot on in turn.
     """
     ends_passing_on: builtins.bool
     """With `call` 0: none of the client's present slots may be passed on any more."""
+    is_cut_off: builtins.bool
+    """With `takes_receipts`: as in `PollServiceResponse`. When it changes, such a response comes without a ping."""
     def __init__(
         self,
         *,
@@ -433,7 +451,8 @@ class SlotResponse(google.protobuf.message.Message):
         takes_receipts: builtins.bool = ...,
         pass_on_ms: builtins.int = ...,
         ends_passing_on: builtins.bool = ...,
+        is_cut_off: builtins.bool = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "pass_on_ms", b"pass_on_ms", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "is_cut_off", b"is_cut_off", "pass_on_ms", b"pass_on_ms", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]) -> None: ...
 
 Global___SlotResponse: typing_extensions.TypeAlias = SlotResponse

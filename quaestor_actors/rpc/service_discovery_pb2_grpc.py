@@ -102,7 +102,8 @@ class ServiceDiscoveryGrpcServicer(object):
         60 without calls, the stream ends with UNAVAILABLE. If it sends receipts, and the balancer takes them, the 60 s
         also apply while all its calls only wait. FAILED_PRECONDITION: the service has no queue.
 
-        All clients must use the same balancer: the first that answers, when their addresses are sorted as text.
+        All clients must use the same balancer: the first that answers, when their addresses are sorted as text. They
+        pass over one that says `is_cut_off`, for as long as another offers more members by `PollService`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

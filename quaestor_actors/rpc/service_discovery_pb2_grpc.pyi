@@ -177,7 +177,8 @@ class ServiceDiscoveryGrpcStub(typing.Generic[_ServiceDiscoveryGrpcDiscoverServi
     60 without calls, the stream ends with UNAVAILABLE. If it sends receipts, and the balancer takes them, the 60 s
     also apply while all its calls only wait. FAILED_PRECONDITION: the service has no queue.
 
-    All clients must use the same balancer: the first that answers, when their addresses are sorted as text.
+    All clients must use the same balancer: the first that answers, when their addresses are sorted as text. They
+    pass over one that says `is_cut_off`, for as long as another offers more members by `PollService`.
     """
 
 ServiceDiscoveryGrpcAsyncStub: typing_extensions.TypeAlias = ServiceDiscoveryGrpcStub[
@@ -252,7 +253,8 @@ class ServiceDiscoveryGrpcServicer(metaclass=abc.ABCMeta):
         60 without calls, the stream ends with UNAVAILABLE. If it sends receipts, and the balancer takes them, the 60 s
         also apply while all its calls only wait. FAILED_PRECONDITION: the service has no queue.
 
-        All clients must use the same balancer: the first that answers, when their addresses are sorted as text.
+        All clients must use the same balancer: the first that answers, when their addresses are sorted as text. They
+        pass over one that says `is_cut_off`, for as long as another offers more members by `PollService`.
         """
 
 def add_ServiceDiscoveryGrpcServicer_to_server(servicer: ServiceDiscoveryGrpcServicer, server: typing.Union[grpc.Server, grpc.aio.Server]) -> None: ...

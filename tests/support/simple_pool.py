@@ -6,7 +6,8 @@ pace of reports. This module stands in for gRPC and for the threads.
 
 import heapq
 import math
-from collections import deque
+from collections import Counter, deque
+from concurrent.futures import Future
 from contextlib import contextmanager
 from functools import partial
 from itertools import count
@@ -17,13 +18,13 @@ import grpc
 import pytest
 
 from quaestor_actors.adapters.balancing import queues
-from quaestor_actors.client import ClientError, host_calls, retries, routing, service_watch, slots
+from quaestor_actors.client import BACKGROUND, ClientError, host_calls, retries, routing, service_watch, slots
 from quaestor_actors.client.connections import ChannelPool
 from quaestor_actors.core.balancing import live_view
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.load_schedule import DEFAULT_REPORT_INTERVAL_MS
 from quaestor_actors.core.balancing.pool import TICK_S
-from quaestor_actors.core.balancing.traffic import TrafficTracker
+from quaestor_actors.core.balancing.traffic import SharesChanged, TrafficTracker
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.spec import BalancerSpec, ServiceSpec
@@ -74,7 +75,7 @@ class Member:
         self.gate = get_gate(self.load)
         self.gate.queued_services.update(world.services)
         self.running, self.present = [], []
-        self.began_at, self.has_failed = -math.inf, False
+        self.began_at, self.is_broken, self.failures_in_a_row = -math.inf, False, Counter()
 
     def register(self, service):
         return Registration(
@@ -107,13 +108,17 @@ class Member:
         visit.call.starts.append(self.began_at)
         if len(self.running) > self.capacity:
             self.world.overfilled.append(visit.call)
-        self.lane.call_later(visit.call.work_s, self._finish, visit)
+        visit.call.has_met_broken |= self.is_broken
+        self.lane.call_later(0 if self.is_broken else visit.call.work_s, self._finish, visit)
 
     def _finish(self, visit):
         self.running.remove(visit)
+        has_failed = visit.call.fails or visit.call.has_met_broken
+        service = visit.call.service
+        self.failures_in_a_row[service] = self.failures_in_a_row[service] + 1 if has_failed else 0
+        (self.load.add_failure if has_failed else self.load.add_answer)()
         self._end(visit)
-        self.has_failed = self.has_failed or visit.call.fails
-        visit.reply(Code.INTERNAL if visit.call.fails else Code.OK, "")
+        visit.reply(Code.INTERNAL if has_failed else Code.OK, "")
 
     def _end(self, visit):
         self.present.remove(visit)
@@ -152,7 +157,13 @@ class Balancer:
         spec = BalancerSpec(host_name="b", port=1, services=services)
         self.traffic = TrafficTracker(lambda key: spec.find_service(key[1]))
         self.queues = queues.ServiceQueues(
-            spec, view=lambda: self.view, traffic=self.traffic, on_client=bool, poll_load=self._poll
+            spec,
+            view=lambda: self.view,
+            traffic=self.traffic,
+            on_client=bool,
+            on_traffic=self._publish,
+            poll_load=self._poll,
+            post=self.lane.call_soon_threadsafe,
         )
         self._apply(live_view.LocationListReplaced(registrations=()))
         for member in world.members:
@@ -173,6 +184,20 @@ class Balancer:
     def remove(self, member):
         locations = tuple(member.register(each).location for each in self.world.services)
         self._apply(live_view.LocationsAddedOrRemoved(removed=locations))
+        for registration in map(member.register, self.world.services):
+            self._publish(self.traffic.forget_member(registration, now=self.world.now))
+
+    def lose(self, member):
+        """Find that a member cannot be reached, although it stays registered."""
+        for registration in map(member.register, self.world.services):
+            self._apply(live_view.HealthChanged(registration=registration, health=Health.UNREACHABLE, detail=""))
+            self._publish(self.traffic.forget_member(registration, now=self.world.now))
+
+    def answer_poll(self, service):
+        answer = PollServiceResponse(has_queue=True, is_cut_off=live_view.is_cut_off(self.view, ("", service)))
+        for entry in live_view.list_usable(self.view, ("", service)):
+            answer.members.add(host_name="m", port=entry.registration.location.port)
+        return answer
 
     def kill(self):
         self.lane.is_dead = True
@@ -183,6 +208,9 @@ class Balancer:
         self.view, effects = live_view.decide(self.view, event, now=self.world.now)
         if effects:
             self.queues.update_members([("", each) for each in self.world.services])
+
+    def _publish(self, effects):
+        self.queues.update_members([each.service for each in effects if isinstance(each, SharesChanged)])
 
     def _poll(self, location):
         for member in [each for each in self.world.members if each.port == location.port]:
@@ -196,17 +224,19 @@ class Balancer:
             current_requests=stats.current_requests,
             started_requests=response.started_requests,
             failed_requests=response.failed_requests,
+            answered_requests=response.answered_requests,
             load_id=response.load_id,
         )
         self.world.reports.call_later(WAY_S, self.lane.call_soon_threadsafe, self._record, registration, report)
 
     def _record(self, registration, report):
-        self.traffic.record_load_report(registration.location, report, now=self.world.now)
+        self._publish(self.traffic.record_load_report(registration.location, report, now=self.world.now))
         self._apply(live_view.LoadReported(registration=registration, report=report))
         self.queues.record_load(registration.location, report)
 
     def _tick(self):
         self.queues.tick()
+        self._publish(self.traffic.advance(self.world.now))
         self.lane.call_later(self.world.tick_s, self._tick)
 
 
@@ -262,6 +292,24 @@ class Channel(SimpleNamespace):
             state = State.READY if world.find_member(self.address) else State.TRANSIENT_FAILURE
         return state.value[0]
 
+    def poll(self, request, timeout):
+        """Stand in for `PollService.future` of a balancer's stub."""
+        there, back = self.client.ways[self.address]
+        balancer, call = self.world.balancers[self.address], Future()
+
+        def end(code, answer=None):
+            if not call.done():
+                call.code = lambda: code
+                call.set_result(answer)
+
+        def answer():
+            reply = partial(end, Code.OK, balancer.answer_poll(request.service_name))
+            back.call_later(WAY_S, self.client.reader.call_soon_threadsafe, reply)
+
+        there.call_later(WAY_S, balancer.lane.call_soon_threadsafe, answer)
+        self.client.reader.call_later(timeout, end, Code.DEADLINE_EXCEEDED)
+        return call
+
 
 class Client:
     """An asyncio program on a host of its own. `reader` stands for the threads beside its loop."""
@@ -275,10 +323,16 @@ class Client:
         connect = partial(Channel, world=world, client=self)
         watches = service_watch.Watches(tuple(world.balancers), credentials=None, timeout_s=1.0, scope="")
         watches.loop = self.loop
-        watches.connections = ChannelPool(lambda address: (connect(address=address), None), idle_s=math.inf)
+
+        def connect_balancer(address):
+            channel = connect(address=address)
+            return channel, SimpleNamespace(PollService=SimpleNamespace(future=channel.poll))
+
+        watches.connections = ChannelPool(connect_balancer, idle_s=math.inf)
         members = ChannelPool(lambda location: connect(address=location.address), idle_s=math.inf)
         self.routers = {
-            each: routing.Router(each, watches, members, stick_s=0, may_skip_balancer=True) for each in world.services
+            each: routing.Router(each, watches, members, stick_s=0, may_skip_balancer=True, is_background=False)
+            for each in world.services
         }
         self.learn_members()
 
@@ -298,10 +352,11 @@ class Client:
 class Call:
     """A unary call, which takes the steps of a channel."""
 
-    def __init__(self, client, service, *, work_s, timeout_s=None, fails=False):
+    def __init__(self, client, service, *, work_s, timeout_s=None, fails=False, is_background=False):
         self.client, self.service, self.work_s, self.fails = client, service, work_s, fails
         self.world, self.router = client.world, client.routers[service]
-        self.tries = retries.CallTries(self.router.budget, max_tries=MAX_TRIES, timeout_s=timeout_s)
+        self.is_background, self.has_met_broken, metadata = is_background, False, [BACKGROUND] * is_background
+        self.tries = retries.CallTries(self.router.budget, max_tries=MAX_TRIES, timeout_s=timeout_s, metadata=metadata)
         self.began_at, self.deadline = self.tries.began_at, self.tries.deadline
         self.starts, self.ends = [], []
         self._attempt = self._turn = None
@@ -360,8 +415,8 @@ class Call:
         self._attempt, location = None, attempt.connection.location
         if member := self.world.find_member(location.address):
             member.lane.call_later(WAY_S, member.forget, self)
-        self.router.end(attempt, code, details)
-        status = SimpleNamespace(code=lambda: code, details=lambda: details)
+        status = attempt.read_status(SimpleNamespace(code=lambda: code, details=lambda: details))
+        self.router.end(attempt, status)
         if self.tries.should_retry(status, location):
             self._route()
         else:

@@ -265,8 +265,10 @@ class _Engine:
             spec,
             view=lambda: self.view,
             traffic=self.traffic,
-            on_client=partial(loop.post, self._start_ticks),
-            poll_load=lambda location: loop.post(partial(self._load_watch.poll_now, location)),
+            on_client=self._start_ticks,
+            on_traffic=self._publish_shares,
+            poll_load=self._load_watch.poll_now,
+            post=loop.post,
         )
         self.poll_service, self.take_slots = self._polls.poll, self.queues.serve
         self._queue_timer: asyncio.TimerHandle | None = None
@@ -505,8 +507,7 @@ class _Engine:
         self._queue_timer = None
         if self.queues.has_clients:
             self._start_ticks()
-        for report in self.queues.tick():
-            self._record_client_report(report)
+        self.queues.tick()
 
     # Start and end
 

@@ -10,7 +10,7 @@ import math
 import random
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import assert_never
@@ -21,40 +21,41 @@ from google.protobuf.message import DecodeError
 
 from quaestor_actors.adapters.balancing.methods import NOT_KNOWN_DETAILS, UNDECODABLE_REQUEST_DETAILS
 from quaestor_actors.adapters.balancing.streams import Stream
+from quaestor_actors.core.balancing.calls import Call, Client, Outcome
+from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.balancing.live_view import (
     LiveView,
     ServiceKey,
     get_service_key,
+    is_cut_off,
     is_service_known,
     list_usable,
 )
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.pool import (
     AskForPing,
-    Call,
-    Client,
     Disconnect,
     EndPassingOn,
     Grant,
+    Judge,
     Load,
     Offer,
-    Outcome,
     PollLoad,
     Pool,
     Refuse,
+    Result,
 )
-from quaestor_actors.core.balancing.traffic import ClientReport, TrafficTracker, name_client
+from quaestor_actors.core.balancing.traffic import ClientReport, TrafficEffect, TrafficTracker, name_client
 from quaestor_actors.core.location import Location, QueueLength
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest, SlotResponse
 
 MAX_STREAMS = 2_000
-MAX_CALLS_PER_STREAM = 100_000
+MAX_CALLS_PER_STREAM = 250_000
 """Also the most responses that it may leave unread."""
 
 _OUTCOMES = {SlotRequest.End.Value(each.name): each for each in Outcome}
-_PONG = SlotResponse(takes_receipts=True).SerializeToString()
 _PING_WANTED = SlotResponse(wants_ping=True).SerializeToString()
 _PASSING_ON_ENDS = SlotResponse(ends_passing_on=True).SerializeToString()
 _ENDING = grpc.StatusCode.UNAVAILABLE, "the balancer is ending"
@@ -68,6 +69,11 @@ class _Queue:
     locations: dict[str, Location] = field(default_factory=dict)
     """Those that the service has, by address."""
     has_served: bool = False
+    is_cut_off: bool = False
+
+    @property
+    def pong(self) -> bytes:
+        return SlotResponse(takes_receipts=True, is_cut_off=self.is_cut_off).SerializeToString()
 
 
 class ServiceQueues:
@@ -80,12 +86,19 @@ class ServiceQueues:
         view: Callable[[], LiveView],
         traffic: TrafficTracker,
         on_client: Callable[[], None],
+        on_traffic: Callable[[Iterable[TrafficEffect]], None],
         poll_load: Callable[[Location], None],
+        post: Callable[[Callable[[], None]], None],
     ) -> None:
-        """`on_client` and `poll_load` are called on any thread."""
-        self._view, self._traffic, self._on_client, self._poll_load = view, traffic, on_client, poll_load
+        """`post` brings a function to the owner's loop, on which all callbacks run."""
+        self._view, self._traffic, self._post = view, traffic, post
+        self._on_client, self._on_traffic, self._poll_load = on_client, on_traffic, poll_load
         loads = WeakValueDictionary[tuple[str, int], Load]()
-        self._queues = {each.name: _Queue(Pool(loads)) for each in spec.services if each.has_queue}
+        self._queues = {
+            each.name: _Queue(Pool(loads, max_waiting=each.max_waiting_calls))
+            for each in spec.services
+            if each.has_queue
+        }
         self._lock = threading.Lock()
         self._streams: dict[Client, tuple[Stream, _Queue]] = {}
         self._is_closed = False
@@ -106,6 +119,10 @@ class ServiceQueues:
                 }
                 with self._lock:
                     queue.locations = {each.address: each for each in view.services.get(service, ())}
+                    if queue.is_cut_off != is_cut_off(view, service):
+                        queue.is_cut_off = not queue.is_cut_off
+                        for client in queue.pool.clients:
+                            self._streams[client][0].send(queue.pong)
                     queue.pool.set_members(offers, now=time.monotonic())
                     self._grant(queue)
 
@@ -123,13 +140,12 @@ class ServiceQueues:
     def has_clients(self) -> bool:
         return bool(self._streams)
 
-    def tick(self) -> list[ClientReport]:
-        """Let the time pass, and return the calls that have ended since the last tick."""
-        with self._lock:
-            for queue in self._queues.values():
+    def tick(self) -> None:
+        for queue in self._queues.values():
+            with self._lock:
                 queue.pool.tick(now=time.monotonic())
                 self._grant(queue)
-            return [report for queue in self._queues.values() for report in _collect_reports(queue)]
+            self._judge(queue)
 
     def close(self) -> None:
         """End all streams, and give no more slots."""
@@ -143,9 +159,19 @@ class ServiceQueues:
     def measure(self) -> tuple[QueueLength, ...]:
         with self._lock:
             waiting = ((name, queue.pool.waiting) for name, queue in self._queues.items())
-            return tuple(
-                (name, len(calls), time.monotonic() - calls[0].began_at if calls else 0.0) for name, calls in waiting
-            )
+            return tuple((name, len(calls), calls.measure_oldest_s(time.monotonic())) for name, calls in waiting)
+
+    def _judge(self, queue: _Queue) -> None:
+        """Pass the calls that have ended to ejection. Its verdict comes by `update_members`, which takes the lock."""
+        with self._lock:
+            if not (results := queue.pool.collect_results()):
+                return
+        for result in results:
+            if (location := queue.locations.get(result.address)) is not None:
+                self._on_traffic(_record(self._traffic, location, result, time.monotonic()))
+        with self._lock:
+            queue.pool.resume(results)
+            self._grant(queue)
 
     def _handle(self, stream: Stream, client: Client, raw: bytes | None) -> None:
         """Handle a message, or the end of the requests."""
@@ -173,7 +199,7 @@ class ServiceQueues:
         if request.call:
             _tell(queue.pool, client, request, now)
         else:
-            stream.send(_PONG)
+            stream.send(queue.pong)
         self._grant(queue)
         return None
 
@@ -191,7 +217,7 @@ class ServiceQueues:
         client.sends_receipts = first.sends_receipts
         queue.pool.connect(client, is_resumed=first.is_resumed, now=time.monotonic())
         self._streams[client], queue.has_served = (stream, queue), True
-        self._on_client()
+        self._post(self._on_client)
         return None
 
     def _end(self, client: Client, status: _Status) -> None:
@@ -216,7 +242,9 @@ class ServiceQueues:
                     self._streams.pop(client)[0].end(grpc.StatusCode.UNAVAILABLE, reason)
                 case PollLoad(address):
                     if (location := queue.locations.get(address)) is not None:
-                        self._poll_load(location)
+                        self._post(partial(self._poll_load, location))
+                case Judge():
+                    self._post(partial(self._judge, queue))
                 case _:
                     assert_never(effect)
 
@@ -231,6 +259,8 @@ def _tell(pool: Pool, client: Client, request: SlotRequest, now: float) -> None:
         pool.enter(_parse_call(client, request, now), now=now)
     elif (call := client.calls.get(request.call)) is not None:
         pool.end(call, _OUTCOMES.get(request.end, Outcome.ABANDONED), now=now)
+    if request.end and request.avoid:
+        pool.avoid(client, request.avoid, now=now)
     if request.next_call and (call := client.calls.get(request.next_call)) is not None:
         pool.pass_on(call, request.runs_at, now=now)
 
@@ -238,7 +268,14 @@ def _tell(pool: Pool, client: Client, request: SlotRequest, now: float) -> None:
 def _parse_call(client: Client, request: SlotRequest, now: float) -> Call:
     began_at = now - request.waited_ms / 1000
     deadline = began_at + (request.timeout_ms / 1000 or math.inf)
-    return Call(client=client, number=request.call, began_at=began_at, deadline=deadline, avoided=set(request.avoid))
+    return Call(
+        client=client,
+        number=request.call,
+        began_at=began_at,
+        deadline=deadline,
+        is_background=request.is_background,
+        avoided=set(request.avoid),
+    )
 
 
 def _encode_grant(grant: Grant) -> bytes:
@@ -252,8 +289,12 @@ def _encode_grant(grant: Grant) -> bytes:
     ).SerializeToString()
 
 
-def _collect_reports(queue: _Queue) -> Iterator[ClientReport]:
-    for network, results in queue.pool.collect_results().items():
-        ended = {queue.locations[address]: calls for address, calls in results.items() if address in queue.locations}
-        if ended:
-            yield ClientReport(network, get_service_key(next(iter(ended))), ended, {})
+def _record(traffic: TrafficTracker, location: Location, result: Result, now: float) -> list[TrafficEffect]:
+    has_failed = result.outcome is not Outcome.ANSWERED
+    ended = {location: CallCounts(1, has_failed)}
+    report = ClientReport(result.network, get_service_key(location), ended, {}, is_evidence=result.is_evidence)
+    effects = traffic.record_client_report(report, now=now)
+    # The deadline may have been too short, or the client's network at fault.
+    if result.outcome is not Outcome.ABANDONED:
+        effects += traffic.judge_streak(location, has_failed=has_failed, is_evidence=result.is_evidence, now=now)
+    return effects

@@ -8,7 +8,7 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 from quaestor_actors.core.balancing.ejection import CallCounts
-from quaestor_actors.core.balancing.live_view import LiveView, ServiceKey, is_service_known, list_usable
+from quaestor_actors.core.balancing.live_view import LiveView, ServiceKey, is_cut_off, is_service_known, list_usable
 from quaestor_actors.core.balancing.pool import IDLE_SILENCE_S
 from quaestor_actors.core.balancing.timing import MAX_LONG_POLL_S, MIN_LONG_POLL_S
 from quaestor_actors.core.balancing.traffic import ClientReport, TrafficTracker
@@ -117,6 +117,7 @@ class ServicePolls:
             same_host_first=spec.same_host_first,
             has_own_ranking=self._has_own_ranking,
             has_queue=spec.has_queue,
+            is_cut_off=is_cut_off(self._view(), service),
         )
         # The balancers of other hosts do not know a member that only this host can reach.
         if spec.has_queue and not any(each.registration.is_local for each in entries):

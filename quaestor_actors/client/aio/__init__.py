@@ -2,5 +2,6 @@
 
 from quaestor_actors.client.aio.balanced_channel import balanced_channel
 from quaestor_actors.client.aio.balancers import Balancers
+from quaestor_actors.client.routing import BACKGROUND
 
-__all__ = ["Balancers", "balanced_channel"]
+__all__ = ["BACKGROUND", "Balancers", "balanced_channel"]

@@ -26,6 +26,7 @@ from quaestor_actors.client.errors import ClientError
 from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, CallTries
 from quaestor_actors.client.routing import AskBalancer, Attempt, Router, route_on_loop
 from quaestor_actors.client.service_location import ServiceLocation
+from quaestor_actors.client.status import CANCELLED, SUCCEEDED
 from quaestor_actors.client.waiting import wait_for_future, wait_on_loop
 
 
@@ -41,6 +42,7 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
     stick_s: float = 0.0,
     idle_s: float = 60.0,
     xds: bool = True,
+    background: bool = False,
 ) -> grpc.aio.Channel:
     """Return a channel for generated stubs that sends each call to the best location of the service.
 
@@ -60,7 +62,9 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
     connections = ChannelPool[ServiceLocation, grpc.aio.Channel](
         lambda location: open_channel(grpc.aio, location.address, credentials, options, compression), idle_s=idle_s
     )
-    router = Router(service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds)
+    router = Router(
+        service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds, is_background=background
+    )
     return _BalancedChannel(_Caller(router, balancers, max_tries=max_tries), interceptors or ())
 
 
@@ -209,35 +213,35 @@ class _Caller:
         tries = self._begin(details, max_tries=self._max_tries, usual_duration=self._durations[details.method])
         while True:
             try:
-                attempt, code, reason = await self._route(tries), None, None
+                attempt, status = await self._route(tries), CANCELLED
             except ClientError as error:
                 return FailedCall(error)
             try:
                 call = _send(details, attempt, tries, request)
                 await call
             except grpc.aio.AioRpcError as error:
-                code, reason = error.code(), error.details()
-                if not tries.should_retry(error, attempt.connection.location):
+                status = attempt.read_status(error)
+                if not tries.should_retry(status, attempt.connection.location):
                     return call
             else:
-                code = grpc.StatusCode.OK
+                status = SUCCEEDED
                 return call
             finally:
-                self.router.end(attempt, code, reason, tries.usual_duration)
+                self.router.end(attempt, status)
 
     async def unary_stream(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
         """Return the call once it has output or has ended."""
         tries = self._begin(details, max_tries=self._max_tries)
         while True:
             try:
-                call, location = await self._start_stream(details, tries, request)
+                call, attempt = await self._start_stream(details, tries, request)
             except ClientError as error:
                 return FailedCall(error)
             try:
                 # Without any metadata, it is not known yet whether a server has answered.
                 return call if await call.initial_metadata() else ReadAheadCall(call, [await call.read()])
             except grpc.aio.AioRpcError as error:
-                if not tries.should_retry(error, location):
+                if not tries.should_retry(attempt.read_status(error), attempt.connection.location):
                     # Not the call itself: after `read`, gRPC does not allow iteration.
                     return ReadAheadCall(call, [], error)
             except BaseException:
@@ -275,23 +279,25 @@ class _Caller:
 
     async def _start_stream(
         self, details: grpc.aio.ClientCallDetails, tries: CallTries, request: Any
-    ) -> tuple[Any, ServiceLocation]:
+    ) -> tuple[Any, Attempt[grpc.aio.Channel]]:
         attempt = await self._route(tries)
         try:
             call = _send(details, attempt, tries, request)
         except BaseException:
-            self.router.end(attempt, None)
+            self.router.end(attempt, CANCELLED)
             raise
         call.add_done_callback(partial(self._on_stream_done, attempt))
-        return call, attempt.connection.location
+        return call, attempt
 
     def _on_stream_done(self, attempt: Attempt[grpc.aio.Channel], call: Any) -> None:
         if call.cancelled():
-            self.router.end(attempt, None)
+            self.router.end(attempt, CANCELLED)
             return
 
         async def end() -> None:
-            self.router.end(attempt, await call.code(), await call.details())
+            code, details, trailers = await call.code(), await call.details(), await call.trailing_metadata()
+            ended = grpc.aio.AioRpcError(code, grpc.aio.Metadata(), trailers, details)
+            self.router.end(attempt, attempt.read_status(ended))
 
         task = asyncio.create_task(end())
         self._ending.add(task)

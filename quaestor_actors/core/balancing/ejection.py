@@ -5,6 +5,9 @@ the same time, so nobody is ejected if all members fail. The window ends when th
 or when it is ejected. After a delay, an ejected member is on *probation*: it gets a few calls, and its share grows with
 each call unless it is ejected again.
 
+A queue cannot wait for the siblings' slow calls to end: meanwhile, a member that fails at once takes its whole backlog.
+But it knows the order of the calls, so a *streak* of failures is evidence, too.
+
 The SDK's channels import this module, so it imports nothing else of the core. The state changes in place, because each
 load report changes it.
 """
@@ -36,6 +39,12 @@ MIN_EXPECTED_FAILURES = 10
 MAX_WINDOW_CALLS = 1_000
 FAILURE_MEMORY_S = 60.0
 """How long a failure is held against a member. After so long without a call, all get their full shares again."""
+
+MIN_STREAK = 4
+MAX_STREAK_CHANCE = 2e-4
+"""A streak ejects if it is less likely than this at the siblings' error rate."""
+ASSUMED_ERROR_RATE = 0.1
+"""That of siblings without calls. It weighs as much as one call."""
 
 FIRST_EJECTION_S = 3.0
 """It doubles with each ejection in a row."""
@@ -112,6 +121,9 @@ class _Member:
     recently_ended: float = 0.0
     recently_failed: float = 0.0
     failures_in_a_row: int = 0
+    streak: int = 0
+    """The same among the calls of a queue. Other reports do not keep the order."""
+    evidence_in_streak: int = 0
 
 
 @dataclass(slots=True)
@@ -192,6 +204,31 @@ class EjectionTracker(Generic[K]):
         if (self._windows or self._penalties) and now >= self._checked_at + MIN_CHECK_INTERVAL_S:
             self.advance(now)
 
+    def count_calls(self, results: Iterable[tuple[K, CallCounts]], *, now: float) -> None:
+        """Add calls to the figures that are no evidence against their members."""
+        self._decay(now)
+        for key, calls in results:
+            if calls.ended:
+                self._count(key, calls)
+
+    def judge_streak(self, key: K, *, has_failed: bool, is_evidence: bool, usable: Iterable[K], now: float) -> None:
+        """Take the next answer that a queue's call has got. It is counted apart from this."""
+        member = self._members.setdefault(key, _Member())
+        member.streak = member.streak + 1 if has_failed else 0
+        member.evidence_in_streak = member.evidence_in_streak + is_evidence if has_failed else 0
+        if member.streak < MIN_STREAK or self.reduced_shares.get(key) == 0:
+            return
+        siblings = (self._members.get(each) or _Member() for each in usable if self.reduced_shares.get(each) != 0)
+        if not (better := [each for each in siblings if each.streak < MIN_STREAK]):
+            self._penalties, self.reduced_shares = {}, {}
+            return
+        ended, failed = sum(each.recently_ended for each in better), sum(each.recently_failed for each in better)
+        lead = member.evidence_in_streak - min(each.streak for each in better)
+        if lead >= MIN_STREAK and ((failed + ASSUMED_ERROR_RATE) / (ended + 1)) ** lead <= MAX_STREAK_CHANCE:
+            penalty = self._penalties.get(key)
+            own = CallCounts(member.streak, member.streak) if penalty is None else penalty.probation_calls
+            self._eject(key, own or _NO_CALLS, CallCounts(round(ended), round(failed)), now)
+
     def advance(self, now: float) -> None:
         """Eject the members that fail too many calls, and begin the probations that are due."""
         self._checked_at = now
@@ -265,9 +302,7 @@ class EjectionTracker(Generic[K]):
         if now >= window.began_at + FAILURE_MEMORY_S:
             del self._windows[key]
         elif may_eject and is_clearly_worse(own, compared, evidence=window.evidence, margin=self.margin):
-            del self._windows[key]
-            ejection = Ejection(since=now, member_calls=own, sibling_calls=siblings)
-            self._eject(key, ejection, siblings, FIRST_EJECTION_S, now)
+            self._eject(key, own, siblings, now)
         elif may_end and (not _is_worse(own, siblings, self.margin) or own.ended >= MAX_WINDOW_CALLS):
             del self._windows[key]
 
@@ -276,10 +311,7 @@ class EjectionTracker(Generic[K]):
         own = penalty.probation_calls or _NO_CALLS
         siblings = self._pool.subtract(penalty.pool_at_sample).add(penalty.sample)
         if is_clearly_worse(own, siblings, evidence=EVIDENCE_ON_PROBATION, margin=self.margin):
-            last = penalty.ejection
-            member_calls, sibling_calls = last.member_calls.add(own), last.sibling_calls.add(siblings)
-            ejection = Ejection(since=last.since, member_calls=member_calls, sibling_calls=sibling_calls)
-            self._eject(key, ejection, siblings, grow_delay(penalty.duration_s, max_s=MAX_EJECTION_S), now)
+            self._eject(key, own, siblings, now)
             return
         if key in self.reduced_shares:
             # Its failures before the probation no longer describe it.
@@ -288,8 +320,15 @@ class EjectionTracker(Generic[K]):
             del self._penalties[key]
         self._set_share(key, self._probation_share(own.ended))
 
-    def _eject(self, key: K, ejection: Ejection, sample: CallCounts, duration_s: float, now: float) -> None:
-        self._penalties[key] = _Penalty(ejection, duration_s, now + duration_s, sample, pool_at_sample=self._pool)
+    def _eject(self, key: K, own: CallCounts, siblings: CallCounts, now: float) -> None:
+        self._windows.pop(key, None)
+        if (penalty := self._penalties.get(key)) is None:
+            ejection, duration_s = Ejection(since=now, member_calls=own, sibling_calls=siblings), FIRST_EJECTION_S
+        else:
+            last, duration_s = penalty.ejection, grow_delay(penalty.duration_s, max_s=MAX_EJECTION_S)
+            member_calls, sibling_calls = last.member_calls.add(own), last.sibling_calls.add(siblings)
+            ejection = Ejection(since=last.since, member_calls=member_calls, sibling_calls=sibling_calls)
+        self._penalties[key] = _Penalty(ejection, duration_s, now + duration_s, siblings, pool_at_sample=self._pool)
         # It gets too few calls to outweigh its earlier successes.
         self._set_recent_calls(key, ejection.member_calls)
         self._set_share(key, 0.0)

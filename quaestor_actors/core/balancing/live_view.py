@@ -73,6 +73,12 @@ class LiveLocation:
         return self.is_offered or self.reports_no_load
 
     @property
+    def is_unreached(self) -> bool:
+        """Whether no answer comes from it. One that is busy, or says that it does not serve, is reached."""
+        is_silent = self.load_failure is not None and not self.reports_no_load and self.busy_candidate is None
+        return is_silent or self.health in {Health.TIMEOUT, Health.UNREACHABLE}
+
+    @property
     def status(self) -> OfferStatus:
         if self.is_usable:
             return OfferStatus.OFFERED
@@ -377,6 +383,12 @@ def is_service_known(view: LiveView, service: ServiceKey) -> bool:
     entries = view.services.get(service, _NO_ENTRIES).values()
     unchecked = (each.may_have_clients and each.status is OfferStatus.PENDING for each in entries)
     return view.has_complete_list and not any(unchecked)
+
+
+def is_cut_off(view: LiveView, service: ServiceKey) -> bool:
+    """Return whether the balancer fails to reach at least half of a service's locations, or may not know them."""
+    entries = view.services.get(service, _NO_ENTRIES).values()
+    return not view.has_complete_list or 2 * sum(each.is_unreached for each in entries) >= len(entries) > 0
 
 
 def is_last_usable(view: LiveView, registration: Registration) -> bool:

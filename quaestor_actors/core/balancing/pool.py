@@ -1,8 +1,11 @@
 """The pool of a service with a queue: its members and their slots, its clients and their calls, and how each has ended.
 
-A call takes the path `enter`, `grant`, `end`. It holds its slot until its client says that it has ended, so the pool
-needs no load reports. Where there are some, they add the calls that hold no slot: those of clients that do not use the
-queue, and those that their clients have given up.
+A call takes the path `enter`, `grant`, `end`, and `waiting.py` says which is next. It holds its slot until its client
+says that it has ended, so the pool needs no load reports. Where there are some, they add the calls that hold no slot:
+those of clients that do not use the queue, and those that their clients have given up.
+
+Only `ejection.py` holds back a member that fails calls. The pool gathers the evidence: after each failure the member
+waits for the verdict, and a client whose calls keep failing there tries others, which shows who is at fault.
 
 A grant that is not used *lapses* at a `tick`. A member that counts its calls shows that by itself. For any other
 member, the client sends a receipt.
@@ -13,19 +16,19 @@ The state changes in place, because each call changes it three times. Times are 
 from __future__ import annotations
 
 import math
-from bisect import insort
-from collections.abc import Callable, Collection, Mapping, MutableMapping
+from collections.abc import Callable, Collection, Iterable, Mapping, MutableMapping
 from dataclasses import dataclass, field
-from enum import Enum, auto
+from functools import partial
 from operator import attrgetter
 from typing import NamedTuple
 
-from quaestor_actors.core.balancing.ejection import FAILING_STREAK, CallCounts, pick_member_by_share
+from quaestor_actors.core.balancing.calls import Call, Client, Outcome
+from quaestor_actors.core.balancing.ejection import MIN_FAILURES_TO_EJECT, pick_member_by_share
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.timing import AVOID_S, CLIENT_ARRIVAL_S
-from quaestor_actors.util.recent_durations import DurationsByTimeout, RecentDurations
+from quaestor_actors.core.balancing.timing import AVOID_S
+from quaestor_actors.core.balancing.waiting import Turn, WaitingCalls
+from quaestor_actors.util.recent_durations import RecentDurations
 
-MAX_WAITING_CALLS = 1_000
 TICK_S = 0.05
 """Between two calls of `tick`. Within that time, a message has usually arrived."""
 GATHERING_S = 0.3
@@ -40,74 +43,8 @@ IDLE_SILENCE_S = 60.0
 YIELD_FACTOR = 10
 """A client that has left a slot unused lets others go first, until the pool has worked so many times as much."""
 MAX_YIELD_S = 3.0
-LONG_BACKLOG = 0.25
-"""The share of a call's timeout that the backlog must take, and have taken, before the call can lose its turn."""
-FRESH_SHARE = 0.9
-"""A call that has this share of its timeout left keeps its turn, however long similar calls take."""
-OUTLIER = 5
-"""A call counts as at most so many usual ones in the estimate of the backlog. A pause must not look like overload."""
 CLEARLY_SLOWER = 4
 """A free member gets no call while another free one is so many times faster."""
-
-
-class Outcome(Enum):
-    ANSWERED = auto()
-    FAILED = auto()
-    """The member has answered with an error of its own."""
-    REFUSED = auto()
-    """The member has not begun the call, because it is full or ending."""
-    ABANDONED = auto()
-    """There was no answer, so the member may still work on the call."""
-    UNUSED = auto()
-    """The call was not sent, or had no connection."""
-
-
-@dataclass(slots=True, kw_only=True, eq=False)
-class Client:
-    network: str = ""
-    """Ejection tells the failures of a member from those of one network."""
-    sends_receipts: bool = False
-    """Such a client also uses no grant that has lapsed, and says so if it has not used one."""
-    calls: dict[int, Call] = field(default_factory=dict)
-    silent_ticks: int = 0
-    """Counted in ticks, so that a pause of the balancer itself is not taken for the client's."""
-    is_stalled: bool = False
-    """A grant has lapsed, and the client has sent nothing since. It gets no further one."""
-    yields_until: float = -math.inf
-
-
-@dataclass(slots=True, kw_only=True, eq=False)
-class Call:
-    """A call that waits for a slot, holds one, or has held one that has lapsed."""
-
-    client: Client
-    number: int
-    began_at: float
-    """When its client was asked to make it. A call that comes back keeps its place by this."""
-    deadline: float = math.inf
-    avoided: Collection[str] = ()
-    avoids_until: float = -math.inf
-    address: str | None = None
-    """None while it waits."""
-    held_since: float = 0.0
-    grant_s: float = CLIENT_ARRIVAL_S
-    """The time that it has to use a slot. That doubles whenever it asks again, for clients that are far away."""
-    owes_receipt: bool = False
-    is_granted: bool = False
-    """Whether it has got its slot from this pool. Otherwise its duration says little: it may wait at its member."""
-
-    @property
-    def timeout_s(self) -> float:
-        return self.deadline - self.began_at
-
-    @property
-    def ends_at(self) -> float:
-        """At a member, its client has a moment to say how it has ended."""
-        return self.deadline if self.address is None else self.deadline + CLIENT_ARRIVAL_S
-
-    @property
-    def lapses_at(self) -> float:
-        return self.held_since + self.grant_s
 
 
 class Offer(NamedTuple):
@@ -115,6 +52,15 @@ class Offer(NamedTuple):
     share: float = 1.0
     report: LoadReport | None = None
     """The member's last one, of any age."""
+
+
+class Result(NamedTuple):
+    """Of a call that a member has begun. If it is ABANDONED, it has run until its deadline."""
+
+    network: str
+    address: str
+    outcome: Outcome
+    is_evidence: bool = True
 
 
 class Grant(NamedTuple):
@@ -145,7 +91,11 @@ class PollLoad(NamedTuple):
     address: str
 
 
-Effect = Grant | EndPassingOn | Refuse | AskForPing | Disconnect | PollLoad
+class Judge(NamedTuple):
+    """Pass what `collect_results` returns to ejection at once, and then to `resume`."""
+
+
+Effect = Grant | EndPassingOn | Refuse | AskForPing | Disconnect | PollLoad | Judge
 
 
 @dataclass(eq=False)
@@ -195,13 +145,28 @@ class _Member:
     slots: int = 0
     held: list[Call] = field(default_factory=list)
     failures_in_a_row: int = 0
-    rests_until: float = -math.inf
+    unjudged_failures: int = 0
+    full_until: float = -math.inf
+    """It has refused a call. That lasts until another one ends there."""
     granted_at: float = -math.inf
     durations: RecentDurations = field(default_factory=RecentDurations)
 
     @property
     def taken(self) -> int:
         return self.load.count_held() + self.load.calls_without_slot
+
+    @property
+    def is_failing(self) -> bool:
+        return self.failures_in_a_row >= MIN_FAILURES_TO_EJECT
+
+    def is_free(self, now: float) -> bool:
+        return self.taken < self.slots and now >= self.full_until and not self.unjudged_failures
+
+
+class _Bid(NamedTuple):
+    turn: Turn
+    call: Call
+    member: _Member
 
 
 class Pool:
@@ -210,10 +175,9 @@ class Pool:
     All pools of a balancer get the same `loads`, a mapping with weak values.
     """
 
-    def __init__(self, loads: MutableMapping[tuple[str, int], Load]) -> None:
+    def __init__(self, loads: MutableMapping[tuple[str, int], Load], *, max_waiting: int) -> None:
         self.clients: dict[Client, None] = {}
-        self.waiting: list[Call] = []
-        """The oldest first."""
+        self.waiting = WaitingCalls(max_waiting)
         self._members: dict[str, _Member] = {}
         self._loads = loads
         self.sharing = [self]
@@ -222,10 +186,8 @@ class Pool:
         self._passing_on: Client | None = None
         self._missing: set[Call] = set()
         """The calls that held a slot at the last tick, but did not seem to run."""
-        self._results: dict[str, dict[str, CallCounts]] = {}
+        self._results: list[Result] = []
         self._effects: list[Effect] = []
-        self._durations = RecentDurations()
-        self._durations_by_timeout = DurationsByTimeout()
 
     # Calls
 
@@ -237,18 +199,20 @@ class Pool:
             # Otherwise only the message was late by which the call has told its age.
             if self._release(earlier) and now >= earlier.lapses_at:
                 self._charge(earlier, now)
-        elif len(self.waiting) >= MAX_WAITING_CALLS:
-            self._effects.append(Refuse(call, f"{MAX_WAITING_CALLS} calls wait already"))
+        elif reason := self.waiting.find_refusal(call):
+            self._effects.append(Refuse(call, reason))
             return
-        call.client.calls[call.number], call.avoids_until = call, now + AVOID_S
-        insort(self.waiting, call, key=attrgetter("began_at"))
+        call.avoids_until = now + AVOID_S
+        call.client.add(call)
+        self.waiting.add(call)
 
     def hold(self, call: Call, address: str, *, now: float) -> None:
         """Give a slot to a call that runs already, even if its member is full. This is also the receipt of a grant."""
         if (earlier := call.client.calls.get(call.number)) is not None:
             self._release(earlier)
             call.is_granted = earlier.is_granted and earlier.address == address
-        call.client.calls[call.number], call.address, call.held_since = call, address, now
+        call.address, call.held_since = address, now
+        call.client.add(call)
         self._get_member(address).held.append(call)
 
     def pass_on(self, call: Call, address: str, *, now: float) -> None:
@@ -267,32 +231,31 @@ class Pool:
         has_expired = had_slot and outcome is Outcome.ABANDONED and now >= call.deadline - TICK_S
         # A client that is late to say so may have missed the answer, or may never have sent the call.
         if (has_expired and now <= call.ends_at) or outcome in {Outcome.ANSWERED, Outcome.FAILED}:
-            results = self._results.setdefault(call.client.network, {})
-            counts = CallCounts(1, outcome is not Outcome.ANSWERED)
-            results[call.address] = counts.add(results.get(call.address, CallCounts()))
+            self._record_result(call, member, outcome, now)
         if not had_slot:
             return
+        call.client.freed_at = now
         # A call that has run until its deadline would have taken at least so long.
         if call.is_granted and (has_expired or outcome is Outcome.ANSWERED):
-            duration_s = now - call.held_since
-            self._durations_by_timeout[call.timeout_s].record(duration_s)
-            member.durations.record(duration_s)
-            self._durations.record(min(duration_s, OUTLIER * self._durations.mean_s or math.inf))
+            self.waiting.record_duration(call, now - call.held_since)
+            member.durations.record(now - call.held_since)
         if outcome is Outcome.UNUSED:
             self._charge(call, now)
         elif outcome is Outcome.ABANDONED:
             self._abandon(call, member, now)
         else:
             member.load.answered_at = now
-            member.failures_in_a_row = 0 if outcome is Outcome.ANSWERED else member.failures_in_a_row + 1
-            if member.failures_in_a_row >= FAILING_STREAK:
-                # A member that fails at once is always free, and would fail the whole backlog before it is ejected.
-                member.rests_until = call.held_since + self._estimate_duration_s(now)
+        if outcome is Outcome.REFUSED:
+            member.full_until = math.inf if member.held else now + AVOID_S
+
+    def avoid(self, client: Client, addresses: Iterable[str], *, now: float) -> None:
+        """Keep all calls of a client from the members that it cannot reach. Otherwise each of them would try."""
+        client.unreached |= {each: now + AVOID_S for each in addresses if each in self._members}
 
     def grant(self, chance: Callable[[], float], *, now: float) -> list[Effect]:
         """Give the free slots to waiting calls, also of pools that share them. Return the effects of all changes."""
         while bids := [bid for pool in self.sharing if pool.waiting and (bid := pool.bid(chance, now))]:
-            call, member = min(bids, key=lambda bid: (now < bid[0].client.yields_until, bid[0].began_at))
+            _, call, member = min(bids, key=attrgetter("turn"))
             member.pool.waiting.remove(call)
             self._seat(call, member, now)
             call.owes_receipt = call.client.sends_receipts and not member.load.counts_calls
@@ -305,13 +268,21 @@ class Pool:
         effects, self._effects = self._effects, []
         return effects
 
-    def collect_results(self) -> Mapping[str, Mapping[str, CallCounts]]:
-        """Return the calls that have ended since the last time, by the client's network and the member's address."""
-        results, self._results = self._results, {}
+    def collect_results(self) -> list[Result]:
+        """Return those since the last time, in their order."""
+        results, self._results = self._results, []
         return results
+
+    def resume(self, judged: Iterable[Result]) -> None:
+        for result in judged:
+            if result.outcome is Outcome.FAILED:
+                self._members[result.address].unjudged_failures -= 1
 
     def _seat(self, call: Call, member: _Member, now: float) -> None:
         member.held.append(call)
+        if member.is_failing:
+            # One call is enough to try it again.
+            call.client.try_others_first(member.address, now)
         call.address, call.held_since, call.is_granted, member.granted_at = member.address, now, True, now
 
     def _release(self, call: Call) -> bool:
@@ -320,8 +291,25 @@ class Pool:
             self.waiting.remove(call)
         elif (member := self._members.get(call.address)) is not None and call in member.held:
             member.held.remove(call)
+            member.full_until = -math.inf
             return True
         return False
+
+    def _record_result(self, call: Call, member: _Member, outcome: Outcome, now: float) -> None:
+        client, is_evidence = call.client, True
+        if outcome is Outcome.ANSWERED:
+            member.failures_in_a_row = 0
+            client.record_answer(member.address, held_since=call.held_since)
+        else:
+            member.failures_in_a_row += 1
+            is_evidence = client.record_failure(member.address, now)
+        if member.is_failing:
+            client.try_others_first(member.address, now)
+        self._results.append(Result(client.network, member.address, outcome, is_evidence))
+        if outcome is Outcome.FAILED:
+            # A member that fails at once is always free, and would fail the calls of all clients meanwhile.
+            member.unjudged_failures += 1
+            self._effects.append(Judge())
 
     def _abandon(self, call: Call, member: _Member, now: float) -> None:
         if member.load.reported_at is not None:
@@ -332,21 +320,18 @@ class Pool:
             # Such a client has no other word for a slot that it cannot use.
             self._charge(call, now)
 
-    def _estimate_duration_s(self, now: float) -> float:
-        """Return the usual duration of a call or, before the first answer, how long the oldest call has waited.
-
-        That has a limit, because a rest adds to the wait. If all members fail, each rest would be twice the last.
-        """
-        return self._durations.mean_s or min(now - self.waiting[0].began_at if self.waiting else 0.0, AVOID_S)
-
     # Which call is next
 
-    def bid(self, chance: Callable[[], float], now: float) -> tuple[Call, _Member] | None:
+    def bid(self, chance: Callable[[], float], now: float) -> _Bid | None:
         """Return the next call, and the free member that it would get."""
-        free = [each for each in self._members.values() if each.taken < each.slots and now >= each.rests_until]
-        if not free or now < self._paused_until or (call := self._find_next_call(free, now)) is None:
+        free = [each for each in self._members.values() if each.is_free(now)]
+        if not free or now < self._paused_until:
             return None
-        return call, self._choose_member(self._list_usable(call, free, now), chance)
+        list_usable = partial(self._list_usable, free, now)
+        if (found := self.waiting.find_next(list_usable, slots=self._count_slots(), now=now)) is None:
+            return None
+        turn, call = found
+        return _Bid(turn, call, self._choose_member(list_usable(call), chance))
 
     def _choose_member(self, free: list[_Member], chance: Callable[[], float]) -> _Member:
         """Return the least loaded of some free members, and of equal ones the least recently used.
@@ -366,44 +351,21 @@ class Pool:
             key=lambda each: (each in shares, each.durations.mean_s > slow_s, each.taken / each.slots, each.granted_at),
         )
 
-    def _find_next_call(self, free: list[_Member], now: float) -> Call | None:
-        """Return the oldest call that can use a free slot, unless overload has left it too little time.
-
-        Served strictly in order, each call of a lasting overload would begin just before its deadline, and fail. A call
-        that loses its turn stays, and gets a slot that no other call can use. So does that of a client that yields.
-        """
-        backlog_s = self._estimate_backlog_s(now)
-        newest = yielding = None
-        for call in self.waiting:
-            if call.client.is_stalled or not self._list_usable(call, free, now):
-                continue
-            if now < call.client.yields_until:
-                yielding = yielding or call
-                continue
-            timeout_s, newest = call.timeout_s, call
-            if backlog_s <= LONG_BACKLOG * timeout_s:
-                break
-            if call.deadline - now >= min(self._durations_by_timeout[timeout_s].ample_s, FRESH_SHARE * timeout_s):
-                break
-        return newest or yielding
-
     def _may_pass_on(self, client: Client, now: float) -> bool:
-        """Return whether a client's oldest call would get any slot that it frees, so that it need not ask."""
+        """Return whether a client's next call would get any slot that it frees, so that it need not ask."""
         if len(self.clients) > 1 or len(self.sharing) > 1 or not client.sends_receipts:
             return False
-        if self.waiting and self._estimate_backlog_s(now) > LONG_BACKLOG * self.waiting[0].timeout_s:
+        if self.waiting.is_overloaded(slots=self._count_slots(), now=now):
             return False
         return all(each.taken <= each.slots for each in self._members.values())
 
-    def _estimate_backlog_s(self, now: float) -> float:
-        expected_s = len(self.waiting) * self._durations.mean_s / self._count_slots()
-        return min(expected_s, now - self.waiting[0].began_at)
-
-    def _list_usable(self, call: Call, free: list[_Member], now: float) -> list[_Member]:
-        if not call.avoided or now >= call.avoids_until:
+    def _list_usable(self, free: list[_Member], now: float, call: Call) -> list[_Member]:
+        avoided = call.client.list_avoided(lambda at: at in self._members and self._members[at].is_failing, now)
+        if now < call.avoids_until:
+            avoided.update(call.avoided)
+        if not avoided or not any(each.slots and each.address not in avoided for each in self._members.values()):
             return free
-        has_others = any(each.slots and each.address not in call.avoided for each in self._members.values())
-        return [each for each in free if each.address not in call.avoided] if has_others else free
+        return [each for each in free if each.address not in avoided]
 
     def _count_slots(self) -> int:
         return max(1, sum(each.slots for each in self._members.values()))
@@ -434,7 +396,7 @@ class Pool:
             if silent_s > IDLE_SILENCE_S or (silent_s > CLIENT_SILENCE_S and _must_speak(client, now)):
                 self._effects.append(Disconnect(client, f"the client has sent nothing for {silent_s:.0f} s"))
                 self.disconnect(client, now=now)
-            for call in [each for each in client.calls.values() if now > each.ends_at]:
+            for call in client.list_overdue(now):
                 if call.address is None:
                     self._effects.append(Refuse(call, "its timeout has passed in the queue"))
                 self.end(call, Outcome.ABANDONED, now=now)
@@ -504,8 +466,10 @@ class Pool:
         return member
 
     def _forget_if_gone(self, member: _Member) -> None:
-        if member.share is None and not member.held:
+        if member.share is None and not member.held and not member.unjudged_failures:
             del self._members[member.address]
+            for client in self.clients:
+                client.forget_member(member.address)
             member.load.members.remove(member)
 
     def _share_load(self, member: _Member, load_id: int) -> None:

@@ -88,6 +88,8 @@ class ClientReport(NamedTuple):
     running_calls: Mapping[Location, int]
     has_caller_errors: bool = False
     """The client counts every status but OK as a failure, even those that the caller has caused."""
+    is_evidence: bool = True
+    """False: the calls count only for the figures, and eject no member."""
 
 
 class TrafficTracker:
@@ -183,7 +185,21 @@ class TrafficTracker:
             elif not report.has_caller_errors:
                 unseen = member.count_new_failures(min(failed, ended), is_own=False, now=now)
                 results.append((location, CallCounts(unseen, unseen)))
+        if not report.is_evidence:
+            service.ejections.count_calls(results, now=now)
+            return self._update_shares(service, now)
         return self._record_calls(service, results, now)
+
+    def judge_streak(
+        self, location: Location, *, has_failed: bool, is_evidence: bool, now: float
+    ) -> list[TrafficEffect]:
+        """Take the answers to a queue's calls in their order, after `record_client_report`."""
+        service, member = self._find(location)
+        if service is None or member is None:
+            return []
+        shares, usable = service.ejections.reduced_shares, (at for at, one in service.members.items() if one.is_usable)
+        service.ejections.judge_streak(location, has_failed=has_failed, is_evidence=is_evidence, usable=usable, now=now)
+        return [] if service.ejections.reduced_shares is shares else self._update_shares(service, now)
 
     def record_orca_load(self, location: Location, load: OrcaLoad | None) -> None:
         service, member = self._find(location)

@@ -13,6 +13,7 @@ from typing import Final
 from quaestor_actors.core.keys.cluster import MetricsKeys
 from quaestor_actors.core.keys.declaration import ConfigKey, SectionKeys, ValueDisplayStyle
 from quaestor_actors.core.keys.value_types import (
+    CallCount,
     Capacity,
     DnsDomain,
     FileName,
@@ -63,6 +64,12 @@ class BalancingKeys(SectionKeys):
         "calls wait in [one queue](balancing.md#the-queue) until a member has a free slot",
         details="It cannot be combined with `affinityKey`, `sameHostFirst` or several `frontends`",
         fills={ServiceSpec: "has_queue"},
+    )
+    max_waiting_calls: ConfigKey[CallCount] = ConfigKey(
+        1_000,
+        "how many calls of one client [may wait](balancing.md#who-is-next) in the queue, and how many clients",
+        details="Further calls fail at once. Background calls do not count",
+        fills={ServiceSpec: "max_waiting_calls"},
     )
     affinity_key: ConfigKey[MetadataKey | None] = ConfigKey(
         None,

@@ -61,6 +61,7 @@ RestartCount = Annotated[int, NumberBounds(0, 100_000)]
 ExitCode = Annotated[int, NumberBounds(0, 255)]
 CheckCount = Annotated[int, NumberBounds(1, 1_000_000, allows_never=True)]
 Capacity = Annotated[int, NumberBounds(1, 1_000_000)]
+CallCount = Annotated[int, NumberBounds(1, 100_000)]
 # gRPC makes five attempts at most.
 XdsRetries = Annotated[int, NumberBounds(0, 4)]
 

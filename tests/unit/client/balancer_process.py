@@ -13,7 +13,7 @@ from support.grpc_servers import registration
 from support.running_balancer import RunningBalancer
 
 from quaestor_actors.adapters.balancing import methods
-from quaestor_actors.core.balancing.pool import Call
+from quaestor_actors.core.balancing.calls import Call
 from quaestor_actors.core.spec import ServiceSpec, XdsSpec
 
 
@@ -34,7 +34,9 @@ def main() -> None:
         if request == "waiting":
             _say(sum(waiting for _, waiting, _ in running.balancer.measure_queues()))
             continue
-        if request is not None:
+        if isinstance(request, dict):
+            running.register(*map(registration, request["ports"]))
+        elif request is not None:
             registered = [registration(port, incarnation=incarnation) for port, incarnation in request]
             running.register(*registered)
             running.expect_offered(*registered)

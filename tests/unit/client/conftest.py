@@ -124,6 +124,10 @@ class BalancerProcess:
         """Register exactly these ports with their incarnations, and wait until all are offered."""
         self._ask(registered)
 
+    def register(self, ports: list[int]) -> None:
+        """Register exactly these ports, whether servers answer there or not."""
+        self._ask({"ports": ports})
+
     def hang(self) -> None:
         """Suspend the process: its connections stay open, but it does not answer."""
         self._process.send_signal(signal.SIGSTOP)
@@ -201,6 +205,11 @@ class Field:
         """Stop a worker at once, without notifying the balancers."""
         self.workers.remove(worker)
         worker.stop()
+
+    def cut_off(self, balancer: BalancerProcess) -> None:
+        """Make a balancer reach only the first worker. Nobody answers where it expects the others."""
+        silent = [self._stack.enter_context(reserved_port()) for _ in self.workers[1:]]
+        balancer.register([self.workers[0].port, *silent])
 
     def port_of(self, answer: bytes) -> int:
         return int(answer.partition(b":")[0])

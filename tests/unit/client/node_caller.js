@@ -12,6 +12,9 @@ readline
   .on('line', (line) => {
     const [request, ms] = line.split(' ');
     if (request === 'block') Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Number(ms));
-    else pool.call('method', request, { timeoutMs: Number(ms) }).then(console.log, (error) => console.log(error.message));
+    else {
+      const options = { timeoutMs: Number(ms), background: request === 'background' };
+      pool.call('method', request, options).then(console.log, (error) => console.log(error.message));
+    }
   })
   .on('close', () => pool.close());

@@ -11,6 +11,7 @@ from testbed.ports import free_port
 from testbed.waiting import wait_until
 
 from quaestor_actors.client import BalancersUnavailableError, DiscoveryTimeoutError, NotReadyError, service_watch
+from quaestor_actors.client.rotation import BalancerRotation
 
 
 @pytest.mark.parametrize("end", ["kill", "hang"])
@@ -100,3 +101,15 @@ def test__wait_for_ready__tries_without_a_connection_do_not_count(make_field, co
     with pytest.raises(grpc.RpcError, match="refused"):
         channel.call(b"once", wait_for_ready=True)
     assert successor.requests.count(b"once") == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("connect", ["sync"], indirect=True)
+@pytest.mark.parametrize("has_queue", [True, False])
+def test__balancer_that_is_cut_off__is_left_for_one_that_offers_more(make_field, connect, has_queue):
+    field = make_field(workers=3, balancers=2, is_stock=True, has_queue=has_queue)
+    first = min(field.balancers, key=lambda each: str(each.port))
+    field.cut_off(first)
+    channel, ports = connect(sorted(field.addresses)), set()
+    channel.balancers.watches.rotation = BalancerRotation(2, first=0)
+    wait_until(lambda: ports.add(channel.call()) or len(ports) == 3, what="a call at each worker")

@@ -16,9 +16,9 @@ import grpc
 import pytest
 from testbed.waiting import wait_until
 
-from quaestor_actors.client import QueueError, aio, slot_stream, slots
+from quaestor_actors.client import BACKGROUND, QueueError, aio, slot_stream, slots
 from quaestor_actors.client.waiting import Wait, block
-from quaestor_actors.core.balancing.pool import CLIENT_SILENCE_S, GATHERING_S, MAX_WAITING_CALLS, TICK_S
+from quaestor_actors.core.balancing.pool import CLIENT_SILENCE_S, GATHERING_S, TICK_S
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, SlotRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 
@@ -69,6 +69,23 @@ def test__calls_of_two_clients__wait_for_the_first_free_member_in_their_order(ma
     free.held.set_result(None)
     assert [call.result() for call in calls] == [free.answer(str(number)) for number in range(4)]
     assert free.requests == [b"hold", b"0", b"1", b"2", b"3"]
+
+
+def test__background_calls__of_a_channel_or_singly__wait_for_all_others(make_ordered_pool, connect):
+    field = make_ordered_pool(workers=1)
+    bulk, front, calls = connect(field.addresses, background=True), connect(field.addresses), []
+    _held = fill(field, bulk)
+    for channel, request, metadata in [
+        (bulk, b"bulk", ()),
+        (front, b"marked", [BACKGROUND]),
+        (front, b"plain", ()),
+        (bulk, b"unmarked", [(BACKGROUND[0], "0")]),
+    ]:
+        calls.append(channel.start(request, metadata=metadata))
+        expect_waiting(field.balancers[0], len(calls))
+    field.workers[0].held.set_result(None)
+    assert all(each.result() for each in calls)
+    assert field.workers[0].requests == [b"hold", b"plain", b"unmarked", b"bulk", b"marked"]
 
 
 @pytest.mark.long
@@ -252,7 +269,7 @@ def test__slot_of_a_client_that_dies_or_hangs__returns(make_pool, connect, numbe
 @pytest.mark.long
 @pytest.mark.parametrize("connect", ["sync"], indirect=True)
 def test__any_grpc_client__takes_slots__and_is_refused_beyond_the_bound(make_pool, connect):
-    field, requests = make_pool(workers=1), SimpleQueue()
+    field, requests = make_pool(workers=1, max_waiting_calls=3), SimpleQueue()
     with grpc.insecure_channel(field.addresses[0]) as channel:
         take_slots = ServiceDiscoveryGrpcStub(channel).TakeSlots
         with pytest.raises(grpc.RpcError, match=r"(?s)FAILED_PRECONDITION.*'Other' has no queue"):
@@ -270,15 +287,20 @@ def test__any_grpc_client__takes_slots__and_is_refused_beyond_the_bound(make_poo
                 requests.put(SlotRequest())
 
         answers = (each for each in stream if each.call)
-        for number in range(1, MAX_WAITING_CALLS + 3):
+        for number in range(1, 6):
             requests.put(SlotRequest(service_name="Worker", call=number))
         threading.Thread(target=ping).start()
         try:
             assert next(answers).address.endswith(f":{field.workers[0].port}")
-            assert next(answers).refusal == "1000 calls wait already"
-            with pytest.raises(QueueError, match="1000 calls wait already") as caught:
-                connect(field.addresses).call()
+            assert next(answers).refusal == "3 calls wait already"
+            other = connect(field.addresses)
+            calls = [other.start(b"a") for _ in range(3)]
+            expect_waiting(field.balancers[0], 6)
+            with pytest.raises(QueueError, match="3 calls wait already") as caught:
+                other.call()
             assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
+            assert [each.cancel() for each in calls] == [True] * 3
+            expect_waiting(field.balancers[0], 3)
             requests.put(SlotRequest(call=1, end=SlotRequest.ANSWERED))
             assert next(answers).call == 2
         finally:

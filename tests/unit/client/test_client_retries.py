@@ -2,27 +2,34 @@
 
 from __future__ import annotations
 
-import itertools
+from types import SimpleNamespace
 
 import pytest
+from grpc import ChannelConnectivity as State
 from grpc import StatusCode
 from grpc.aio import AioRpcError, Metadata
 
 from quaestor_actors.client import ServiceLocation
+from quaestor_actors.client.connections import Connection
 from quaestor_actors.client.retries import MAX_FREE_REPEATS, CallTries, RetryBudget
+from quaestor_actors.client.status import read_status
 from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSAL_TRAILER, SHUTDOWN_REFUSAL
 
-BROKEN = StatusCode.UNAVAILABLE, "Stream removed (Socket closed)"
-UNREACHABLE = StatusCode.UNAVAILABLE, "failed to connect to all addresses; last error: ipv4:127.0.0.1:{port}: refused"
+BROKEN = StatusCode.UNAVAILABLE, "in words of a later version", State.IDLE
+UNREACHABLE = StatusCode.UNAVAILABLE, "failed to connect to all addresses; last error: refused", State.TRANSIENT_FAILURE
 ANSWERED = StatusCode.UNAVAILABLE, "the database is away"
 
 
-def count_tries(status, *, budget=None, max_tries=3, members=100, trailers=(REFUSAL_TRAILER,)):
-    tries, (code, details) = CallTries(budget or RetryBudget(), max_tries=max_tries, timeout_s=None), status
-    for count in itertools.count(1):
-        port = count % members
-        error = AioRpcError(code, Metadata(), Metadata(*trailers), details.format(port=port))
-        if not tries.should_retry(error, ServiceLocation("S", "a", port)):
+def read(code, details, state=State.READY, *, trailers=(REFUSAL_TRAILER,)):
+    channel = SimpleNamespace(check_connectivity_state=lambda _: state.value[0])
+    return read_status(AioRpcError(code, Metadata(), Metadata(*trailers), details), Connection(None, channel), None)
+
+
+def count_tries(status, *, budget=None, max_tries=3, members=100, is_queued=False, **ending):
+    tries = CallTries(budget or RetryBudget(), max_tries=max_tries, timeout_s=None)
+    tries.is_queued = is_queued
+    for count in range(1, 100):
+        if not tries.should_retry(read(*status, **ending), ServiceLocation("S", "a", count % members)):
             return count
     raise AssertionError
 
@@ -41,17 +48,27 @@ def test__call_that_no_server_has_begun__is_repeated_once_at_each_member_for_fre
         ((StatusCode.RESOURCE_EXHAUSTED, "Received message larger than max (5 vs. 4)"), 1),
         ((StatusCode.INTERNAL, ""), 1),
         (BROKEN, 2),
+        ((StatusCode.UNAVAILABLE, "Stream removed (Socket closed)"), 2),
     ],
 )
 def test__sent_call__has_few_tries__and_one_if_it_may_not_run_twice(status, tries):
     assert (count_tries(status), count_tries(status, max_tries=1)) == (tries, 1)
 
 
-def test__refusal_that_a_server_may_have_passed_on__repeats_no_call_that_may_not_run_twice():
-    assert count_tries(SHUTDOWN_REFUSAL, max_tries=1, trailers=()) == 1
-    assert count_tries(SHUTDOWN_REFUSAL, trailers=()) == 3
-    grpcs_own = StatusCode.RESOURCE_EXHAUSTED, "Concurrent RPC limit exceeded!"
-    assert (count_tries(grpcs_own, max_tries=1), count_tries(grpcs_own) > MAX_FREE_REPEATS) == (1, True)
+@pytest.mark.parametrize("is_queued", [False, True])
+@pytest.mark.parametrize(
+    "status", [SHUTDOWN_REFUSAL, UNREACHABLE[:2], (StatusCode.RESOURCE_EXHAUSTED, "Concurrent RPC limit exceeded!")]
+)
+def test__status_that_a_server_may_have_passed_on__costs_a_try(status, is_queued):
+    assert [count_tries(status, max_tries=each, is_queued=is_queued, trailers=()) for each in (1, 3)] == [1, 3]
+
+
+def test__refusals_in_a_queue__are_free_at_the_same_member__but_bounded():
+    assert count_tries(SHUTDOWN_REFUSAL, max_tries=1, members=1, is_queued=True) == MAX_FREE_REPEATS + 1
+
+
+def test__call_whose_connection_another_call_has_failed_to_renew__may_have_been_begun():
+    assert count_tries((StatusCode.UNAVAILABLE, "Socket closed", State.TRANSIENT_FAILURE), max_tries=1) == 1
 
 
 def test__call_that_two_overloaded_members_refuse__fails():

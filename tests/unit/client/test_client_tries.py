@@ -18,7 +18,8 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.client import Balancers, NoLocationError, ServiceLocation, balanced_channel
 from quaestor_actors.client.balancers import choose_location
-from quaestor_actors.client.routing import Preference
+from quaestor_actors.client.routing import Preference, Router
+from quaestor_actors.client.status import Cause
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, DiscoverServicesResponse
 
 TIMEOUT_S = 20.0
@@ -142,6 +143,27 @@ def test__another_failure__is_the_answer(open_channel: Open) -> None:
 
     with pytest.raises(grpc.RpcError, match="half done"):
         open_channel(fail, greet).unary_unary("/Test/One")(b"", timeout=TIMEOUT_S)
+
+
+@pytest.mark.parametrize(
+    ("call", "cause"),
+    [
+        ({"request": bytes(5_000_000)}, Cause.ANSWER),
+        ({"request": b"large"}, Cause.ANSWER),
+        ({"request": b"", "metadata": [("key", "x" * 20_000)]}, Cause.ANSWER),
+        ({"request": b"long error"}, Cause.LONG_ERROR),
+    ],
+    ids=["request", "response", "metadata", "error"],
+)
+def test__what_is_too_large__is_not_repeated__and_is_the_fault_of_its_sender(open_channel, monkeypatch, call, cause):
+    def answer(request, context):
+        return bytes(5_000_000) if request == b"large" else context.abort(grpc.StatusCode.UNAVAILABLE, "x" * 20_000)
+
+    causes, end = [], Router.end
+    monkeypatch.setattr(Router, "end", lambda *arguments: (causes.append(arguments[-1].cause), end(*arguments)))
+    with pytest.raises(grpc.RpcError, match="RESOURCE_EXHAUSTED"):
+        open_channel(answer, answer).unary_unary("/Test/One")(**call, timeout=TIMEOUT_S)
+    assert causes == [cause]
 
 
 def test__second_try__has_the_rest_of_the_timeout(open_channel: Open) -> None:

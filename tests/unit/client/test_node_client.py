@@ -64,7 +64,7 @@ def test__balancer_is_lost__calls_follow_with_their_slots__and_return(make_field
     node = start_node(sorted(field.addresses, reverse=True))
     node.send("hold")
     wait_until(lambda: worker.requests, what="the first call")
-    for request in ("a", "b"):
+    for request in ("background", "b"):
         node.send(request)
     expect_waiting(first, 2)
     field.balancers.remove(first)
@@ -74,7 +74,7 @@ def test__balancer_is_lost__calls_follow_with_their_slots__and_return(make_field
     expect_waiting(field.start_balancer(port=first.port, service=QUEUE), 2)
     assert worker.requests == [b"hold"]
     worker.held.set_result(None)
-    assert [node.read() for _ in range(3)] == [f"{worker.port}:{each}" for each in ("hold", "a", "b")]
+    assert [node.read() for _ in range(3)] == [f"{worker.port}:{each}" for each in ("hold", "b", "background")]
     node.process.stdin.close()
     assert node.process.wait(20) == 0
 
@@ -126,3 +126,16 @@ def test__close__ends_the_calls_that_wait__and_keeps_the_slots_of_those_that_run
     assert connect(field.addresses).try_call(timeout=0.5) is None
     worker.held.set_result(None)
     assert (node.read(), node.process.wait(20)) == (f"{worker.port}:hold", 0)
+
+
+def test__balancer_that_is_cut_off__is_left_until_it_is_back(make_field, start_node):
+    field = make_field(workers=3, balancers=2, is_stock=True, **QUEUE)
+    first, second = sorted(field.balancers, key=lambda each: str(each.port))
+    field.cut_off(first)
+    node = start_node(field.addresses)
+    for _ in range(4):
+        node.send("hold")
+    wait_until(lambda: all(each.requests for each in field.workers), what="a call at each worker")
+    expect_waiting(second, 1)
+    field.offer()
+    expect_waiting(first, 1)

@@ -2,8 +2,9 @@
 
 import math
 import random
+import statistics
 from functools import partial
-from itertools import combinations
+from itertools import permutations
 
 import grpc
 import pytest
@@ -13,6 +14,7 @@ from support.profiles import examples
 from support.simple_pool import MAX_TRIES, WAY_S, Call, World
 
 from quaestor_actors.client.routing import CONNECT_PATIENCE_S
+from quaestor_actors.core.balancing.ejection import FAILURE_MEMORY_S, MIN_FAILURES_TO_EJECT, MIN_STREAK
 
 HAND_OVER_S = 10 * WAY_S
 LAPSE_S = 0.5
@@ -40,7 +42,9 @@ _SECONDS = st.sampled_from([0.2, 2, 5])
 _CALLS = _NUMBERS, _NUMBERS, st.integers(1, 8), st.sampled_from([0.3, 0.02, 1, 4])
 STEPS = {
     "call": st.tuples(*_CALLS),
+    "background": st.tuples(*_CALLS),
     "fail": st.tuples(*_CALLS),
+    "break_member": st.tuples(_NUMBERS),
     "hurry": st.tuples(*_CALLS, st.sampled_from([0.05, 0.5, 3])),
     "cancel": st.tuples(*_CALLS, st.sampled_from([0.03, 0.5])),
     "block": st.tuples(_NUMBERS, _SECONDS),
@@ -112,6 +116,12 @@ class Story:
         for _ in range(count):
             client.loop.call_soon_threadsafe(make)
 
+    def background(self, *arguments):
+        self.call(*arguments, is_background=True)
+
+    def break_member(self, number):
+        _pick(self.world.members, number).is_broken = True
+
     def fail(self, *arguments):
         self.call(*arguments, fails=True)
 
@@ -182,7 +192,7 @@ class Story:
 
     def check_capacity(self):
         """A member without the SDK cannot defend itself, so it needs clients and balancers that tell the truth."""
-        if self.world.has_sdk or self.faults <= {"call", "fail", "cut", "replace_member"}:
+        if self.world.has_sdk or self.faults <= {"call", "background", "fail", "break_member", "cut", "replace_member"}:
             assert self.world.overfilled == [], "a member has run more calls than its capacity"
         # A report does not say which of several calls is missing, so the slot of another may return.
         is_certain = self.world.capacity == 1 or not self.troubled
@@ -196,24 +206,54 @@ class Story:
             for call in world.calls
         )
         for member in world.members:
-            # One that fails calls rests for the time of a usual one.
-            if is_wanted and len(member.running) < member.capacity and not member.has_failed:
+            if is_wanted and len(member.running) < member.capacity and not self._may_idle(member):
                 idle_s = world.now - max(self.idle_since.setdefault(member, world.now), member.began_at)
                 assert idle_s <= self.idle_limit_s, f"member {member.port} idles while a healthy client's call waits"
             else:
                 self.idle_since.pop(member, None)
 
+    def _may_idle(self, member):
+        """A member that fails calls may, while a sibling does better, or has yet to show how it does."""
+        siblings = [each for each in self.world.members if each is not member]
+        is_failing = max(member.failures_in_a_row.values(), default=0) >= MIN_FAILURES_TO_EJECT
+        if is_failing and any(each.running or self.world.now < each.began_at + HAND_OVER_S for each in siblings):
+            return True
+        return any(
+            at.port == member.port and any(each.failures_in_a_row[at.service_name] < MIN_STREAK for each in siblings)
+            for balancer in self.world.balancers.values()
+            for at in balancer.traffic.list_ejected()
+        )
+
     def check_order(self):
         calls = [each for each in self.world.calls if each.starts and each.client not in self.troubled]
         patient = [each for each in calls if each.deadline - each.began_at > PATIENT_S / 2]
-        for earlier, later in combinations(patient, 2):
+        for earlier, later in permutations(patient, 2):
             is_excused = {earlier, later} & set(self.world.gated) or any(
                 begin <= later.starts[0] <= end + HAND_OVER_S for begin, end in self.unordered
             )
-            # A member rests only for the service whose calls it has failed. Each service changes its balancer alone.
-            is_excused = is_excused or (self.faults & {"fail", "kill_balancer"} and earlier.service != later.service)
-            if later.began_at > earlier.began_at + self.delay_s + HAND_OVER_S and not is_excused:
-                assert earlier.starts[0] <= later.starts[0] + HAND_OVER_S, f"{later} has passed {earlier}"
+            # A member is ejected only for the service whose calls it has failed. Each changes its balancer alone.
+            is_apart = self.faults & {"fail", "break_member", "kill_balancer"} and earlier.service != later.service
+            # A client that has found a member failing leaves it to others.
+            is_left = earlier.client is not later.client and any(
+                each.client is earlier.client and (each.fails or each.has_met_broken) for each in calls
+            )
+            if earlier.starts[0] > later.starts[0] + HAND_OVER_S and not (is_excused or is_apart or is_left):
+                assert not self._goes_first(earlier, later), f"{later} has passed {earlier}"
+
+    def _goes_first(self, call, other):
+        """Return whether a call that waits should have got the slot of another."""
+        if call.is_background != other.is_background:
+            return other.is_background and call.began_at + self.delay_s + HAND_OVER_S < other.starts[0]
+        if other.began_at <= call.began_at + self.delay_s + HAND_OVER_S:
+            return False
+        line = [
+            each
+            for each in self.world.calls
+            if (each.client, each.service, each.is_background) == (call.client, call.service, call.is_background)
+            and each.began_at <= other.starts[0] <= (each.starts[-1] if each.starts else each.ends[0][0]) + HAND_OVER_S
+        ]
+        may_lack_slots = self.faults & {"fail", "break_member", "hurry", "replace_member"}
+        return other in line or len(line) <= (1 if may_lack_slots else len(self.world.members) * self.world.capacity)
 
     def check_ends(self):
         for call in self.world.calls:
@@ -222,11 +262,14 @@ class Story:
             assert len(call.starts) <= (MAX_TRIES if "replace_member" in self.faults else 1), f"{call} ran too often"
             is_patient = call.deadline - call.began_at > PATIENT_S / 2
             if is_patient and call.client not in self.troubled and "replace_member" not in self.faults:
-                assert code.name in {"CANCELLED", "INTERNAL" if call.fails else "OK"}, f"{call} is lost"
+                expected = "INTERNAL" if call.fails or call.has_met_broken else "OK"
+                assert code.name in {"CANCELLED", expected}, f"{call} is lost"
 
     def check_second_round(self):
         world, rounds, work_s = self.world, 4, 0.2
-        world.run(RECOVERY_S)
+        for member in world.members:
+            member.is_broken = False
+        world.run(RECOVERY_S + FAILURE_MEMORY_S * any(each.fails or each.has_met_broken for each in world.calls))
         first, began = len(world.calls), world.now
         for number in range(rounds * len(world.members) * world.capacity):
             self.call(number, number // 2, 1, work_s)
@@ -324,3 +367,90 @@ def test__only_client_that_pauses_during_a_call__does_not_pass_on_the_slot_that_
         Call(other, "A", work_s=1)
         world.run(2)
         assert (world.gated, [len(each.ends) for each in world.calls]) == ([], [1, 1, 1])
+
+
+def send_steadily(client, *, rate, seconds, work_s=0.0, **options):
+    """Return the list to which the calls will be added. They come at random, and their work varies."""
+    world, chance, calls = client.world, random.Random(rate), []
+    at = world.now
+    while (at := at + chance.expovariate(rate)) < world.now + seconds:
+        make = partial(Call, client, "A", work_s=work_s * chance.expovariate(1), timeout_s=PATIENT_S, **options)
+        world.at(at, lambda make=make: calls.append(make()))
+    return calls
+
+
+def measure_mean_s(calls):
+    return statistics.fmean(each.ends[0][0] - each.began_at for each in calls)
+
+
+@pytest.mark.parametrize(("bulk_clients", "is_background"), [(1, False), (20, True), (0, True)])
+def test__calls_beside_a_backlog__wait_for_one_free_slot__and_no_member_idles(bulk_clients, is_background):
+    with World(**{**SMALL, "members": 8, "clients": 1 + bulk_clients}).running() as world:
+        people, *bulk = world.clients
+        for number in range(200):
+            client = _pick(bulk or [people], number)
+            Call(client, "A", work_s=0.4 + number % 20 / 100, timeout_s=PATIENT_S, is_background=is_background)
+        calls = send_steadily(people, rate=16, seconds=8, work_s=0.1)
+        world.run(12, Story(world).check_idle)
+        assert measure_mean_s(calls) < 0.3
+
+
+@pytest.mark.parametrize("work_s", [0.3, 60])
+@pytest.mark.parametrize(
+    "shape", [{"has_sdk": False, "clients": 1}, {"clients": 4}, {"clients": 30}, {"capacity": 4, "clients": 1}]
+)
+def test__broken_member__costs_a_handful_of_calls(shape, work_s):
+    with World(**{**SMALL, "members": 3, **shape}).running() as world:
+        world.members[0].is_broken = True
+        for number in range(300):
+            Call(_pick(world.clients, number), "A", work_s=work_s, timeout_s=PATIENT_S)
+        world.run(8)
+        assert sum(each.has_met_broken for each in world.calls) <= 8
+
+
+def test__ejected_member__returns_when_its_sibling_fails_too():
+    with World(**{**SMALL, "members": 2, "clients": 8}).running() as world:
+        world.members[0].is_broken = True
+        for client in world.clients * 10:
+            Call(client, "A", work_s=0.2, timeout_s=PATIENT_S)
+        world.run(0.5)
+        traffic = world.balancers["b:0"].traffic
+        assert [each.port for each in traffic.list_ejected()] == [world.members[0].port]
+        world.members[1].is_broken = True
+        world.run(0.5)
+        assert traffic.list_ejected() == []
+
+
+@pytest.mark.parametrize("has_sdk", [True, False])
+@pytest.mark.parametrize("is_own", [True, False], ids=["its own", "another client's"])
+def test__bursts_of_bad_calls__eject_no_member_that_good_calls_need(has_sdk, is_own):
+    with World(**{**SMALL, "members": 4, "has_sdk": has_sdk}).running() as world:
+        calls = send_steadily(world.clients[0], rate=20, seconds=10, work_s=0.1)
+        for _ in range(12):
+            for _ in range(30):
+                Call(world.clients[not is_own], "A", work_s=0, fails=True)
+            world.run(1)
+            assert world.balancers["b:0"].traffic.list_ejected() == []
+        assert measure_mean_s(calls) < 0.2
+
+
+@pytest.mark.parametrize("is_alone", [True, False], ids=["alone", "like the other"])
+def test__balancer_that_is_cut_off__is_left_only_for_a_better_one__until_it_is_back(is_alone):
+    with World(**{**SMALL, "members": 3, "balancers": 2}).running() as world:
+        first, second = world.balancers.values()
+        for client in world.clients * 100:
+            Call(client, "A", work_s=0.3, timeout_s=PATIENT_S)
+        world.run(1)
+        for balancer in (first,) if is_alone else (first, second):
+            for member in world.members[1:]:
+                balancer.lose(member)
+
+        def find_queue():
+            world.run(2.5)
+            return [each for each in (first, second) if each.queues.measure()[0][1]]
+
+        assert find_queue() == find_queue() == [second if is_alone else first]
+        for member in world.members[1:]:
+            first.add(member)
+        assert find_queue() == [first]
+        assert [each for each in world.calls if each.ends and each.ends[0][1].name != "OK"] == []

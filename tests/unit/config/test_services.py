@@ -77,6 +77,12 @@ def test__wrong_value__is_one_fault_with_its_place(tmp_path: Path, services: str
     assert found.line == 2
 
 
+def test__max_waiting_calls__fills_the_specification__and_warns_without_a_queue(tmp_path: Path) -> None:
+    loaded = load(tmp_path, "{Greeter: {maxWaitingCalls: 10000}}")
+    assert balancer_of(loaded).services[0].max_waiting_calls == 10_000
+    assert warnings_of(loaded) == ["Greeter.maxWaitingCalls: has no effect without queue: true"]
+
+
 def test__xds_retries__without_xds__warns(tmp_path: Path) -> None:
     assert warnings_of(load(tmp_path, "{Greeter: {xdsRetries: 1}}")) == [
         "Greeter.xdsRetries: has no effect without xds in loadBalancerConfig"

@@ -115,7 +115,10 @@ def test__documented_examples__rank_by_requests(write: Write) -> None:
         )
         for port, requests in ((1, 5), (2, 0))
     )
-    examples = [*read_programs(REFERENCE / "balancing.md"), *read_programs(EXAMPLES, "A ranking for many locations")]
+    examples = [
+        *read_programs(REFERENCE / "balancing.md", "Ranking"),
+        *read_programs(EXAMPLES, "A ranking for many locations"),
+    ]
     assert len(examples) == 2
     for number, example in enumerate(examples):
         name = write(example, name=f"documented_{number}")

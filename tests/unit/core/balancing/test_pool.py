@@ -9,23 +9,21 @@ from itertools import count
 
 import pytest
 
-from quaestor_actors.core.balancing.ejection import CallCounts
+from quaestor_actors.core.balancing.calls import Call, Client, Outcome
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.pool import (
     CLIENT_SILENCE_S,
-    MAX_WAITING_CALLS,
     TICK_S,
     AskForPing,
-    Call,
-    Client,
     Disconnect,
     EndPassingOn,
     Grant,
+    Judge,
     Offer,
-    Outcome,
     PollLoad,
     Pool,
     Refuse,
+    Result,
 )
 from quaestor_actors.core.balancing.timing import AVOID_S, CLIENT_ARRIVAL_S
 
@@ -34,7 +32,7 @@ COUNTING = {"failed_requests": 0}
 
 
 def queue_of(**capacities):
-    queue = Pool({})
+    queue = Pool({}, max_waiting=1000)
     offer(queue, **capacities)
     return queue
 
@@ -95,20 +93,73 @@ def test__calls__get_the_first_free_slot_in_their_order():
 
 def test__new_member__takes_from_the_backlog__and_one_that_returns_has_kept_its_call():
     queue = queue_of(a=1)
-    _, second, third = (enter(queue) for _ in range(3))
+    _, second, _ = (enter(queue) for _ in range(3))
     offer(queue, b=1)
     assert grant(queue, 1) == [second]
     offer(queue, a=1, b=1)
-    assert (grant(queue, 2), queue.waiting) == ([], [third])
+    assert (grant(queue, 2), len(queue.waiting)) == ([], 1)
 
 
-def test__full_queue__refuses_a_call_until_one_leaves():
-    queue = queue_of()
-    calls = [enter(queue) for _ in range(MAX_WAITING_CALLS)]
+def test__full_line__refuses_only_its_own_calls__until_one_leaves():
+    queue, client = Pool({}, max_waiting=3), Client()
+    calls = [enter(queue, client=client) for _ in range(3)]
+    queue.enter(refused := make_call(client=client, began_at=0), now=0)
+    assert decide(queue, 0) == [Refuse(refused, "3 calls wait already")]
+    leave(queue, calls[1], 0, Outcome.ABANDONED)
+    for each in (client, *[Client()] * 3, Client()):
+        enter(queue, client=each)
+    for _ in range(5):
+        enter(queue, client=client, is_background=True)
+    assert len(queue.waiting) == 12
     queue.enter(refused := make_call(began_at=0), now=0)
-    assert decide(queue, 0) == [Refuse(refused, "1000 calls wait already")]
-    leave(queue, calls[5], 0, Outcome.ABANDONED)
-    assert enter(queue) in queue.waiting
+    assert decide(queue, 0) == [Refuse(refused, "3 other clients wait already")]
+
+
+@pytest.mark.parametrize("slots", [1, 4])
+def test__backlog__delays_no_client_with_a_few_calls__and_keeps_its_order(slots):
+    queue, bulk = queue_of(a=slots), Client()
+    backlog = [enter(queue, client=bulk) for _ in range(20)]
+    few = enter(queue, 1)
+    assert leave(queue, backlog[0], 2) == [few]
+    assert leave(queue, few, 3) == [backlog[slots]]
+
+
+def test__backlogs__share_the_slots_equally():
+    queue, first, second = queue_of(a=4), Client(), Client()
+    running = [enter(queue, client=first) for _ in range(20)][:4]
+    for _ in range(20):
+        enter(queue, 1, client=second)
+    for now in range(2, 10):
+        running += leave(queue, running.pop(0), now)
+    assert sum(each.client is first for each in running) == 2
+
+
+def test__backlog__is_not_starved_by_clients_that_keep_the_pool_busy():
+    queue, bulk = queue_of(a=1), Client()
+    running, *_ = (enter(queue, client=bulk) for _ in range(20))
+    served = []
+    for now in range(1, 10):
+        if running.client is not bulk or now == 1:
+            enter(queue, now - 0.5)
+        (running,) = leave(queue, running, now)
+        served.append(running.client is bulk)
+    assert sum(served) >= 3
+
+
+def test__backlog_of_long_calls__costs_a_call_with_a_short_timeout_no_turn():
+    queue, bulk = queue_of(a=8), Client()
+    leave(queue, enter(queue, deadline=2), 1)
+    running, *_ = (enter(queue, 1, client=bulk) for _ in range(100))
+    hurried = enter(queue, 2, deadline=4)
+    assert leave(queue, running, 3.1) == [hurried]
+
+
+def test__background_call__gets_only_a_slot_that_no_other_wants():
+    queue, client = queue_of(a=1), Client()
+    running, background = (enter(queue, client=client, is_background=True) for _ in range(2))
+    for now, wanted in enumerate([enter(queue, 1, client=client) for _ in range(3)], start=2):
+        assert leave(queue, running, now) == [running := wanted]
+    assert leave(queue, running, 9) == [background]
 
 
 def test__abandoned_call__keeps_its_slot_while_its_member_reports_it():
@@ -161,7 +212,7 @@ def test__slot_that_a_counting_member_does_not_report__goes_to_another_client__b
     assert leave(queue, younger, 2) == [], "it may still hang"
     queue.hear(late)
     assert leave(queue, unused, 3) == [older]
-    assert queue.collect_results() == {"": {"a": CallCounts(2, 0)}}
+    assert queue.collect_results() == [Result("", "a", Outcome.ANSWERED)] * 2
 
 
 def test__report_that_is_older_than_one_call__is_no_evidence_against_another():
@@ -215,8 +266,10 @@ def test__silent_client__loses_its_calls__unless_it_only_waits_and_sends_receipt
 
 def test__results__count_what_a_member_has_begun__by_the_network_of_the_client():
     queue = queue_of(a=1)
-    for now, outcome in enumerate(Outcome):
+    for now, outcome in enumerate(sorted(Outcome, key=lambda each: each is Outcome.FAILED)):
         leave(queue, enter(queue, 100 * now, client=Client(network="here")), 100 * now + 1, outcome)
+    queue.resume(results := queue.collect_results())
+    assert results == [Result("here", "a", each) for each in (Outcome.ANSWERED, Outcome.FAILED)]
     expired = enter(queue, 1000, deadline=1001, client=(client := connect(queue, network="there")))
     tick(queue, 1001.01)
     leave(queue, expired, 1001.02, Outcome.ABANDONED)
@@ -224,8 +277,7 @@ def test__results__count_what_a_member_has_begun__by_the_network_of_the_client()
     enter(queue, 1002, deadline=1003, client=client)
     tick(queue, 1004)
     assert client.calls == {}
-    assert queue.collect_results() == {"here": {"a": CallCounts(2, 1)}, "there": {"a": CallCounts(1, 1)}}
-    assert queue.collect_results() == {}
+    assert queue.collect_results() == [Result("there", "a", Outcome.ABANDONED)]
 
 
 @pytest.mark.parametrize("change", ["another client", "the member leaves", "overload"])
@@ -247,7 +299,7 @@ def test__only_client__passes_its_slots_on__until_the_pool_might_decide_otherwis
 
 def test__services_that_share_a_load__share_its_slots_in_the_order_of_their_calls():
     loads = {}
-    one, other = Pool(loads), Pool(loads)
+    one, other = (Pool(loads, max_waiting=1000) for _ in range(2))
     for queue in (one, other):
         offer(queue, a=1)
         report(queue, "a", 0, 0, load_id=7)
@@ -275,32 +327,51 @@ def test__avoided_member__goes_to_later_calls_for_a_moment():
     assert enter(queue_of(a=1), avoided={"a"}).address == "a", "there is no other"
 
 
-@pytest.mark.parametrize("has_answers", [True, False])
-def test__member_that_fails_at_once__does_not_take_the_backlog(has_answers):
-    queue = queue_of(good=1, bad=1)
-    if has_answers:
-        leave(queue, enter(queue, -5, avoided={"bad"}), -1)
-    calls = [enter(queue) for _ in range(20)]
-    failing, now = [each for each in calls if each.address == "bad"], 1.0
-    while failing:
-        failing = leave(queue, failing[0], now := now + 0.001, Outcome.FAILED)
-    assert len(queue.waiting) == 17
-    assert [each.address for each in grant(queue, 10)] == ["bad"]
+def test__member_that_a_client_cannot_reach__gets_none_of_its_calls_for_a_moment():
+    queue, client = queue_of(far=1, near=1), Client()
+    bounced, _, *own = (enter(queue, client=client) for _ in range(4))
+    queue.avoid(client, ["far"], now=0)
+    assert leave(queue, bounced, 0, Outcome.UNUSED) == []
+    assert leave(queue, enter(queue, 0.1), 0.2) == [], "another client gets it"
+    assert grant(queue, AVOID_S) == own[:1]
 
 
-def test__member_that_answers_again__rests_no_more__and_its_next_error_is_a_first_one():
+def test__member_that_refuses_a_call__is_full_until_another_ends_there():
+    queue = queue_of(a=2)
+    running, refused, third, fourth = (enter(queue) for _ in range(4))
+    assert leave(queue, refused, 0, Outcome.REFUSED) + grant(queue, 100) == []
+    assert leave(queue, running, 101) == [third, fourth]
+    assert [leave(queue, each, 102, Outcome.REFUSED) for each in (third, fourth)] == [[], []]
+    last = enter(queue, 102)
+    assert (last.address, grant(queue, 102 + AVOID_S)) == (None, [last])
+
+
+def test__member_that_has_failed_a_call__waits_for_its_verdict():
     queue = queue_of(a=1)
-    leave(queue, enter(queue), 1)
-    for now in (10, 20):
-        for _ in range(2):
-            leave(queue, enter(queue, now), now, Outcome.FAILED)
-        call = enter(queue, now)
-        assert (call.address, grant(queue, now + 2)) == (None, [call])
-        for outcome in (Outcome.ANSWERED, Outcome.FAILED, Outcome.ANSWERED):
-            following = enter(queue, now + 2)
-            assert leave(queue, call, now + 2, outcome) == [following]
-            call = following
-        leave(queue, call, now + 3)
+    first, second = enter(queue), enter(queue)
+    queue.end(first, Outcome.FAILED, now=0)
+    assert decide(queue, 0) == [Judge()]
+    queue.resume(queue.collect_results())
+    assert grant(queue, 0) == [second]
+
+
+def test__failures_of_one_client__are_evidence_only_if_its_later_calls_are_answered_elsewhere():
+    queue, client = queue_of(good=1, bad=1), Client()
+    earlier, failing, *_ = (enter(queue, client=client) for _ in range(20))
+
+    def fail(call, now):
+        queue.end(call, Outcome.FAILED, now=now)
+        queue.resume(results := queue.collect_results())
+        return results[-1].is_evidence, next(iter(grant(queue, now)), None)
+
+    evidence = []
+    while failing:
+        is_evidence, failing = fail(failing, 0.1)
+        evidence.append(is_evidence)
+    assert evidence == [True, False, False]
+    assert leave(queue, enter(queue, 0.2), 0.3, Outcome.ABANDONED) == [], "another client gets the member"
+    (later,) = leave(queue, earlier, 1)
+    assert fail(*(each for each in leave(queue, later, 2) if each.address == "bad"), 2) == (True, None)
 
 
 def test__reduced_share__gets_a_call_by_lot_or_when_the_others_are_full():

@@ -1,0 +1,131 @@
+"""Has the kernel watch the path to each member, so that no call waits for a lost host, or is sent to one.
+
+gRPC's own keepalive does not serve: a server disconnects a client that pings more than once in five minutes. TCP's is
+answered by the member's kernel, however busy the member is. When it gives up, gRPC sees a lost connection. gRPC has no
+option for it, so this module finds the sockets among the process's descriptors. Without `/proc` it does nothing.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import struct
+import threading
+from collections import defaultdict
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager, suppress
+
+from quaestor_actors.client.service_location import ServiceLocation
+
+KEEPALIVE_S = 1
+SILENT_S = 2.0
+"""After so long without a packet, a connection gets no further call."""
+SILENT_RETRANSMITS = 2
+"""The same, sooner, if it has sent something."""
+LOST_S = 20
+"""After so long, it ends with its calls."""
+UNLISTED_LOST_S = 5
+"""The same if the balancer does not offer the member either."""
+SEARCH_DELAY_S = 0.05
+"""One search serves all connections that are made meanwhile."""
+
+_TCP_INFO = struct.Struct("=2xB49xII")
+"""`tcpi_retransmits`, `tcpi_last_data_recv` and `tcpi_last_ack_recv` in Linux's `tcp_info`."""
+
+_Peer = tuple[str, int]
+
+
+class Paths:
+    """Those to the members of one service. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._new: set[ServiceLocation] = set()
+        self._sockets: dict[ServiceLocation, dict[int, _Peer]] = {}
+        """By their descriptors, which other sockets may have by now."""
+        self._unlisted: set[ServiceLocation] = set()
+
+    def watch(self, location: ServiceLocation) -> None:
+        """Call this for each new connection."""
+        if location.host_name.startswith(("unix:", "127.")) or location.host_name in {"localhost", "::1"}:
+            return
+        with self._lock:
+            if not self._new:
+                search = threading.Timer(SEARCH_DELAY_S, self._search)
+                search.daemon = True
+                search.start()
+            self._new.add(location)
+            self._sockets.pop(location, None)
+
+    def is_silent(self, location: ServiceLocation) -> bool:
+        if not (sockets := self._sockets.get(location)):
+            return False
+        verdicts = []
+        for descriptor, peer in sockets.items():
+            with suppress(OSError), _borrow(descriptor) as one:
+                if _read_peer(one) == peer:
+                    info = one.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+                    retransmits, *silences_ms = _TCP_INFO.unpack(info)
+                    verdicts.append(retransmits >= SILENT_RETRANSMITS or min(silences_ms) > 1000 * SILENT_S)
+        return bool(verdicts) and all(verdicts)
+
+    def set_listed(self, listed: Collection[ServiceLocation]) -> None:
+        with self._lock:
+            for location, sockets in list(self._sockets.items()):
+                if location not in listed or location in self._unlisted:
+                    limit_s = LOST_S if location in listed else UNLISTED_LOST_S
+                    if not [each for each, peer in sockets.items() if _keep_alive(each, peer, limit_s)]:
+                        del self._sockets[location]
+            self._unlisted = {each for each in self._sockets if each not in listed}
+
+    def _search(self) -> None:
+        with self._lock:
+            new, self._new = self._new, set()
+        descriptors = defaultdict[_Peer, list[int]](list)
+        with suppress(OSError):
+            for descriptor in map(int, os.listdir("/proc/self/fd")):  # noqa: PTH208 - numbers, not paths
+                with suppress(OSError), _borrow(descriptor) as one:
+                    descriptors[_read_peer(one)].append(descriptor)
+        for location in new:
+            found = {each: peer for peer in _resolve(location) for each in descriptors[peer]}
+            with self._lock:
+                self._sockets[location] = {each: at for each, at in found.items() if _keep_alive(each, at, LOST_S)}
+                self._unlisted.discard(location)
+
+
+def _keep_alive(descriptor: int, peer: _Peer, limit_s: int) -> bool:
+    """Return False if the socket is gone."""
+    with suppress(OSError), _borrow(descriptor) as one:
+        if _read_peer(one) == peer:
+            one.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)
+            one.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_S)
+            one.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 1000 * limit_s)
+            one.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            return True
+    return False
+
+
+@contextmanager
+def _borrow(descriptor: int) -> Iterator[socket.SocketType]:
+    """Not a duplicate, which would outlive gRPC's socket. With this type, Python leaves the blocking mode alone."""
+    one = socket.SocketType(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK, fileno=descriptor)
+    try:
+        yield one
+    finally:
+        one.detach()
+
+
+def _read_peer(one: socket.SocketType) -> _Peer:
+    if one.family not in {socket.AF_INET, socket.AF_INET6}:
+        return "", 0
+    host, port, *_ = one.getpeername()
+    # gRPC reaches IPv4 through IPv6 sockets.
+    return host.removeprefix("::ffff:"), port
+
+
+def _resolve(location: ServiceLocation) -> list[_Peer]:
+    try:
+        found = socket.getaddrinfo(location.host_name, location.port, type=socket.SOCK_STREAM)
+    except (OSError, UnicodeError):
+        return []
+    return [(str(address[0]), location.port) for *_, address in found]

@@ -1,0 +1,137 @@
+"""The calls that wait in a pool, and which of them is next.
+
+Each client has a *line*, and another for its background calls. A line keeps its order, and the oldest call of all lines
+is next. But a line with more calls than the pool has slots is a *backlog*: its calls are old because they are many. So
+backlogs come after the other lines, and share the rest equally.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left, insort
+from collections.abc import Callable, Iterator
+from operator import attrgetter, itemgetter
+from typing import NamedTuple
+
+from quaestor_actors.core.balancing.calls import Call, Client
+from quaestor_actors.util.recent_durations import DurationsByTimeout, RecentDurations
+
+MAX_BACKGROUND_CALLS = 100_000
+LONG_WAIT = 0.25
+"""The share of a call's timeout that its line must take, and have taken, before the call can lose its turn."""
+FRESH_SHARE = 0.9
+"""A call that has this share of its timeout left keeps its turn, however long similar calls take."""
+OUTLIER = 5
+"""A call counts as at most so many usual ones in the estimate of a wait. A pause must not look like overload."""
+
+_BEGAN_AT = attrgetter("began_at")
+_TURN = itemgetter(0)
+
+_Line = list[Call]
+"""The oldest first. It is not empty."""
+
+
+class Turn(NamedTuple):
+    """The call with the least is next."""
+
+    yields: bool
+    """Its client has left a slot unused."""
+    is_background: bool
+    is_late: bool
+    held: int
+    """The slots of its client, if it is part of a backlog."""
+    since: float
+
+
+class WaitingCalls:
+    def __init__(self, max_calls: int) -> None:
+        self._max_calls = max_calls
+        self._lines: dict[Client, _Line] = {}
+        self._background_lines: dict[Client, _Line] = {}
+        self._count = 0
+        self._durations = RecentDurations()
+        self._durations_by_timeout = DurationsByTimeout()
+
+    def __len__(self) -> int:
+        return self._count
+
+    def measure_oldest_s(self, now: float) -> float:
+        return now - min((line[0].began_at for line in self._iter_lines()), default=now)
+
+    def find_refusal(self, call: Call) -> str:
+        """Return why a call may not wait, or "". For other clients, a line counts as one call."""
+        lines = self._get_lines(call)
+        bound = MAX_BACKGROUND_CALLS if call.is_background else self._max_calls
+        if len(lines.get(call.client, ())) >= bound:
+            return f"{bound} calls wait already"
+        return f"{bound} other clients wait already" if call.client not in lines and len(lines) >= bound else ""
+
+    def add(self, call: Call) -> None:
+        insort(self._get_lines(call).setdefault(call.client, []), call, key=_BEGAN_AT)
+        self._count += 1
+
+    def remove(self, call: Call) -> None:
+        lines = self._get_lines(call)
+        line = lines[call.client]
+        del line[line.index(call, bisect_left(line, call.began_at, key=_BEGAN_AT))]
+        self._count -= 1
+        if not line:
+            del lines[call.client]
+
+    def record_duration(self, call: Call, duration_s: float) -> None:
+        self._durations_by_timeout[call.timeout_s].record(duration_s)
+        self._durations.record(min(duration_s, OUTLIER * self._durations.mean_s or math.inf))
+
+    def find_next(self, can_start: Callable[[Call], object], *, slots: int, now: float) -> tuple[Turn, Call] | None:
+        lines = (line for line in self._iter_lines() if not line[0].client.is_stalled)
+        best = None
+        # No call of a line has an earlier turn than its first one.
+        for earliest, line in sorted(((self._rank(each, each[0], slots, now), each) for each in lines), key=_TURN):
+            if best is not None and best[0] <= earliest:
+                break
+            if (found := self._find_in_line(line, can_start, slots, now)) is not None:
+                best = min(best or found, found, key=_TURN)
+        return best
+
+    def is_overloaded(self, *, slots: int, now: float) -> bool:
+        """Return whether a call may lose its turn."""
+        return any(
+            self._estimate_wait_s(line, slots, now) > LONG_WAIT * line[0].timeout_s for line in self._iter_lines()
+        )
+
+    def _find_in_line(
+        self, line: _Line, can_start: Callable[[Call], object], slots: int, now: float
+    ) -> tuple[Turn, Call] | None:
+        """Return the oldest call that can start, unless overload has left it too little time.
+
+        Served strictly in order, each call of a lasting overload would begin just before its deadline, and fail. A late
+        call stays. It gets a slot that no call with more time can use, the newest first.
+        """
+        wait_s, newest = self._estimate_wait_s(line, slots, now), None
+        for newest in filter(can_start, line):
+            timeout_s = newest.timeout_s
+            needed_s = min(self._durations_by_timeout[timeout_s].ample_s, FRESH_SHARE * timeout_s)
+            if wait_s <= LONG_WAIT * timeout_s or newest.deadline - now >= needed_s:
+                return self._rank(line, newest, slots, now), newest
+        if newest is None:
+            return None
+        return self._rank(line, newest, slots, now)._replace(is_late=True, since=-newest.began_at), newest
+
+    def _rank(self, line: _Line, call: Call, slots: int, now: float) -> Turn:
+        client, held, since = call.client, 0, call.began_at
+        if len(line) > slots:
+            held = len(client.calls) - len(self._lines.get(client, ())) - len(self._background_lines.get(client, ()))
+            # A backlog that holds no slot takes turns with the other lines, so that neither starves.
+            since = max(since, client.freed_at)
+        return Turn(now < client.yields_until, call.is_background, is_late=False, held=held, since=since)
+
+    def _estimate_wait_s(self, line: _Line, slots: int, now: float) -> float:
+        ahead = min(self._count, len(line) * (len(self._lines) + len(self._background_lines)))
+        return min(ahead * self._durations.mean_s / slots, now - line[0].began_at)
+
+    def _get_lines(self, call: Call) -> dict[Client, _Line]:
+        return self._background_lines if call.is_background else self._lines
+
+    def _iter_lines(self) -> Iterator[_Line]:
+        yield from self._lines.values()
+        yield from self._background_lines.values()
