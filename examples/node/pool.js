@@ -7,6 +7,7 @@
 // A call waits in the queue, goes to the member that the balancer names, and tells the balancer how it has ended. If
 // the balancer is lost, the calls move to the next one with their places and slots. While none answers, they wait.
 const diagnostics = require('node:diagnostics_channel');
+const net = require('node:net');
 const path = require('node:path');
 const grpc = require('@grpc/grpc-js');
 const { loadSync } = require('@grpc/proto-loader');
@@ -23,6 +24,7 @@ const SILENT_TICKS = 8;
 const CONNECT_MS = 500;
 const IDLE_MS = 60000;
 const KEEPALIVE_MS = 1000;
+const PROBE_MS = 5000;
 const SURVEY_MS = 1000;
 const MAX_FREE_REFUSALS = 10;
 const MEMBER_ERRORS = ['UNKNOWN', 'RESOURCE_EXHAUSTED', 'UNIMPLEMENTED', 'INTERNAL', 'UNAVAILABLE', 'DATA_LOSS'];
@@ -45,6 +47,17 @@ function nameEnd(error, stub) {
   if (isLost || error.code === status.DEADLINE_EXCEEDED || error.code === status.CANCELLED) return 'ABANDONED';
   const isLarge = error.code === status.RESOURCE_EXHAUSTED && /larger than max|exceeds (the )?max/.test(error.details);
   return MEMBER_ERRORS.includes(status[error.code]) && !isLarge ? 'FAILED' : 'ANSWERED';
+}
+
+// A refusal is an answer, too: a member that drains has stopped listening.
+function isAnswering(host, port) {
+  const probe = net.connect({ host, port, timeout: PROBE_MS }).unref();
+  return new Promise((resolve) => {
+    probe.on('connect', () => resolve(true));
+    probe.on('error', (error) => resolve(error.code !== 'EHOSTUNREACH'));
+    // After a blocked event loop, timers come before the news of the connection.
+    probe.on('timeout', () => setImmediate(resolve, false));
+  }).finally(() => probe.destroy());
 }
 
 class Pool {
@@ -93,7 +106,8 @@ class Pool {
     const send = (stub, deadline, done) =>
       stub.makeUnaryRequest(name, () => bytes, responseDeserialize, request, metadata, { deadline }, done);
     const call = { beganAt: now(), timeoutMs: Math.ceil(timeoutMs), avoid: [], reason: '' };
-    call.isBackground = Boolean(background ?? this.#background);
+    const [mark] = metadata.get('quaestor-background');
+    call.isBackground = Boolean(background ?? (mark === undefined ? this.#background : mark !== '0'));
     for (let tries = 0, refusals = 0; ; ) {
       const { error, answer, end } = await this.#try(call, send);
       if (!error) return answer;
@@ -189,11 +203,19 @@ class Pool {
     this.#members.delete(address);
   }
 
-  // TCP's keepalive ends the calls at a lost host after about 10 s. Servers would punish gRPC's own pings.
+  // Ends a connection to a lost host, with its calls. Servers would punish gRPC's own pings. TCP's keepalive does it
+  // unless something has been sent since, so a connection with calls is also checked by another.
   #onSocket = ({ socket }) =>
     socket.once('connect', () => {
-      const isMember = [...this.#members.keys()].some((address) => address.endsWith(`:${socket.remotePort}`));
-      if (isMember) socket.setKeepAlive(true, KEEPALIVE_MS);
+      const { remoteAddress: host, remotePort: port } = socket;
+      const isThere = (address) => address.endsWith(`:${port}`);
+      if (![...this.#members.keys()].some(isThere)) return;
+      socket.setKeepAlive(true, KEEPALIVE_MS);
+      const timer = setInterval(async () => {
+        const hasCalls = [...this.#calls.values()].some((call) => isThere(call.runsAt));
+        if (hasCalls && !(await isAnswering(host, port))) socket.destroy();
+      }, PROBE_MS).unref();
+      socket.once('close', () => clearInterval(timer));
     });
 
   #validMs(call) {
@@ -205,7 +227,8 @@ class Pool {
   }
 
   #describe({ number, timeoutMs, beganAt, avoid, runsAt, isBackground }) {
-    this.#write({ call: number, timeoutMs, waitedMs: Math.floor(now() - beganAt), avoid, runsAt, isBackground });
+    const waitedMs = Math.floor(now() - beganAt);
+    this.#write({ call: number, timeoutMs, waitedMs, place: beganAt, avoid, runsAt, isBackground });
   }
 
   #write(request) {

@@ -309,6 +309,7 @@ class Slots:
             waited_ms=min(int((time.monotonic() - ticket.began_at) * 1000), _MAX_UINT32),
             avoid=[each.address for each in ticket.avoided] if ticket.avoided else None,
             is_background=ticket.is_background,
+            place=ticket.began_at,
             runs_at="" if ticket.member is None else ticket.member.location.address,
         )
 

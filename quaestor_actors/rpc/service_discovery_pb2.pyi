@@ -349,6 +349,7 @@ class SlotRequest(google.protobuf.message.Message):
     SENDS_RECEIPTS_FIELD_NUMBER: builtins.int
     NEXT_CALL_FIELD_NUMBER: builtins.int
     IS_BACKGROUND_FIELD_NUMBER: builtins.int
+    PLACE_FIELD_NUMBER: builtins.int
     scope: builtins.str
     """Only those of a stream's first request count."""
     service_name: builtins.str
@@ -373,6 +374,10 @@ class SlotRequest(google.protobuf.message.Message):
     """With `end`, if `pass_on_ms` allows it: this waiting call takes over the slot at `runs_at`, and gets no response."""
     is_background: builtins.bool
     """The call takes only a slot that no other call wants."""
+    place: builtins.float
+    """Orders the calls of this stream, such as the time of each by the client's clock. Give it for all, or for none.
+    Without it, calls of one moment may change places: `waited_ms` lacks the time that a request is on its way.
+    """
     @property
     def avoid(self) -> google.protobuf.internal.containers.RepeatedScalarFieldContainer[builtins.str]:
         """The addresses of members that the call should not get for a second, unless there are no others. With `end`:
@@ -394,8 +399,11 @@ class SlotRequest(google.protobuf.message.Message):
         sends_receipts: builtins.bool = ...,
         next_call: builtins.int = ...,
         is_background: builtins.bool = ...,
+        place: builtins.float | None = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["avoid", b"avoid", "call", b"call", "end", b"end", "is_background", b"is_background", "is_resumed", b"is_resumed", "next_call", b"next_call", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "timeout_ms", b"timeout_ms", "waited_ms", b"waited_ms"]) -> None: ...
+    def HasField(self, field_name: typing.Literal["_place", b"_place", "place", b"place"]) -> builtins.bool: ...
+    def ClearField(self, field_name: typing.Literal["_place", b"_place", "avoid", b"avoid", "call", b"call", "end", b"end", "is_background", b"is_background", "is_resumed", b"is_resumed", "next_call", b"next_call", "place", b"place", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "timeout_ms", b"timeout_ms", "waited_ms", b"waited_ms"]) -> None: ...
+    def WhichOneof(self, oneof_group: typing.Literal["_place", b"_place"]) -> typing.Literal["place"] | None: ...
 
 Global___SlotRequest: typing_extensions.TypeAlias = SlotRequest
 

@@ -272,6 +272,7 @@ def _parse_call(client: Client, request: SlotRequest, now: float) -> Call:
         client=client,
         number=request.call,
         began_at=began_at,
+        place=request.place if request.HasField("place") and math.isfinite(request.place) else None,
         deadline=deadline,
         is_background=request.is_background,
         avoided=set(request.avoid),

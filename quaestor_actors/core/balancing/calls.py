@@ -100,6 +100,8 @@ class Call:
     number: int
     began_at: float
     """When its client was asked to make it. A call that comes back keeps its place by this."""
+    place: float | None = None
+    """Among its client's calls. It is exact, while `began_at` has the delay of a message."""
     deadline: float = math.inf
     is_background: bool = False
     avoided: Collection[str] = ()

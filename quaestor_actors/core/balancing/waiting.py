@@ -10,7 +10,6 @@ from __future__ import annotations
 import math
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterator
-from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
 from quaestor_actors.core.balancing.calls import Call, Client
@@ -24,9 +23,6 @@ FRESH_SHARE = 0.9
 OUTLIER = 5
 """A call counts as at most so many usual ones in the estimate of a wait. A pause must not look like overload."""
 
-_BEGAN_AT = attrgetter("began_at")
-_TURN = itemgetter(0)
-
 _Line = list[Call]
 """The oldest first. It is not empty."""
 
@@ -34,13 +30,13 @@ _Line = list[Call]
 class Turn(NamedTuple):
     """The call with the least is next."""
 
-    yields: bool
+    yields: bool = False
     """Its client has left a slot unused."""
-    is_background: bool
-    is_late: bool
-    held: int
+    is_background: bool = False
+    is_late: bool = False
+    held: int = 0
     """The slots of its client, if it is part of a backlog."""
-    since: float
+    since: float = 0.0
 
 
 class WaitingCalls:
@@ -67,13 +63,13 @@ class WaitingCalls:
         return f"{bound} other clients wait already" if call.client not in lines and len(lines) >= bound else ""
 
     def add(self, call: Call) -> None:
-        insort(self._get_lines(call).setdefault(call.client, []), call, key=_BEGAN_AT)
+        insort(self._get_lines(call).setdefault(call.client, []), call, key=_get_place)
         self._count += 1
 
     def remove(self, call: Call) -> None:
         lines = self._get_lines(call)
         line = lines[call.client]
-        del line[line.index(call, bisect_left(line, call.began_at, key=_BEGAN_AT))]
+        del line[line.index(call, bisect_left(line, _get_place(call), key=_get_place))]
         self._count -= 1
         if not line:
             del lines[call.client]
@@ -83,14 +79,17 @@ class WaitingCalls:
         self._durations.record(min(duration_s, OUTLIER * self._durations.mean_s or math.inf))
 
     def find_next(self, can_start: Callable[[Call], object], *, slots: int, now: float) -> tuple[Turn, Call] | None:
-        lines = (line for line in self._iter_lines() if not line[0].client.is_stalled)
-        best = None
-        # No call of a line has an earlier turn than its first one.
-        for earliest, line in sorted(((self._rank(each, each[0], slots, now), each) for each in lines), key=_TURN):
-            if best is not None and best[0] <= earliest:
+        best: tuple[Turn, Call] | None = None
+        for line in sorted(self._iter_lines(), key=lambda each: each[0].began_at):
+            first = line[0]
+            if best is not None and best[0] <= Turn(since=first.began_at):
                 break
-            if (found := self._find_in_line(line, can_start, slots, now)) is not None:
-                best = min(best or found, found, key=_TURN)
+            # No call of a line has an earlier turn than its first one.
+            if first.client.is_stalled or (best is not None and best[0] <= self._rank(line, first, slots, now)):
+                continue
+            found = self._find_in_line(line, can_start, slots, now)
+            if found is not None and (best is None or found[0] < best[0]):
+                best = found
         return best
 
     def is_overloaded(self, *, slots: int, now: float) -> bool:
@@ -123,7 +122,7 @@ class WaitingCalls:
             held = len(client.calls) - len(self._lines.get(client, ())) - len(self._background_lines.get(client, ()))
             # A backlog that holds no slot takes turns with the other lines, so that neither starves.
             since = max(since, client.freed_at)
-        return Turn(now < client.yields_until, call.is_background, is_late=False, held=held, since=since)
+        return Turn(now < client.yields_until, call.is_background, held=held, since=since)
 
     def _estimate_wait_s(self, line: _Line, slots: int, now: float) -> float:
         ahead = min(self._count, len(line) * (len(self._lines) + len(self._background_lines)))
@@ -135,3 +134,7 @@ class WaitingCalls:
     def _iter_lines(self) -> Iterator[_Line]:
         yield from self._lines.values()
         yield from self._background_lines.values()
+
+
+def _get_place(call: Call) -> float:
+    return call.began_at if call.place is None else call.place

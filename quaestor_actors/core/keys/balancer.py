@@ -68,7 +68,7 @@ class BalancingKeys(SectionKeys):
     max_waiting_calls: ConfigKey[CallCount] = ConfigKey(
         1_000,
         "how many calls of one client [may wait](balancing.md#who-is-next) in the queue, and how many clients",
-        details="Further calls fail at once. Background calls do not count",
+        details="From 1 to 100,000. Further calls fail at once. Background calls do not count",
         fills={ServiceSpec: "max_waiting_calls"},
     )
     affinity_key: ConfigKey[MetadataKey | None] = ConfigKey(

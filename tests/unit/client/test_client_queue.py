@@ -71,6 +71,18 @@ def test__calls_of_two_clients__wait_for_the_first_free_member_in_their_order(ma
     assert free.requests == [b"hold", b"0", b"1", b"2", b"3"]
 
 
+def test__calls_of_one_moment__keep_their_order(make_ordered_pool, connect):
+    field, requests = make_ordered_pool(workers=1), [b"%d" % number for number in range(50)]
+    _held, channel = fill(field, connect(field.addresses)), connect(field.addresses)
+    calls = [channel.start(b"first")]
+    expect_waiting(field.balancers[0], 1)
+    calls += map(channel.start, requests)
+    expect_waiting(field.balancers[0], len(calls))
+    field.workers[0].held.set_result(None)
+    assert all(each.result() for each in calls)
+    assert field.workers[0].requests == [b"hold", b"first", *requests]
+
+
 def test__background_calls__of_a_channel_or_singly__wait_for_all_others(make_ordered_pool, connect):
     field = make_ordered_pool(workers=1)
     bulk, front, calls = connect(field.addresses, background=True), connect(field.addresses), []
