@@ -39,6 +39,7 @@ _VERSIONS = {
     contenders.ENVOY: proxies.envoy_version,
     contenders.HAPROXY: proxies.haproxy_version,
     contenders.MAXCONN: proxies.haproxy_version,
+    contenders.PRIORITIES: proxies.haproxy_version,
 }
 
 
@@ -96,11 +97,13 @@ def _available(names: Iterable[str]) -> list[str]:
 
 def _compare(case: Case, names: Sequence[str], arguments: argparse.Namespace, *, directory: Path) -> list[Comparison]:
     """Measure one case, and print its tables."""
-    clients = arguments.clients or ((4, 16) if case.scenario.is_heavy else (4,))
+    clients = (1,) if case.backlog else arguments.clients or ((4, 16) if case.scenario.is_heavy else (4,))
     comparisons = {count: Comparison(case=case, clients=count) for count in map(int, clients)}
     mean_s = (case.mean_ms or arguments.mean_ms) / _MS_PER_S
     # Overload begins with a backlog that no contender can know to be too long. Its share of the run must be small.
     count = arguments.requests * (4 if case.is_overloaded else 1)
+    # So many come while the backlog lasts.
+    count = case.backlog or count
     busy = []
     for seed in range(arguments.seeds):
         say(f"{case.title}, seed {seed + 1} of {arguments.seeds}")
@@ -112,7 +115,8 @@ def _compare(case: Case, names: Sequence[str], arguments: argparse.Namespace, *,
                 comparisons[entry.clients].add(entry.contender, figures)
         ideal = figures_of(join_shortest(trial.requests(), trial.servers())[trial.uncounted :], Cpu(0, 0, 0))
         for comparison in comparisons.values():
-            comparison.add(IDEAL, ideal)
+            if not case.backlog:
+                comparison.add(IDEAL, ideal)
     for comparison in comparisons.values():
         print("\n".join(comparison.lines()))
     print(f"The machine was {statistics.fmean(busy):.0%} busy.\n", flush=True)

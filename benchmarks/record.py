@@ -32,6 +32,7 @@ COMMANDS: Final = {
     "services": "supervisors.py --measure agents,services -o short --quick",
     "balance": "balance.py --cases sdk-equal,stock-equal,stock-unequal,failing,slow --clients 4",
     "pool": "balance.py --cases sdk-heavy,sdk-single,stock-single --clients 4",
+    "sharing": "balance.py --cases backlog,sdk-single --clients 4",
     "queues": "queues.py",
     "discover": "discover.py --quick",
     "xds_clients": "xds_clients.py --measure calls,server",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import random
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
@@ -43,6 +44,8 @@ class Case:
     """Of each call."""
     padding: int = 0
     """Bytes in each request, and in each response."""
+    backlog: int = 0
+    """The calls that a further client makes at the beginning. They take five times as long as the others."""
 
     @property
     def is_pool(self) -> bool:
@@ -59,6 +62,8 @@ class Case:
         """Return it for people."""
         if self.is_overloaded:
             matter = "overload"
+        elif self.backlog:
+            matter = f"beside a backlog of {self.backlog} calls"
         elif self.is_pool:
             matter = f"one call at a time, {self.mean_ms} ms {'lognormal' if self.scenario.is_heavy else 'exponential'}"
         elif self.padding:
@@ -90,6 +95,7 @@ def cases(scenario: Scenario) -> dict[str, Case]:
         **{f"sdk-{name}": replace(case, has_sdk=True) for name, case in stock.items()},
         **{f"stock-{name}": case for name, case in stock.items()},
         **{trouble.name.lower(): Case(scenario=scenario, trouble=trouble) for trouble in Trouble},
+        "backlog": Case(scenario=replace(pool, utilization=0.2), has_sdk=True, mean_ms=100, timeout_s=60, backlog=400),
         "large": Case(scenario=scenario, mean_ms=500, padding=2_000_000),
     }
 
@@ -118,6 +124,17 @@ class Trial:
     def requests(self) -> list[Request]:
         """Draw the requests, each time the same."""
         return drawn(self.case.sound, mean_s=self.mean_s, count=self.count, seed=self.seed)
+
+    def draw_backlog(self) -> list[Request]:
+        """Draw its calls, each time the same."""
+        generator = random.Random(f"backlog {self.seed}")  # noqa: S311 - simulates, keeps no secret
+        return [Request(at_s=0, work_s=self.mean_s * generator.uniform(4, 6)) for _ in range(self.case.backlog)]
+
+    def busy_share(self, responses: Sequence[float | None], backlog: Sequence[float | None]) -> float:
+        """Return the share of the servers' capacity that went to successful calls, until the last had ended."""
+        pairs = zip((*self.requests(), *self.draw_backlog()), (*responses, *backlog), strict=True)
+        ended = [(each.work_s, each.at_s + response) for each, response in pairs if response is not None]
+        return sum(work_s for work_s, _ in ended) / (self.case.scenario.workers * max(at_s for _, at_s in ended))
 
     def useful_share(self, responses: Sequence[float | None]) -> float:
         """Return the share of the servers' capacity that went to calls that succeeded, given each counted response."""

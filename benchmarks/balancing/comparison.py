@@ -9,7 +9,19 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from balancing.cases import Case
-from balancing.contenders import ASKING, MAXCONN, ORIGINAL, OURS, PROXIES, QUEUE, ROUND_ROBIN, XDS, XDS_WITHOUT_ORCA
+from balancing.contenders import (
+    ASKING,
+    MARKED,
+    MAXCONN,
+    OLDEST,
+    ORIGINAL,
+    OURS,
+    PROXIES,
+    QUEUE,
+    ROUND_ROBIN,
+    XDS,
+    XDS_WITHOUT_ORCA,
+)
 from balancing.goals import Goal
 from balancing.statistic import Estimate, estimate, quantile
 
@@ -91,18 +103,25 @@ class Comparison:
     def lines(self) -> list[str]:
         """Return the table."""
         head = f"{'':16}{'mean ms':>14}{'p99 ms':>14}{'failed':>14}{'mean / ideal':>16}{'CPU us':>14}"
-        return [self.title, f"{head} = clients + servers + front", *map(self._line, self.seeds)]
+        lines = [self.title, f"{head} = clients + servers + front", *map(self._line, self.seeds)]
+        if self.case.backlog:
+            lines += [f"{'busy %, ' + each:30}{_text(self._measure_busy(each), 1)}" for each in self.seeds]
+        return lines
 
     def goals(self) -> list[Goal]:
         """Return what is promised of this case."""
         case = self.case
         if case.is_overloaded:
             return [self._uses_capacity(each) for each in (QUEUE, OURS) if each in self.seeds]
+        if case.backlog:
+            return [goal for each in (QUEUE, MARKED) if each in self.seeds for goal in self._shares_pool(each)]
         if case.is_pool:
             limits = {MEAN: 1.02, P99: 1.02} if case.scenario.is_heavy else {MEAN: 1.04, P99: 1.05, CPU: 1.6}
+            others = {MAXCONN: limits} | ({OLDEST: {MEAN: 1.0, P99: 1.1}} if OLDEST in self.seeds else {})
             return [
-                self._goal(f"queue, {figure} by {MAXCONN}'s", self.against(QUEUE, MAXCONN, figure), limit=limit)
-                for figure, limit in limits.items()
+                self._goal(f"queue, {figure} by {other}'s", self.against(QUEUE, other, figure), limit=limit)
+                for other, of_other in others.items()
+                for figure, limit in of_other.items()
             ]
         if case.is_apart:
             promised = []
@@ -129,6 +148,14 @@ class Comparison:
         found = estimate([each.useful for each in self.seeds[contender]])
         title = f"{self.title}: {contender}, capacity that went to successful calls"
         return Goal(title=title, measured=found.mean, margin=found.margin, limit=0.85, is_minimum=True)
+
+    def _shares_pool(self, contender: str) -> list[Goal]:
+        mean = self._goal(f"{contender}, mean", estimate(self._samples(contender, MEAN)), limit=300, unit="ms")
+        busy = self._goal(f"{contender}, members' busy time", self._measure_busy(contender), limit=95, unit="%")
+        return [mean, replace(busy, is_minimum=True)]
+
+    def _measure_busy(self, contender: str) -> Estimate:
+        return estimate([100 * each.useful for each in self.seeds[contender]])
 
     def _beats_proxies(self, figure: str, *, ratio: float = 1.0) -> Goal:
         """Return the promise that ours is as good as the proxy that is better in this very figure."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -19,6 +20,10 @@ from balancing.simulation import WARMING_S
 OURS, ASKING, ENVOY, HAPROXY = "ours", "ours, asking", "Envoy", "HAProxy"
 QUEUE, MAXCONN = "ours, queue", "HAProxy maxconn"
 """Both keep one queue, and give a call to a server only when that has a free place."""
+MARKED, PRIORITIES = "ours, marked", "HAProxy classes"
+"""The same two, where a backlog is marked as background work."""
+OLDEST = "oldest first"
+QUEUES = QUEUE, MARKED, OLDEST
 ORIGINAL, ROUND_ROBIN = "original", "round robin"
 XDS, XDS_WITHOUT_ORCA = "xds", "xds without orca"
 """gRPC's own client chooses, by what the servers tell it; without ORCA, by what the balancer's control plane does."""
@@ -26,10 +31,13 @@ XDS, XDS_WITHOUT_ORCA = "xds", "xds without orca"
 ALL = {
     "ours": OURS,
     "queue": QUEUE,
+    "marked": MARKED,
+    "oldest": OLDEST,
     "asking": ASKING,
     "envoy": ENVOY,
     "haproxy": HAPROXY,
     "maxconn": MAXCONN,
+    "priorities": PRIORITIES,
     "original": ORIGINAL,
     "xds": XDS,
     "xds-without-orca": XDS_WITHOUT_ORCA,
@@ -59,7 +67,11 @@ def usual(case: Case) -> tuple[str, ...]:
     """Return the contenders that the targets of a case name."""
     if case.is_overloaded:
         return (QUEUE, OURS, MAXCONN) if case.has_sdk else (QUEUE, MAXCONN)
-    return (QUEUE, MAXCONN) if case.is_pool else (OURS, ENVOY, HAPROXY)
+    if case.backlog:
+        return QUEUE, MARKED, OLDEST, MAXCONN, PRIORITIES
+    if case.is_pool:
+        return (QUEUE, OLDEST, MAXCONN) if case.has_sdk and not case.scenario.is_heavy else (QUEUE, MAXCONN)
+    return OURS, ENVOY, HAPROXY
 
 
 def arranged(
@@ -79,7 +91,8 @@ def arranged(
     if contender == ROUND_ROBIN:
         options = {"grpc.service_config": json.dumps(_IN_TURN)}
         return Arrangement(channel={"target": f"ipv4:{','.join(map(target, locations))}", "options": options})
-    if configure := {**PROXIES, MAXCONN: partial(proxies.haproxy, slots=case.scenario.capacity)}.get(contender):
+    with_queue = partial(proxies.haproxy, slots=case.scenario.capacity)
+    if configure := {**PROXIES, MAXCONN: with_queue, PRIORITIES: with_queue}.get(contender):
         launch = configure(directory, port=port, locations=locations, slow_start_s=slow_start_s)
         proxy = Deployment(launch, directory=directory, is_member=lambda _: False)
         return Arrangement(front=proxy, channel={"target": target(port), "options": {}})
@@ -90,12 +103,14 @@ def arranged(
             channel={"target": XDS_TARGET, "options": {}},
             environment=bootstrap(xds_port),
         )
-    if contender == QUEUE:
+    if contender in QUEUES:
         service = keys.setdefault("services", {}).setdefault(SERVICE_NAME, {})
         service.update({"queue": True} if case.has_sdk else {"queue": True, "requestCapacity": case.scenario.capacity})
+    if contender == OLDEST:
+        keys["command"] = sys.executable, "-P", str(Path(__file__).with_name("oldest_first.py"))
     if contender == ORIGINAL:
         keys["ranking"] = "original"
     return Arrangement(
         front=deployed_balancer(directory, port=port, locations=locations, **keys),
-        channel={"balancer": target(port), "keywords": {} if contender in {OURS, QUEUE} else {"xds": False}},
+        channel={"balancer": target(port), "keywords": {} if contender in {OURS, *QUEUES} else {"xds": False}},
     )

@@ -30,6 +30,7 @@ def deployed_balancer(
     port: int,
     locations: Sequence[int],
     environment: Mapping[str, str] = MappingProxyType({}),
+    command: Sequence[str] = (),
     **keys: Any,
 ) -> Deployment:
     """Configure a balancer, to be started by the caller; leaving the context ends it and removes the directory.
@@ -39,6 +40,7 @@ def deployed_balancer(
         port: Where it listens.
         locations: The ports of the workers.
         environment: Additional variables.
+        command: Takes the place of `quaestor`.
         **keys: Further ones of `loadBalancerConfig`.
     """
     worker = {
@@ -53,7 +55,8 @@ def deployed_balancer(
     # Nothing of a cluster that runs on this machine already is touched.
     places = {"QUAESTOR_RUNTIME_DIR": str(directory / "run"), "QUAESTOR_LOG_DIR": str(directory / "log")}
     launch = Launch(
-        command=(str(program()), "load-balancer", "-c", str(directory)), environment={**environment, **places}
+        command=(*(command or [str(program())]), "load-balancer", "-c", str(directory)),
+        environment={**environment, **places},
     )
     return Deployment(launch, directory=directory, is_member=lambda _: False)
 

@@ -20,6 +20,7 @@ from peers.peer import Launch, UnavailableError
 
 from balancing import frames
 from balancing.deployed_balancer import HOST_NAME, SERVICE_NAME, target
+from quaestor_actors.client import BACKGROUND
 
 _CHECK_MS = 2_000
 """Between two health checks of a healthy server: HAProxy's default. More of them would cost processor time."""
@@ -150,7 +151,8 @@ def _address(port: int) -> dict[str, Any]:
 def haproxy(directory: Path, *, port: int, locations: Sequence[int], slow_start_s: int, slots: int = 0) -> Launch:
     """Configure HAProxy; the arguments are those of `envoy`.
 
-    With `slots`, a server gets so many calls at a time, and the others wait in one queue.
+    With `slots`, a server gets so many calls at a time, and the others wait in one queue. There, those with the
+    SDK's header for background calls come last.
 
     It has no check for gRPC, and gRPC does not answer its `http-check`: so it is given the bytes of a call. It
     waits for any status, and then fails at once unless that is SERVING.
@@ -174,6 +176,7 @@ listen {SERVICE_NAME}
     timeout server 1m
     timeout queue 1m
     balance leastconn
+    http-request set-priority-class int(1) if {{ req.hdr({BACKGROUND[0]}) -m found }}
     http-reuse always
     retries {_RETRIES}
     option redispatch 1

@@ -18,9 +18,10 @@ from balancing.arrivals import Request, dealt
 from balancing.cases import Trial, Trouble
 from balancing.children import Child
 from balancing.comparison import Cpu, Figures, figures_of
-from balancing.contenders import MAXCONN, OURS, PROXIES, XDS_WITHOUT_ORCA, Arrangement, arranged
+from balancing.contenders import MARKED, MAXCONN, OURS, PRIORITIES, PROXIES, XDS_WITHOUT_ORCA, Arrangement, arranged
 from balancing.deployed_balancer import HOST_NAME, free_port, target
 from balancing.simulation import WARMING_S
+from quaestor_actors.client import BACKGROUND
 
 _START_DEADLINE_S = 60.0
 _PATIENCE_S = 120.0
@@ -81,13 +82,13 @@ class _Lane:
             self._running.enter_context(front).start()
         self._clients = [
             self._running.enter_context(Child("sending_client", **self._arrangement.environment))
-            for _ in range(self._entry.clients)
+            for _ in range(self._entry.clients + bool(self._trial.case.backlog))
         ]
 
     def connect(self, asker: Child) -> None:
         if (front := self._arrangement.front) and not (
             _comes_to_listen(self._port, pid=front.top)
-            and (self._entry.contender in {*PROXIES, MAXCONN} or self._offers(asker))
+            and (self._entry.contender in {*PROXIES, MAXCONN, PRIORITIES} or self._offers(asker))
         ):
             raise DeadlineError(f"{self._entry.contender} does not offer its servers; it says: {front.output()}")
         for client in self._clients:
@@ -106,20 +107,27 @@ class _Lane:
 
     def send(self, requests: Sequence[Request], *, begin: float) -> None:
         self._servers.ask(begin=begin, deadline_s=_START_DEADLINE_S)
-        self._hands = dealt(requests, hands=len(self._clients), seed=self._trial.seed)
-        for client, hand in zip(self._clients, self._hands, strict=True):
-            client.tell(
-                begin=begin,
-                requests=[(requests[each].at_s, requests[each].work_s) for each in hand],
-                timeout_s=self._trial.case.timeout_s,
-                padding=self._trial.case.padding,
-            )
+        self._hands = dealt(requests, hands=self._entry.clients, seed=self._trial.seed)
+
+        def tell(client: Child, own: Iterable[Request], *metadata: tuple[str, str]) -> None:
+            case, pairs = self._trial.case, [(each.at_s, each.work_s) for each in own]
+            client.tell(begin=begin, requests=pairs, timeout_s=case.timeout_s, padding=case.padding, metadata=metadata)
+
+        for client, hand in zip(self._clients, self._hands, strict=False):
+            tell(client, (requests[each] for each in hand))
+        if backlog := self._trial.draw_backlog():
+            tell(self._clients[-1], backlog, *[BACKGROUND] * (self._entry.contender in {MARKED, PRIORITIES}))
 
     def responses(self) -> list[float | None]:
         found: dict[int, float | None] = {}
-        for client, hand in zip(self._clients, self._hands, strict=True):
+        for client, hand in zip(self._clients, self._hands, strict=False):
             found.update(zip(hand, client.hear(deadline_s=_PATIENCE_S), strict=True))
         return [found[number] for number in sorted(found)]
+
+    def measure_useful_share(self, responses: Sequence[float | None]) -> float:
+        if self._trial.case.backlog:
+            return self._trial.busy_share(responses, self._clients[-1].hear(deadline_s=_PATIENCE_S))
+        return self._trial.useful_share(responses[self._trial.uncounted :])
 
     def dismiss(self) -> None:
         for child in (*self._clients, self._servers):
@@ -156,9 +164,10 @@ def race(trial: Trial, entries: Sequence[Entry], *, directory: Path) -> Result:
             ticks.append(processes.machine_ticks())
         figures = {}
         for entry, lane, before, after in zip(entries, lanes, *used_ns, strict=True):
-            counted = lane.responses()[trial.uncounted :]
+            responses = lane.responses()
+            counted = responses[trial.uncounted :]
             cpu = Cpu(*((end - start) / len(counted) / _NS_PER_US for start, end in zip(before, after, strict=True)))
-            figures[entry] = figures_of(counted, cpu, useful=trial.useful_share(counted))
+            figures[entry] = figures_of(counted, cpu, useful=lane.measure_useful_share(responses))
         for lane in lanes:
             lane.dismiss()
     busy, passed = (end - start for start, end in zip(*ticks, strict=True))

@@ -5,8 +5,8 @@ First question: `{"target": TARGET, "options": {...}}` for a channel of gRPC's o
 that have the same directory, as if the others were on other hosts. Answer: null, when the channel is there.
 
 Second question: `{"begin": SECONDS of the monotonic clock, "requests": [[at_s, work_s], ...], "timeout_s": SECONDS,
-"padding": BYTES}`. Answer: the response time of each in seconds, or null if the call failed. It counts from the moment
-at which the request was to come, so it includes whatever the client is late.
+"padding": BYTES, "metadata": [[KEY, VALUE], ...]}`. Answer: the response time of each in seconds, or null if the call
+failed. It counts from the moment at which the request was to come, so it includes whatever the client is late.
 """
 
 from __future__ import annotations
@@ -40,10 +40,11 @@ async def _channel(question: Any, opened: AsyncExitStack) -> grpc.aio.Channel:
 
 async def _send(method: Any, question: Any) -> list[float | None]:
     clock, padding = Clock(question["begin"]), bytes(question["padding"])
+    metadata = tuple(map(tuple, question["metadata"]))
 
     async def send(at_s: float, work_s: float) -> float | None:
         try:
-            await method(WORK.pack(work_s) + padding, timeout=question["timeout_s"])
+            await method(WORK.pack(work_s) + padding, timeout=question["timeout_s"], metadata=metadata)
         except grpc.RpcError:
             return None
         return clock.now() - at_s

@@ -65,6 +65,7 @@ def write_page(results: Results) -> str:
             "[results](../../benchmarks/results) the whole output."
         ),
         *_write_pool(results["pool"]),
+        *_write_sharing(results["sharing"]),
         *_write_queue_costs(results["queues"]),
         *_write_balancing(results),
         *_write_supervision(results),
@@ -123,6 +124,32 @@ def _write_pool(pool: Result) -> list[str]:
                 "100 ms, stock servers: mean, ms": _read_queues(pool, "stock servers, one call", _MEAN),
             },
         ),
+    )
+
+
+def _write_sharing(sharing: Result) -> list[str]:
+    columns = {
+        "ours, queue": OURS,
+        "ours, marked": "backlog marked",
+        "oldest first": "oldest first",
+        "HAProxy maxconn": "HAProxy",
+        "HAProxy classes": "HAProxy with priorities",
+    }
+    beside = [sharing.read_row(row, below="SDK servers, beside a backlog") for row in columns]
+    mean, p99 = (sharing.list_measured(f"{figure} by oldest first")[0] for figure in ("mean", "p99"))
+    return _write_section(
+        "Calls beside a backlog",
+        sharing,
+        "One client makes 16 calls of 100 ms a second, while another has 400 of 500 ms waiting for eight workers.",
+        _write_table(
+            columns.values(),
+            {
+                "the short calls: mean, ms": [row[_MEAN] for row in beside],
+                "the same: p99, ms": [row[_P99] for row in beside],
+                "members' busy time, %": [sharing.read_row(f"busy %, {row}")[0] for row in columns],
+            },
+        ),
+        f"With four equal clients, the mean is {mean:.2f} times that of the oldest call first, and the p99 {p99:.2f}.",
     )
 
 

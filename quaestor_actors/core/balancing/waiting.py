@@ -1,8 +1,8 @@
 """The calls that wait in a pool, and which of them is next.
 
 Each client has a *line*, and another for its background calls. A line keeps its order, and the oldest call of all lines
-is next. But a line with more calls than the pool has slots is a *backlog*: its calls are old because they are many. So
-backlogs come after the other lines, and share the rest equally.
+is next. But a long line is a *backlog*: its calls are old because they are many. So backlogs come after the other
+lines, and share the rest equally.
 """
 
 from __future__ import annotations
@@ -16,6 +16,11 @@ from quaestor_actors.core.balancing.calls import Call, Client
 from quaestor_actors.util.recent_durations import DurationsByTimeout, RecentDurations
 
 MAX_BACKGROUND_CALLS = 100_000
+MAX_ROUNDS = 3
+"""A backlog has more calls than the pool has slots, times the calls of the shortest line, up to this.
+
+If all lines are long, the pool is only busy. Letting one of them yield would lengthen its longest waits.
+"""
 LONG_WAIT = 0.25
 """The share of a call's timeout that its line must take, and have taken, before the call can lose its turn."""
 FRESH_SHARE = 0.9
@@ -80,14 +85,16 @@ class WaitingCalls:
 
     def find_next(self, can_start: Callable[[Call], object], *, slots: int, now: float) -> tuple[Turn, Call] | None:
         best: tuple[Turn, Call] | None = None
-        for line in sorted(self._iter_lines(), key=lambda each: each[0].began_at):
+        lines = sorted(self._iter_lines(), key=lambda each: each[0].began_at)
+        max_length = slots * min([MAX_ROUNDS, *map(len, lines)])
+        for line in lines:
             first = line[0]
             if best is not None and best[0] <= Turn(since=first.began_at):
                 break
             # No call of a line has an earlier turn than its first one.
-            if first.client.is_stalled or (best is not None and best[0] <= self._rank(line, first, slots, now)):
+            if first.client.is_stalled or (best is not None and best[0] <= self._rank(line, first, max_length, now)):
                 continue
-            found = self._find_in_line(line, can_start, slots, now)
+            found = self._find_in_line(line, can_start, slots, max_length, now)
             if found is not None and (best is None or found[0] < best[0]):
                 best = found
         return best
@@ -99,7 +106,7 @@ class WaitingCalls:
         )
 
     def _find_in_line(
-        self, line: _Line, can_start: Callable[[Call], object], slots: int, now: float
+        self, line: _Line, can_start: Callable[[Call], object], slots: int, max_length: int, now: float
     ) -> tuple[Turn, Call] | None:
         """Return the oldest call that can start, unless overload has left it too little time.
 
@@ -111,14 +118,14 @@ class WaitingCalls:
             timeout_s = newest.timeout_s
             needed_s = min(self._durations_by_timeout[timeout_s].ample_s, FRESH_SHARE * timeout_s)
             if wait_s <= LONG_WAIT * timeout_s or newest.deadline - now >= needed_s:
-                return self._rank(line, newest, slots, now), newest
+                return self._rank(line, newest, max_length, now), newest
         if newest is None:
             return None
-        return self._rank(line, newest, slots, now)._replace(is_late=True, since=-newest.began_at), newest
+        return self._rank(line, newest, max_length, now)._replace(is_late=True, since=-newest.began_at), newest
 
-    def _rank(self, line: _Line, call: Call, slots: int, now: float) -> Turn:
+    def _rank(self, line: _Line, call: Call, max_length: int, now: float) -> Turn:
         client, held, since = call.client, 0, call.began_at
-        if len(line) > slots:
+        if len(line) > max_length:
             held = len(client.calls) - len(self._lines.get(client, ())) - len(self._background_lines.get(client, ()))
             # A backlog that holds no slot takes turns with the other lines, so that neither starves.
             since = max(since, client.freed_at)

@@ -124,6 +124,14 @@ def test__backlog__delays_no_client_with_a_few_calls__and_keeps_its_order(slots)
     assert leave(queue, few, 3) == [backlog[slots]]
 
 
+def test__long_line__is_no_backlog_while_all_are_long():
+    queue, first, second = queue_of(a=2), Client(), Client()
+    running, _, oldest, *_ = (enter(queue, client=first) for _ in range(7))
+    for _ in range(3):
+        enter(queue, 1, client=second)
+    assert leave(queue, running, 2) == [oldest]
+
+
 def test__backlogs__share_the_slots_equally():
     queue, first, second = queue_of(a=4), Client(), Client()
     running = [enter(queue, client=first) for _ in range(20)][:4]
