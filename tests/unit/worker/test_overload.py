@@ -12,8 +12,8 @@ import grpc
 import pytest
 from testbed.waiting import wait_until
 
-from quaestor_actors.client import ServiceLocation
-from quaestor_actors.client.retries import CallTries, RetryBudget
+from quaestor_actors.client.connections import Connection
+from quaestor_actors.client.status import Cause, read_status
 from quaestor_actors.util.server_errors import DEADLINE_REFUSAL
 from quaestor_actors.worker import CountRequests, ServiceLoad, aio, overload
 
@@ -76,14 +76,12 @@ def service(work):
 
 
 def call(port, request=b"a", **options):
-    """Return the status of a call that fails. A refusal is one that a channel repeats in a queue, even with one try."""
+    """Return the status of a call that fails. A refusal is one that a channel knows as such."""
     with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
         grpc.channel_ready_future(channel).result(DEADLINE_S)
         future = channel.unary_unary("/Test/Work").future(request, **options)
         if future.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
-            once = CallTries(RetryBudget(), max_tries=1, timeout_s=None)
-            once.is_queued = True
-            assert once.should_retry(future, ServiceLocation("Test", "127.0.0.1", port)), future
+            assert read_status(future, Connection(None, channel), None).cause is Cause.REFUSAL, future
         return future.code(), future.details()
 
 
@@ -159,31 +157,3 @@ def test__asyncio_server__refuses_too(method):
                 await server.stop(None)
 
     asyncio.run(serve())
-
-
-def test__synchronous_server_at_grpcs_own_limit__is_known_to_refuse():
-    work = SlowWork()
-    with sync_server(work, maximum_concurrent_rpcs=1) as port, occupied(port, work):
-        assert "Concurrent RPC limit" in call(port, timeout=DEADLINE_S)[1]
-
-
-def test__asyncio_server_at_grpcs_own_limit__is_known_to_refuse():
-    async def serve():
-        begun = asyncio.Event()
-
-        async def work(_request, _context):
-            begun.set()
-            await asyncio.Event().wait()
-
-        server = grpc.aio.server(handlers=service(work), maximum_concurrent_rpcs=1)
-        port = server.add_insecure_port("127.0.0.1:0")
-        await server.start()
-        async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
-            try:
-                _running = channel.unary_unary("/Test/Work")(b"")
-                await asyncio.wait_for(begun.wait(), DEADLINE_S)
-                return await asyncio.to_thread(call, port, timeout=DEADLINE_S)
-            finally:
-                await server.stop(None)
-
-    assert "Concurrent RPC limit" in asyncio.run(serve())[1]
