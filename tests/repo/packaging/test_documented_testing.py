@@ -32,7 +32,10 @@ CONFTEST, RANKING = read_programs(REFERENCE / "testing.md")
 HARDER, STORE, FAKES = read_programs(
     EXAMPLES, "Testing a ranking with more examples", "Testing a store", "Fake time, processes and health"
 )
-RANKINGS = [*read_programs(REFERENCE / "balancing.md"), *read_programs(EXAMPLES, "A ranking for many locations")]
+RANKINGS = [
+    *read_programs(REFERENCE / "balancing.md", "Ranking"),
+    *read_programs(EXAMPLES, "A ranking for many locations"),
+]
 
 
 @pytest.fixture
