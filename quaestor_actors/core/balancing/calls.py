@@ -127,3 +127,9 @@ class Call:
     @property
     def lapses_at(self) -> float:
         return self.held_since + self.grant_s
+
+    def drop_avoided(self, addresses: set[str], now: float) -> set[str]:
+        """Return the others, or all if there is no other."""
+        if self.avoided and now < self.avoids_until:
+            return addresses.difference(self.avoided) or addresses
+        return addresses

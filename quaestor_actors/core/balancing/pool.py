@@ -26,7 +26,7 @@ from quaestor_actors.core.balancing.calls import Call, Client, Outcome
 from quaestor_actors.core.balancing.ejection import MIN_FAILURES_TO_EJECT, pick_member_by_share
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.timing import AVOID_S
-from quaestor_actors.core.balancing.waiting import Turn, WaitingCalls
+from quaestor_actors.core.balancing.waiting import Line, Turn, WaitingCalls
 from quaestor_actors.util.recent_durations import RecentDurations
 
 TICK_S = 0.05
@@ -145,6 +145,7 @@ class _Member:
     slots: int = 0
     held: list[Call] = field(default_factory=list)
     failures_in_a_row: int = 0
+    """Unlike ejection's streak, this counts the calls that have run until their deadline."""
     unjudged_failures: int = 0
     full_until: float = -math.inf
     """It has refused a call. That lasts until another one ends there."""
@@ -324,14 +325,27 @@ class Pool:
 
     def bid(self, chance: Callable[[], float], now: float) -> _Bid | None:
         """Return the next call, and the free member that it would get."""
-        free = [each for each in self._members.values() if each.is_free(now)]
+        free = [address for address, each in self._members.items() if each.is_free(now)]
         if not free or now < self._paused_until:
             return None
-        list_usable = partial(self._list_usable, free, now)
-        if (found := self.waiting.find_next(list_usable, slots=self._count_slots(), now=now)) is None:
+        filter_startable = partial(self._filter_startable, free, now)
+        if (found := self.waiting.find_next(filter_startable, slots=self._count_slots(), now=now)) is None:
             return None
         turn, call = found
-        return _Bid(turn, call, self._choose_member(list_usable(call), chance))
+        usable = call.drop_avoided(self._list_usable(call.client, now), now)
+        return _Bid(turn, call, self._choose_member([self._members[each] for each in free if each in usable], chance))
+
+    def _filter_startable(self, free: list[str], now: float, line: Line) -> Iterable[Call]:
+        """A line can be very long, so it is not searched if its client avoids all free members."""
+        usable = self._list_usable(line[0].client, now)
+        if usable.isdisjoint(free):
+            return ()
+        return (each for each in line if not each.drop_avoided(usable, now).isdisjoint(free))
+
+    def _list_usable(self, client: Client, now: float) -> set[str]:
+        """Return the members that a client does not avoid, or all if there is no such one."""
+        offered = {address for address, each in self._members.items() if each.slots}
+        return offered - client.list_avoided(lambda at: at in offered and self._members[at].is_failing, now) or offered
 
     def _choose_member(self, free: list[_Member], chance: Callable[[], float]) -> _Member:
         """Return the least loaded of some free members, and of equal ones the least recently used.
@@ -358,14 +372,6 @@ class Pool:
         if self.waiting.is_overloaded(slots=self._count_slots(), now=now):
             return False
         return all(each.taken <= each.slots for each in self._members.values())
-
-    def _list_usable(self, free: list[_Member], now: float, call: Call) -> list[_Member]:
-        avoided = call.client.list_avoided(lambda at: at in self._members and self._members[at].is_failing, now)
-        if now < call.avoids_until:
-            avoided.update(call.avoided)
-        if not avoided or not any(each.slots and each.address not in avoided for each in self._members.values()):
-            return free
-        return [each for each in free if each.address not in avoided]
 
     def _count_slots(self) -> int:
         return max(1, sum(each.slots for each in self._members.values()))

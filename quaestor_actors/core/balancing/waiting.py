@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left, insort
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
 from quaestor_actors.core.balancing.calls import Call, Client
@@ -28,7 +28,7 @@ FRESH_SHARE = 0.9
 OUTLIER = 5
 """A call counts as at most so many usual ones in the estimate of a wait. A pause must not look like overload."""
 
-_Line = list[Call]
+Line = list[Call]
 """The oldest first. It is not empty."""
 
 
@@ -47,8 +47,8 @@ class Turn(NamedTuple):
 class WaitingCalls:
     def __init__(self, max_calls: int) -> None:
         self._max_calls = max_calls
-        self._lines: dict[Client, _Line] = {}
-        self._background_lines: dict[Client, _Line] = {}
+        self._lines: dict[Client, Line] = {}
+        self._background_lines: dict[Client, Line] = {}
         self._count = 0
         self._durations = RecentDurations()
         self._durations_by_timeout = DurationsByTimeout()
@@ -83,7 +83,9 @@ class WaitingCalls:
         self._durations_by_timeout[call.timeout_s].record(duration_s)
         self._durations.record(min(duration_s, OUTLIER * self._durations.mean_s or math.inf))
 
-    def find_next(self, can_start: Callable[[Call], object], *, slots: int, now: float) -> tuple[Turn, Call] | None:
+    def find_next(
+        self, filter_startable: Callable[[Line], Iterable[Call]], *, slots: int, now: float
+    ) -> tuple[Turn, Call] | None:
         best: tuple[Turn, Call] | None = None
         lines = sorted(self._iter_lines(), key=lambda each: each[0].began_at)
         max_length = slots * min([MAX_ROUNDS, *map(len, lines)])
@@ -94,7 +96,7 @@ class WaitingCalls:
             # No call of a line has an earlier turn than its first one.
             if first.client.is_stalled or (best is not None and best[0] <= self._rank(line, first, max_length, now)):
                 continue
-            found = self._find_in_line(line, can_start, slots, max_length, now)
+            found = self._find_in_line(line, filter_startable(line), slots, max_length, now)
             if found is not None and (best is None or found[0] < best[0]):
                 best = found
         return best
@@ -106,7 +108,7 @@ class WaitingCalls:
         )
 
     def _find_in_line(
-        self, line: _Line, can_start: Callable[[Call], object], slots: int, max_length: int, now: float
+        self, line: Line, startable: Iterable[Call], slots: int, max_length: int, now: float
     ) -> tuple[Turn, Call] | None:
         """Return the oldest call that can start, unless overload has left it too little time.
 
@@ -114,7 +116,7 @@ class WaitingCalls:
         call stays. It gets a slot that no call with more time can use, the newest first.
         """
         wait_s, newest = self._estimate_wait_s(line, slots, now), None
-        for newest in filter(can_start, line):
+        for newest in startable:
             timeout_s = newest.timeout_s
             needed_s = min(self._durations_by_timeout[timeout_s].ample_s, FRESH_SHARE * timeout_s)
             if wait_s <= LONG_WAIT * timeout_s or newest.deadline - now >= needed_s:
@@ -123,7 +125,7 @@ class WaitingCalls:
             return None
         return self._rank(line, newest, max_length, now)._replace(is_late=True, since=-newest.began_at), newest
 
-    def _rank(self, line: _Line, call: Call, max_length: int, now: float) -> Turn:
+    def _rank(self, line: Line, call: Call, max_length: int, now: float) -> Turn:
         client, held, since = call.client, 0, call.began_at
         if len(line) > max_length:
             held = len(client.calls) - len(self._lines.get(client, ())) - len(self._background_lines.get(client, ()))
@@ -131,14 +133,14 @@ class WaitingCalls:
             since = max(since, client.freed_at)
         return Turn(now < client.yields_until, call.is_background, held=held, since=since)
 
-    def _estimate_wait_s(self, line: _Line, slots: int, now: float) -> float:
+    def _estimate_wait_s(self, line: Line, slots: int, now: float) -> float:
         ahead = min(self._count, len(line) * (len(self._lines) + len(self._background_lines)))
         return min(ahead * self._durations.mean_s / slots, now - line[0].began_at)
 
-    def _get_lines(self, call: Call) -> dict[Client, _Line]:
+    def _get_lines(self, call: Call) -> dict[Client, Line]:
         return self._background_lines if call.is_background else self._lines
 
-    def _iter_lines(self) -> Iterator[_Line]:
+    def _iter_lines(self) -> Iterator[Line]:
         yield from self._lines.values()
         yield from self._background_lines.values()
 

@@ -344,6 +344,12 @@ def test__member_that_a_client_cannot_reach__gets_none_of_its_calls_for_a_moment
     assert grant(queue, AVOID_S) == own[:1]
 
 
+def test__call_that_avoids_the_only_member_that_its_client_reaches__gets_that_one():
+    queue, client = queue_of(far=1, near=1), Client()
+    queue.avoid(client, ["far"], now=0)
+    assert enter(queue, client=client, avoided={"near"}).address == "near"
+
+
 def test__member_that_refuses_a_call__is_full_until_another_ends_there():
     queue = queue_of(a=2)
     running, refused, third, fourth = (enter(queue) for _ in range(4))
