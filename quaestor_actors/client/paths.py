@@ -16,6 +16,7 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
 
 from quaestor_actors.client.service_location import ServiceLocation
+from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, is_loopback
 
 KEEPALIVE_S = 1
 SILENT_S = 2.0
@@ -47,7 +48,7 @@ class Paths:
 
     def watch(self, location: ServiceLocation) -> None:
         """Call this for each new connection."""
-        if location.host_name.startswith(("unix:", "127.")) or location.host_name in {"localhost", "::1"}:
+        if location.host_name.startswith(UNIX_SOCKET_PREFIX) or is_loopback(location.host_name):
             return
         with self._lock:
             if not self._new:

@@ -120,7 +120,7 @@ class CallTries:
     def should_retry(self, status: Status, location: ServiceLocation) -> bool:
         """Record an attempt that failed before any response, and return whether to retry."""
         cause, code, details = status
-        if code is None or code not in _RETRIED_CODES or not self._can_repeat:
+        if code not in _RETRIED_CODES or not self._can_repeat:
             return False
         if cause in {Cause.ANSWER, Cause.LONG_ERROR}:
             # It would be too large anywhere.

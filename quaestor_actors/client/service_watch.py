@@ -31,6 +31,7 @@ from quaestor_actors.client.host_calls import HostCallTable
 from quaestor_actors.client.paths import Paths
 from quaestor_actors.client.rotation import FIRST_BACKOFF_S, BalancerRotation, Failover
 from quaestor_actors.client.slots import Slots
+from quaestor_actors.client.survey import Survey
 from quaestor_actors.core.balancing.timing import MAX_LONG_POLL_S, MIN_LONG_POLL_S
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, PollServiceRequest, PollServiceResponse
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
@@ -121,7 +122,9 @@ class ServiceWatch:
         self._watches = watches
         self._table = HostCallTable(repr((watches.scope, service, sorted(watches.addresses))))
         self.picker = Picker(service, self._table)
-        self.slots = Slots(service, self.picker, self.lock, watches)
+        request = PollServiceRequest(scope=watches.scope, service_name=service)
+        self._survey = Survey(request, watches.connections, timeout_s=watches.timeout_s)
+        self.slots = Slots(service, self.picker, self._survey, self.lock, watches)
         self.paths = Paths()
         self._client_id = secrets.token_hex(8)
         self._listeners: tuple[Callable[[], None], ...] = ()
@@ -229,7 +232,7 @@ class ServiceWatch:
         for channel, _ in watches.connections.sweep(time.monotonic()):
             channel.close()
         failover = watches.begin_failover(None)
-        last, survey = self._last_balancer, self.slots.survey
+        last, survey = self._last_balancer, self._survey
         survey.refresh(watches.addresses, is_cut_off=self._is_cut_off, now=time.monotonic())
         passed_over = {number for number, each in enumerate(watches.addresses) if each in survey.passed_over}
         if last in passed_over:
@@ -343,7 +346,7 @@ class ServiceWatch:
             update, self.next_update = self.next_update, _uncancellable_future()
         update.set_result(None)
         # A balancer that is cut off cannot tell that a member is lost.
-        if answer is not None and not self.slots.survey.passed_over:
+        if answer is not None and not self._survey.passed_over:
             self.paths.set_listed({each.location for each in self.picker.members})
         for listener in self._listeners:
             listener()

@@ -32,7 +32,7 @@ from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.client.slot_stream import SlotStream, open_slot_stream
 from quaestor_actors.client.survey import Survey
 from quaestor_actors.client.waiting import Wake, get_own_loop
-from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, SlotRequest, SlotResponse
+from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest, SlotResponse
 
 TICK_S = 0.5
 """A stream that has been quiet for a whole tick gets a ping. So a pause of this process does not count as silence."""
@@ -106,17 +106,18 @@ class Slots:
     It ticks on the event loop of its calls, if they have one. So if that hangs, the pings stop.
     """
 
-    def __init__(self, service: str, picker: Picker, lock: threading.RLock, balancers: BalancerAccess) -> None:
+    def __init__(
+        self, service: str, picker: Picker, survey: Survey, lock: threading.RLock, balancers: BalancerAccess
+    ) -> None:
         self._service = service
         self._picker = picker
+        self._survey = survey
         self._lock = lock
         self._balancers = balancers
         self._numbers = count(1)
         self.tickets: dict[int, Ticket] = {}
         self._waiting: list[Ticket] = []
         """In the order of their turns."""
-        request = PollServiceRequest(scope=balancers.scope, service_name=service)
-        self.survey = Survey(request, balancers.connections, timeout_s=balancers.timeout_s)
         self._link: _Link | None = None
         self._retry_at: dict[str, float] = {}
         """The balancers that have failed."""
@@ -256,8 +257,8 @@ class Slots:
         """
         pool, link, now = self._balancers.connections, self._link, time.monotonic()
         addresses = *self._picker.queue_balancers, *sorted(self._balancers.addresses)
-        self.survey.refresh(addresses, is_cut_off=link is not None and link.is_cut_off, now=now)
-        for address in sorted(addresses, key=self.survey.passed_over.__contains__):
+        self._survey.refresh(addresses, is_cut_off=link is not None and link.is_cut_off, now=now)
+        for address in sorted(addresses, key=self._survey.passed_over.__contains__):
             if link is not None and link.connection.location == address and not link.is_silent:
                 return
             connection = pool.acquire(address)

@@ -1,7 +1,8 @@
 """Tells what the status of a try shows about its call and its member.
 
 A server may pass on any status from a call of its own, and gRPC's texts change with its versions. So no text alone
-shows that a call was not begun. The texts here only make a repeat less likely, or take the blame from a member.
+shows that a call was not begun: that takes the SDK's trailer, or the state of the connection. A text can take the blame
+from a member, and that of a broken connection exempts the call's repeat from the budget, but not from `max_tries`.
 """
 
 from __future__ import annotations

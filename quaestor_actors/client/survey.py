@@ -36,8 +36,12 @@ class Survey:
 
     def refresh(self, addresses: Iterable[str], *, is_cut_off: bool, now: float) -> None:
         """Ask again in the background, if it is time. `is_cut_off` is what the caller's present balancer says."""
-        addresses = set(addresses)
-        if not (is_cut_off or self.passed_over) or len(addresses) == 1 or now < self._asked_at + INTERVAL_S:
+        if not (is_cut_off or self.passed_over) or now < self._asked_at + INTERVAL_S:
+            return
+        with self._lock:
+            # Otherwise the last answer of a balancer that is no longer listed would count for good.
+            addresses = {*addresses, *self._answers}
+        if len(addresses) == 1:
             return
         self._asked_at = now
         for address in addresses:

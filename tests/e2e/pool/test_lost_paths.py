@@ -91,6 +91,7 @@ def call(client, request):
 def test__path_that_only_the_client_has_lost__gets_no_further_call(networks, start_client):
     client = start_client(max_tries=1)
     networks.block(FAR, CLIENT_HOST)
+    # The silence is the case itself. No event marks it, because the client looks only when it has a call.
     time.sleep(SILENT_S + 0.5)
     assert {call(client, "a") for _ in range(10)} == {"near"}
     networks.unblock(FAR, CLIENT_HOST)

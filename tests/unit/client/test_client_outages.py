@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 
 import grpc
 import pytest
@@ -12,6 +13,8 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.client import BalancersUnavailableError, DiscoveryTimeoutError, NotReadyError, service_watch
 from quaestor_actors.client.rotation import BalancerRotation
+from quaestor_actors.client.survey import Survey
+from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest
 
 
 @pytest.mark.parametrize("end", ["kill", "hang"])
@@ -113,3 +116,21 @@ def test__balancer_that_is_cut_off__is_left_for_one_that_offers_more(make_field,
     channel, ports = connect(sorted(field.addresses)), set()
     channel.balancers.watches.rotation = BalancerRotation(2, first=0)
     wait_until(lambda: ports.add(channel.call()) or len(ports) == 3, what="a call at each worker")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("connect", ["sync"], indirect=True)
+def test__balancer_that_is_removed_while_it_is_cut_off__is_forgotten(make_field, connect):
+    field = make_field(workers=3, balancers=2, is_stock=True)
+    field.cut_off(field.balancers[0])
+    connections = connect(field.addresses).balancers.watches.connections
+    survey = Survey(PollServiceRequest(service_name="Worker"), connections, timeout_s=5)
+
+    def list_passed_over(addresses):
+        survey.refresh(addresses, is_cut_off=True, now=time.monotonic())
+        return survey.passed_over
+
+    removed, other = field.addresses
+    wait_until(lambda: list_passed_over([removed, other]) == {removed}, what="both answers")
+    field.balancers[0].kill()
+    wait_until(lambda: not list_passed_over([other]), what="the end of the survey")
