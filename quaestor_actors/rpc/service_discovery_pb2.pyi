@@ -376,7 +376,8 @@ class SlotRequest(google.protobuf.message.Message):
     """The call takes only a slot that no other call wants."""
     place: builtins.float
     """Orders the calls of this stream, such as the time of each by the client's clock. Give it for all, or for none.
-    Without it, calls of one moment may change places: `waited_ms` lacks the time that a request is on its way.
+    Of equal ones, the lower `call` is first. Without it, calls of one moment may change places: `waited_ms` lacks the
+    time that a request is on its way.
     """
     @property
     def avoid(self) -> google.protobuf.internal.containers.RepeatedScalarFieldContainer[builtins.str]:

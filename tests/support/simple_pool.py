@@ -75,7 +75,9 @@ class Member:
         self.gate = get_gate(self.load)
         self.gate.queued_services.update(world.services)
         self.running, self.present = [], []
-        self.began_at, self.is_broken, self.failures_in_a_row = -math.inf, False, Counter()
+        self.began_at, self.is_broken = -math.inf, False
+        self.failures_in_a_row = Counter()
+        """By service, as the callers see them: a deadline is one, and the answer to a cancelled call is unknown."""
 
     def register(self, service):
         return Registration(
@@ -114,8 +116,6 @@ class Member:
     def _finish(self, visit):
         self.running.remove(visit)
         has_failed = visit.call.fails or visit.call.has_met_broken
-        service = visit.call.service
-        self.failures_in_a_row[service] = self.failures_in_a_row[service] + 1 if has_failed else 0
         (self.load.add_failure if has_failed else self.load.add_answer)()
         self._end(visit)
         visit.reply(Code.INTERNAL if has_failed else Code.OK, "")
@@ -415,6 +415,9 @@ class Call:
         self._attempt, location = None, attempt.connection.location
         if member := self.world.find_member(location.address):
             member.lane.call_later(WAY_S, member.forget, self)
+            member.failures_in_a_row[self.service] += code in {Code.INTERNAL, Code.DEADLINE_EXCEEDED}
+            if code is Code.OK:
+                del member.failures_in_a_row[self.service]
         status = attempt.read_status(SimpleNamespace(code=lambda: code, details=lambda: details))
         self.router.end(attempt, status)
         if self.tries.should_retry(status, location):

@@ -145,5 +145,6 @@ class WaitingCalls:
         yield from self._background_lines.values()
 
 
-def _get_place(call: Call) -> float:
-    return call.began_at if call.place is None else call.place
+def _get_place(call: Call) -> tuple[float, int]:
+    """The number decides between calls of one moment, so that one which asks again keeps its place."""
+    return call.began_at if call.place is None else call.place, call.number

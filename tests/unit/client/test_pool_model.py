@@ -303,6 +303,8 @@ def judge(shape, steps):
 @example({**SMALL, "services": 2}, [("call", (0, 0, 3, 0.3), 0.02), ("call", (1, 1, 3, 0.3), 0.1)])
 # One of two clients no longer reaches the balancer, and sends calls beside the other's.
 @example(SMALL, [("call", (0, 0, 8, 1), 0.1), ("partition", (1, 0, 0, 20), 0.1), ("call", (1, 0, 8, 1), 0.1)])
+# The balancer learns late of a burst, so each of its calls must ask again.
+@example(SMALL, [("call", (0, 0, 2, 4), 0.1), ("hang_balancer", (0, 0.2), 0.02), ("call", (0, 0, 8, 1), 0.1)])
 # All calls fail.
 @example(SMALL, [("fail", (0, 0, 8, 4), 1), ("fail", (0, 0, 8, 4), 1)])
 def test__pool__keeps_its_promises_through_faults(shape, steps):
