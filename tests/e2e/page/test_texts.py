@@ -110,12 +110,17 @@ def test__colours__stay_in_a_search_and_are_readable_in_both_themes(page: Page, 
     runs = error.locator("samp")
     expect(runs).to_have_text(["pa", "int", " it"])
     expect(runs).to_have_class(["bold colour", "colour", "colour underlined"])
-    colours = set()
-    for scheme in ("light", "dark"):
-        page.emulate_media(color_scheme=scheme)
-        colours |= set(runs.evaluate_all("all => all.map(each => getComputedStyle(each).color)"))
+
+    def check_theme():
+        (colour,) = set(runs.evaluate_all("all => all.map(each => getComputedStyle(each).color)"))
         assert page.locator("#merged-log").evaluate(LOWEST_CONTRAST) >= 4.5
-    assert len(colours) == 2
+        return colour
+
+    light = check_theme()
+    page.emulate_media(color_scheme="dark")
+    # The browser changes the theme a moment later.
+    expect(runs.first).not_to_have_css("color", light)
+    check_theme()
 
 
 def test__names_with_separators__are_searched_and_get_their_colours_and_width(page: Page, shop: Shop) -> None:
