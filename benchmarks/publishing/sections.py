@@ -52,11 +52,12 @@ def write_page(results: Results) -> str:
     if len(runs) > 1:
         raise ResultError(f"the results are from different versions or machines: {sorted(runs)}; record all again")
     ((version, machine),) = runs
-    dates = " and ".join(sorted({result.date for result in results.values()}))
+    first, *later = sorted({result.date for result in results.values()})
+    dates = f"between {first} and {later[-1]}" if later else f"on {first}"
     blocks = [
         "# Figures",
         _wrap(
-            f"All figures come from quaestor {version}, on {dates}. On shared CPUs, times differ up to "
+            f"All figures come from quaestor {version}, {dates}. On shared CPUs, times differ up to "
             "twofold between runs, so compare the figures within one table. This was the machine:"
         ),
         f"`{machine}`",
