@@ -113,9 +113,9 @@ def _compare(case: Case, names: Sequence[str], arguments: argparse.Namespace, *,
             busy.append(result.busy)
             for entry, figures in result.figures.items():
                 comparisons[entry.clients].add(entry.contender, figures)
-        ideal = figures_of(join_shortest(trial.requests(), trial.servers())[trial.uncounted :], Cpu(0, 0, 0))
-        for comparison in comparisons.values():
-            if not case.backlog:
+        if not case.backlog:
+            ideal = figures_of(join_shortest(trial.requests(), trial.servers())[trial.uncounted :], Cpu(0, 0, 0))
+            for comparison in comparisons.values():
                 comparison.add(IDEAL, ideal)
     for comparison in comparisons.values():
         print("\n".join(comparison.lines()))

@@ -113,14 +113,14 @@ class _Lane:
             case, pairs = self._trial.case, [(each.at_s, each.work_s) for each in own]
             client.tell(begin=begin, requests=pairs, timeout_s=case.timeout_s, padding=case.padding, metadata=metadata)
 
-        for client, hand in zip(self._clients, self._hands, strict=False):
+        for client, hand in zip(self._clients[: self._entry.clients], self._hands, strict=True):
             tell(client, (requests[each] for each in hand))
         if backlog := self._trial.draw_backlog():
             tell(self._clients[-1], backlog, *[BACKGROUND] * (self._entry.contender in {MARKED, PRIORITIES}))
 
     def responses(self) -> list[float | None]:
         found: dict[int, float | None] = {}
-        for client, hand in zip(self._clients, self._hands, strict=False):
+        for client, hand in zip(self._clients[: self._entry.clients], self._hands, strict=True):
             found.update(zip(hand, client.hear(deadline_s=_PATIENCE_S), strict=True))
         return [found[number] for number in sorted(found)]
 

@@ -33,6 +33,7 @@ from quaestor_actors.client.rotation import FIRST_BACKOFF_S, BalancerRotation, F
 from quaestor_actors.client.slots import Slots
 from quaestor_actors.client.survey import Survey
 from quaestor_actors.core.balancing.timing import MAX_LONG_POLL_S, MIN_LONG_POLL_S
+from quaestor_actors.core.location import UNIX_SOCKET_PREFIX
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, PollServiceRequest, PollServiceResponse
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 from quaestor_actors.util.backoff import grow_delay
@@ -361,7 +362,7 @@ def _uncancellable_future() -> Future[None]:
 @lru_cache(maxsize=1024)
 def _is_this_host(host_name: str, _minute: int) -> bool:
     """Find out without sending a packet. `_minute` is the current one, so that the cached result expires."""
-    if host_name.startswith("unix:"):
+    if host_name.startswith(UNIX_SOCKET_PREFIX):
         return True
     try:
         for family, kind, _, _, address in socket.getaddrinfo(host_name, 9, type=socket.SOCK_DGRAM):
