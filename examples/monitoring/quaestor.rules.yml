@@ -13,6 +13,31 @@ groups:
             On the host, `quaestor status` says whether the cluster runs, and `quaestor events` why it stopped.
             `quaestor cluster` starts it again, and adopts members that still run.
 
+      - alert: QuaestorCallsLost
+        expr: >-
+          sum by (job, instance, service) (rate(quaestor_queue_calls_total{result!~"answered|cancelled"}[2m]))
+          / sum by (job, instance, service) (rate(quaestor_queue_calls_total[2m])) > 0.25
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.service }} at {{ $labels.instance }} loses {{ $value | humanizePercentage }} of its calls"
+          description: >-
+            They fail, expire or are refused. `quaestor explain {{ $labels.service }}` shows which of these, who holds the
+            slots, and what to do.
+
+      - alert: QuaestorCallsStalled
+        # Raise the window if a single call may take longer.
+        expr: >-
+          quaestor_queue_waiting_calls > 0
+          and on (job, instance, service) increase(quaestor_queue_calls_total{result="answered"}[10m]) == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.service }} at {{ $labels.instance }} answers no calls"
+          description: >-
+            Calls have waited for 5 minutes, and none was answered for 10. `quaestor explain {{ $labels.service }}` shows
+            which calls hold the slots. If they are stuck, restart their members.
+
       - alert: QuaestorMemberGivenUp
         expr: quaestor_member_state{state="failed"} == 1
         for: 1m

@@ -27,6 +27,8 @@ const KEEPALIVE_MS = 1000;
 const PROBE_MS = 5000;
 const SURVEY_MS = 1000;
 const MAX_FREE_REFUSALS = 10;
+const MAX_UNHEARD = 10000;
+const CLIENT_NAME = `${path.basename(process.argv[1] ?? 'node')} (pid ${process.pid})`;
 const MEMBER_ERRORS = ['UNKNOWN', 'RESOURCE_EXHAUSTED', 'UNIMPLEMENTED', 'INTERNAL', 'UNAVAILABLE', 'DATA_LOSS'];
 const CHANNEL_OPTIONS = {
   'grpc.enable_http_proxy': 0,
@@ -49,6 +51,12 @@ function nameEnd(error, stub) {
   return MEMBER_ERRORS.includes(status[error.code]) && !isLarge ? 'FAILED' : 'ANSWERED';
 }
 
+function nameResult(error, end) {
+  if (error?.code === status.DEADLINE_EXCEEDED) return 'expired_running';
+  if (error?.code === status.CANCELLED) return 'cancelled';
+  return end === 'ABANDONED' ? 'failed' : end.toLowerCase();
+}
+
 // A refusal is an answer, too: a member that drains has stopped listening.
 function isAnswering(host, port) {
   const probe = net.connect({ host, port, timeout: PROBE_MS }).unref();
@@ -69,6 +77,8 @@ class Pool {
   #balancers;
   #members = new Map();
   #calls = new Map();
+  // The results of calls that have ended while no balancer answered.
+  #unheard = [];
   #lastNumber = 0;
   #link = null;
   #trouble = '';
@@ -105,14 +115,18 @@ class Pool {
     const bytes = requestSerialize(request);
     const send = (stub, deadline, done) =>
       stub.makeUnaryRequest(name, () => bytes, responseDeserialize, request, metadata, { deadline }, done);
-    const call = { beganAt: now(), timeoutMs: Math.ceil(timeoutMs), avoid: [], reason: '' };
+    const call = { method: name, beganAt: now(), timeoutMs: Math.ceil(timeoutMs), workedMs: 0, avoid: [], reason: '' };
     const [mark] = metadata.get('quaestor-background');
     call.isBackground = Boolean(background ?? (mark === undefined ? this.#background : mark !== '0'));
-    for (let tries = 0, refusals = 0; ; ) {
-      const { error, answer, end } = await this.#try(call, send);
-      if (!error) return answer;
+    let [tries, refusals] = [0, 0];
+    const shouldRepeat = (error, end) => {
       const wasBegun = end !== 'UNUSED' && (end !== 'REFUSED' || ++refusals > MAX_FREE_REFUSALS);
-      if (wasBegun && (error.code !== status.UNAVAILABLE || ++tries >= maxTries)) throw error;
+      return !wasBegun || (error.code === status.UNAVAILABLE && ++tries < maxTries);
+    };
+    for (;;) {
+      const { error, answer, result } = await this.#try(call, send, shouldRepeat);
+      if (!error) return answer;
+      if (result !== 'repeated') throw error;
       call.reason = error.details;
       await sleep(Math.max(0, Math.min(TICK_MS, this.#leftMs(call))));
     }
@@ -133,9 +147,10 @@ class Pool {
     for (const { stub } of [...this.#balancers, ...this.#members.values()]) stub.close();
   }
 
-  async #try(call, send) {
+  async #try(call, send, shouldRepeat) {
     if (this.#isClosed) throw failure(status.CANCELLED, 'the pool is closed');
     let end = 'UNUSED';
+    let result = '';
     let avoid = [];
     Object.assign(call, { number: ++this.#lastNumber, slot: null, runsAt: '' });
     this.#calls.set(call.number, call);
@@ -153,19 +168,26 @@ class Pool {
       if (getState(stub) === TRANSIENT_FAILURE || now() > member.connectingSince + CONNECT_MS) avoid = [address];
       if (getState(stub) !== READY || call.slot !== slot || this.#validMs(call) < 0) {
         this.#connectFailure = `no connection to ${address} in time`;
-        return { error: failure(status.UNAVAILABLE, this.#connectFailure), end };
+        result = 'repeated';
+        return { error: failure(status.UNAVAILABLE, this.#connectFailure), result };
       }
       this.#connectFailure = '';
-      call.runsAt = address;
+      Object.assign(call, { runsAt: address, sentAt: now() });
       if (slot.wantsReceipt) this.#describe(call);
       const deadline = Date.now() + this.#leftMs(call);
       const [error, answer] = await new Promise((resolve) => send(stub, deadline, (...got) => resolve(got)));
       end = nameEnd(error, stub);
+      result = error && shouldRepeat(error, end) ? 'repeated' : nameResult(error, end);
+      call.workedMs += now() - call.sentAt;
       if (error?.code === status.DEADLINE_EXCEEDED) this.#dropMember(address);
-      return { error, answer, end };
+      return { error, answer, result };
     } finally {
+      result ||= this.#leftMs(call) <= 0 ? 'expired_waiting' : 'cancelled';
       this.#calls.delete(call.number);
-      this.#write({ call: call.number, end, avoid });
+      this.#write({ call: call.number, end, avoid, result });
+      if (result !== 'repeated' && !this.#link?.hasAnswered && this.#unheard.length < MAX_UNHEARD) {
+        this.#unheard.push({ result, waitedMs: Math.floor(now() - call.beganAt), workedMs: Math.floor(call.workedMs) });
+      }
       if (this.#isClosed && !this.#calls.size) this.close();
     }
   }
@@ -226,9 +248,10 @@ class Pool {
     return call.beganAt + call.timeoutMs - now();
   }
 
-  #describe({ number, timeoutMs, beganAt, avoid, runsAt, isBackground }) {
-    const waitedMs = Math.floor(now() - beganAt);
-    this.#write({ call: number, timeoutMs, waitedMs, place: beganAt, avoid, runsAt, isBackground });
+  #describe({ number, method, timeoutMs, beganAt, sentAt, workedMs, avoid, runsAt, isBackground }) {
+    const workedNow = workedMs + (runsAt ? now() - sentAt : 0);
+    const times = { waitedMs: Math.floor(now() - beganAt), workedMs: Math.floor(workedNow) };
+    this.#write({ call: number, method, timeoutMs, ...times, place: beganAt, avoid, runsAt, isBackground });
   }
 
   #write(request) {
@@ -277,16 +300,18 @@ class Pool {
     link.stream.on('data', (response) => link === this.#link && this.#onResponse(link, response));
     link.stream.on('error', (error) => this.#loseBalancer(link, error.details));
     link.stream.on('end', () => this.#loseBalancer(link, 'it has ended the stream'));
-    this.#write({ serviceName: this.#service, sendsReceipts: true, isResumed });
+    this.#write({ serviceName: this.#service, clientName: CLIENT_NAME, sendsReceipts: true, isResumed });
     // Those that run come first, so that their slots are not given away.
     for (const call of [...this.#calls.values()].sort((a, b) => !a.runsAt - !b.runsAt || a.beganAt - b.beganAt)) {
       this.#describe(call);
     }
+    for (const request of this.#unheard) this.#write(request);
   }
 
   #onResponse(link, response) {
     Object.assign(link, { quietTicks: 0, hasAnswered: true });
     this.#trouble = '';
+    this.#unheard = [];
     if (response.takesReceipts) link.isCutOff = response.isCutOff;
     if (response.wantsPing) {
       // A slot has lapsed, perhaps because its call went into a dead path.
@@ -319,8 +344,10 @@ class Pool {
   // The end of a stream frees its slots.
   #leaveBalancer() {
     const link = this.#link;
+    this.#write({ isMoving: true });
     this.#link = null;
-    link?.stream.cancel();
+    // At once, that would overtake the message.
+    setTimeout(() => link?.stream.cancel(), TICK_MS).unref();
     for (const call of this.#calls.values()) call.slot = null;
   }
 }

@@ -15,7 +15,6 @@ import socket
 import subprocess
 import sys
 import time
-from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -113,7 +112,7 @@ def read_status(cluster: str) -> dict[str, Any]:
 def is_ready(cluster: str) -> bool:
     status = read_status(cluster)
     states = {each["state"] for each in (*status.get("actors", ()), *status.get("members", ()))}
-    return states == {"running", "serving"} and bool(status["queues"])
+    return states == {"running", "serving"} and "queues" in status
 
 
 def say(text: str, *, is_account: bool = False) -> None:
@@ -130,20 +129,28 @@ def show_events(cluster: Program) -> None:
             say(line)
 
 
+def describe_calls(service: dict[str, Any]) -> str:
+    """Return the account, from the balancer's own figures."""
+    done, ended = service["calls"]["answered"], sum(service["calls"].values())
+    times = (
+        f"; mean wait {service['mean_wait_s']:.1f} s, work {work_s:.1f} s" if (work_s := service["mean_work_s"]) else ""
+    )
+    return f"calls: {done} done, {service['waiting']} waiting, {ended - done} lost{times}"
+
+
 def follow(name: str, cluster: Program, clients: list[Program]) -> None:
-    calls, has_killed = Counter[str](), False
+    has_killed = False
     while True:
         show_events(cluster)
         for line in (line for client in clients for line in client.read_lines()):
-            calls[result := line.partition(" ")[0]] += 1
-            if result != "done":
+            if not line.startswith("done "):
                 say(line)
-        if calls["done"] >= CALLS_BEFORE_KILL and not has_killed:
-            say("Killing the worker Tiles/2, to show that no call is lost.")
-            ask(name, "signal", "KILL", "Tiles/2")
-            has_killed = True
-        waiting = next((queue["waiting"] for queue in read_status(name).get("queues", ())), "?")
-        say(f"calls: {calls['done']} done, {waiting} waiting, {calls['lost']} lost", is_account=True)
+        for service in read_status(name).get("services", ()):
+            if service["calls"]["answered"] >= CALLS_BEFORE_KILL and not has_killed:
+                say("Killing the worker Tiles/2, to show that no call is lost.")
+                ask(name, "signal", "KILL", "Tiles/2")
+                has_killed = True
+            say(describe_calls(service), is_account=True)
         time.sleep(TICK_S)
 
 

@@ -6,6 +6,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import Enum, auto
 
 from quaestor_actors.actors.messages.view import ActorView, AgentView, CoordinationView, MemberView, TreeView
+from quaestor_actors.actors.services import ServiceView
+from quaestor_actors.core.balancing.service_health import Cause
 from quaestor_actors.core.configuration import join_release, parse_release_name
 from quaestor_actors.core.states import CONFIG_OUTCOMES_DURING_TRIAL, ActorState, AgentPhase, DisplayState, MemberState
 from quaestor_actors.util.data_classes import dataclass
@@ -20,6 +22,10 @@ class ProblemKind(Enum):
     """It is on its way without having failed, and no member of its agent serves meanwhile."""
     DEGRADED = auto()
     EJECTED = auto()
+    WITHHELD = auto()
+    """It serves, but a balancer gives it no calls."""
+    SERVICE = auto()
+    """A service fails its callers."""
     FAILING = auto()
     """It has failed, and is tried again."""
     GIVEN_UP = auto()
@@ -31,7 +37,7 @@ class ProblemKind(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Problem:
-    """What is wrong with one member, agent or actor."""
+    """What is wrong with one member, agent, actor or service."""
 
     subject: str
     agent: str
@@ -40,6 +46,8 @@ class Problem:
     """In seconds since the epoch, if it is known."""
     reason: str
     member: MemberView | None = None
+    cause: Cause | None = None
+    """Only of a service."""
 
     @property
     def is_harmless(self) -> bool:
@@ -75,6 +83,16 @@ def find_problems(
             yield Problem(subject=name, agent=name, kind=kind, since=actor.since, reason=actor.reason)
 
 
+def find_service_problems(services: Iterable[ServiceView]) -> Iterator[Problem]:
+    """Yield what the balancers have found by `core.balancing.service_health`."""
+    for each in services:
+        if each.trouble is not None:
+            (cause, since, reason), agent = each.trouble, next(iter(each.agents), "")
+            yield Problem(
+                subject=each.service, agent=agent, kind=ProblemKind.SERVICE, since=since, reason=reason, cause=cause
+            )
+
+
 _KINDS_BY_ACTOR_STATE: dict[str, ProblemKind] = {
     ActorState.FAILED: ProblemKind.GIVEN_UP,
     ActorState.CRASHED: ProblemKind.FAILING,
@@ -107,6 +125,12 @@ def find_obstacle(one: MemberView, agent: AgentView | None) -> str:
     return agent.reason if one.reason.startswith(agent.reason) else ""
 
 
+def is_withheld(one: MemberView, agent: AgentView | None) -> bool:
+    """Return whether a member serves, and a balancer keeps from it the calls that it should get."""
+    expects_calls = one.takes_grpc_calls or (agent is not None and agent.is_probed_by_grpc)
+    return one.state == MemberState.SERVING and one.withheld_at is not None and expects_calls
+
+
 def _judge_member(  # noqa: C901, PLR0911 - a table
     one: MemberView, agent: AgentView | None, *, is_agent_serving: bool
 ) -> tuple[ProblemKind, float, str] | None:
@@ -131,6 +155,8 @@ def _judge_member(  # noqa: C901, PLR0911 - a table
             return None
         case MemberState.SERVING if one.ejected_at is not None:
             return ProblemKind.EJECTED, one.ejected_at, one.ejection
+        case MemberState.SERVING if is_withheld(one, agent):
+            return ProblemKind.WITHHELD, one.withheld_at or since, one.withholding
         case MemberState.SERVING if not one.is_step:
             # If one restart has helped, the `!` after its state is enough.
             return (ProblemKind.RECOVERED, one.since, cause) if one.failures > 1 else None

@@ -103,19 +103,21 @@ class _BalancedChannel(grpc.Channel):
 
     def unary_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
         bind = methodcaller("unary_unary", method, *serializers, **named)
-        return _UnaryMethod(self._caller, bind, max_tries=self._max_tries, usual_duration=self._durations[method])
+        return _UnaryMethod(
+            self._caller, method, bind, max_tries=self._max_tries, usual_duration=self._durations[method]
+        )
 
     def unary_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
         bind = methodcaller("unary_stream", method, *serializers, **named)
-        return _StreamMethod(self._caller, bind, max_tries=self._max_tries)
+        return _StreamMethod(self._caller, method, bind, max_tries=self._max_tries)
 
     def stream_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
         bind = methodcaller("stream_unary", method, *serializers, **named)
-        return _UnaryMethod(self._caller, bind, max_tries=None)
+        return _UnaryMethod(self._caller, method, bind, max_tries=None)
 
     def stream_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
         bind = methodcaller("stream_stream", method, *serializers, **named)
-        return _StreamMethod(self._caller, bind, max_tries=None)
+        return _StreamMethod(self._caller, method, bind, max_tries=None)
 
     def subscribe(self, callback: ConnectivityCallback, try_to_connect: bool = False) -> None:  # noqa: FBT001, FBT002 - gRPC's
         watch = self._router.watch
@@ -215,12 +217,14 @@ class _Method:
     def __init__(
         self,
         caller: _Caller,
+        name: str,
         bind: Callable[[grpc.Channel], Any],
         *,
         max_tries: int | None,
         usual_duration: UsualDuration | None = None,
     ) -> None:
         self._caller = caller
+        self._name = name
         self._bind = bind
         """Returns gRPC's own multi-callable on a location's channel."""
         self._max_tries = max_tries
@@ -249,6 +253,7 @@ class _Method:
             self._caller.router.budget,
             max_tries=max_tries or 1,
             timeout_s=timeout,
+            method=self._name,
             metadata=metadata,
             wait_for_ready=wait_for_ready,
             usual_duration=self._usual_duration,
@@ -268,20 +273,20 @@ class _UnaryMethod(_Method):
         """Make the call with retries, and return the response and the gRPC call that succeeded."""
         tries, request, options = self._prepare(self._max_tries, *arguments, **named)
         while True:
-            attempt, status = self._caller.route(tries), CANCELLED
+            attempt, status, is_repeated = self._caller.route(tries), CANCELLED, False
             try:
                 method = self._bind(attempt.connection.channel)
                 timeout_s, metadata = tries.remaining_s(time.monotonic()), attempt.mark(tries.metadata)
                 result = method.with_call(request, timeout=timeout_s, metadata=metadata, **options)
             except grpc.RpcError as error:
                 status = attempt.read_status(error)
-                if not tries.should_retry(status, attempt.connection.location):
+                if not (is_repeated := tries.should_retry(status, attempt.connection.location)):
                     raise
             else:
                 status = SUCCEEDED
                 return result
             finally:
-                self._caller.router.end(attempt, status)
+                self._caller.router.end(attempt, status, is_repeated=is_repeated)
 
     def future(self, *arguments: Any, **named: Any) -> BalancedCall:
         """Start a call that is not retried once it has reached a server, and return its future."""

@@ -153,17 +153,17 @@ class CallRunner:
         self._finish()
 
     def _on_done(self, attempt: Attempt[grpc.Channel], call: Any) -> None:
-        self._router.end(attempt, status := attempt.read_status(call))
+        status, location = attempt.read_status(call), attempt.connection.location
         with self._changed:
-            if self._call is not call:
-                return
-            should_retry = not self._is_final and self.tries.should_retry(status, attempt.connection.location)
+            is_current = self._call is call
+            should_retry = is_current and not self._is_final and self.tries.should_retry(status, location)
             if should_retry:
                 self._call = None
                 self._changed.notify_all()
+        self._router.end(attempt, status, is_repeated=should_retry)
         if should_retry:
             self.route_later()
-        else:
+        elif is_current:
             self._finish()
 
     def _finish(self) -> None:

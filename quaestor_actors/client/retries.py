@@ -64,6 +64,7 @@ class CallTries:
         *,
         max_tries: int,
         timeout_s: float | None,
+        method: str = "",
         metadata: Iterable[tuple[str, Any]] | None = None,
         wait_for_ready: bool | None = False,
         usual_duration: UsualDuration | None = None,
@@ -80,6 +81,11 @@ class CallTries:
         self.deadline = math.inf if timeout_s is None else self.began_at + timeout_s
         self.is_queued = False
         """Whether its last try had a slot from a queue."""
+        self.method = method
+        self.worked_s = 0.0
+        """The time that its ended tries with a slot have spent at members."""
+        self.is_uncounted = False
+        """A queue was told that another try follows, and has not heard of the call since."""
         self._can_repeat = can_repeat
         """False for a stream of requests, which a try uses up even if it reaches no server."""
         self.metadata = metadata

@@ -40,6 +40,7 @@ from quaestor_actors.client.service_watch import Watches, WatchState
 from quaestor_actors.client.slots import Ticket
 from quaestor_actors.client.status import Cause, Status, read_status
 from quaestor_actors.client.waiting import Wait, wait_for_future, wait_on_loop
+from quaestor_actors.core.balancing.call_result import REPEATED, CallResult
 from quaestor_actors.core.balancing.timing import AVOID_S
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
 from quaestor_actors.util.server_errors import SERVER_ERROR_CODES, SLOT_KEY
@@ -62,14 +63,15 @@ BACKGROUND = "quaestor-background", "1"
 """The metadata of a call that takes only slots of a queue that no other call wants."""
 
 _ENDS = {
-    Cause.ANSWER: SlotRequest.ANSWERED,
-    Cause.FAILURE: SlotRequest.FAILED,
-    Cause.LONG_ERROR: SlotRequest.FAILED,
-    Cause.GIVEN_UP: SlotRequest.ABANDONED,
-    Cause.LOST_CONNECTION: SlotRequest.ABANDONED,
-    Cause.NO_CONNECTION: SlotRequest.UNUSED,
-    Cause.REFUSAL: SlotRequest.REFUSED,
+    Cause.ANSWER: (SlotRequest.ANSWERED, CallResult.ANSWERED),
+    Cause.FAILURE: (SlotRequest.FAILED, CallResult.FAILED),
+    Cause.LONG_ERROR: (SlotRequest.FAILED, CallResult.FAILED),
+    Cause.GIVEN_UP: (SlotRequest.ABANDONED, CallResult.CANCELLED),
+    Cause.LOST_CONNECTION: (SlotRequest.ABANDONED, CallResult.FAILED),
+    Cause.NO_CONNECTION: (SlotRequest.UNUSED, CallResult.FAILED),
+    Cause.REFUSAL: (SlotRequest.REFUSED, CallResult.REFUSED),
 }
+"""What a queue learns of a try, and of its call if that was the last one."""
 
 ChannelT = TypeVar("ChannelT")
 ResultT = TypeVar("ResultT")
@@ -144,6 +146,14 @@ class Router(Generic[ChannelT]):
         if self._is_closed and not tries.has_begun:
             # As gRPC's own channels say it.
             raise ValueError("Cannot invoke RPC on closed channel!")
+        try:
+            return (yield from self._find_attempt(tries, may_queue=may_queue))
+        except BaseException:
+            if tries.is_uncounted:
+                self.watch.slots.report(tries, _name_end_of_wait(tries))
+            raise
+
+    def _find_attempt(self, tries: CallTries, *, may_queue: bool) -> Steps[Attempt[ChannelT]]:
         tries.has_begun, has_waited = True, False
         while True:
             now = time.monotonic()
@@ -170,7 +180,7 @@ class Router(Generic[ChannelT]):
                     pause_s = yield from self._await_connection(attempt, tries, avoided)
             finally:
                 if pause_s is not None:
-                    self._release(attempt, SlotRequest.UNUSED)
+                    self._release(attempt, SlotRequest.UNUSED, REPEATED)
             if pause_s is None:
                 return attempt
             yield Wait(tries.clamp(pause_s, time.monotonic()))
@@ -199,7 +209,7 @@ class Router(Generic[ChannelT]):
         except BaseException:
             watch.end_call(member, has_failed=None, lag=None, now=time.monotonic())
             if ticket is not None:
-                watch.slots.leave(ticket, SlotRequest.UNUSED)
+                watch.slots.leave(ticket, SlotRequest.UNUSED, CallResult.CANCELLED)
             raise
 
     def _choose(self, tries: CallTries, avoided: Collection[ServiceLocation]) -> Steps[Member]:
@@ -267,7 +277,7 @@ class Router(Generic[ChannelT]):
             self.watch.slots.confirm(ticket)
         return None
 
-    def end(self, attempt: Attempt[ChannelT], status: Status) -> None:
+    def end(self, attempt: Attempt[ChannelT], status: Status, *, is_repeated: bool = False) -> None:
         """Learn from the status of a try, and free what it holds. It closes no channel, so gRPC may call it."""
         now, connection, (cause, code, _) = time.monotonic(), attempt.connection, status
         is_late = code is grpc.StatusCode.DEADLINE_EXCEEDED
@@ -286,7 +296,9 @@ class Router(Generic[ChannelT]):
             if is_late and now - attempt.began_at >= SUSPECT_CONNECTION_AFTER_S:
                 self.connections.retire(connection)
         has_failed = cause is not Cause.ANSWER if is_judged and not is_counted else None
-        self._release(attempt, _ENDS[cause], has_failed=has_failed, lag=lag)
+        end, result = _ENDS[cause]
+        named = REPEATED if is_repeated else CallResult.EXPIRED_RUNNING if is_late else result
+        self._release(attempt, end, named, has_failed=has_failed, lag=lag)
 
     def close(self) -> list[ChannelT]:
         """End the calls that wait, and return the channels. The caller closes them."""
@@ -298,6 +310,7 @@ class Router(Generic[ChannelT]):
         self,
         attempt: Attempt[ChannelT],
         end: SlotRequest.End.ValueType,
+        result: str,
         *,
         has_failed: bool | None = None,
         lag: float | None = None,
@@ -306,7 +319,7 @@ class Router(Generic[ChannelT]):
         self.watch.end_call(attempt.member, has_failed=has_failed, lag=lag, now=now)
         if attempt.ticket is not None:
             is_unreached = end == SlotRequest.UNUSED and attempt.connection.location in self._preference.avoided(now)
-            self.watch.slots.leave(attempt.ticket, end, is_unreached=is_unreached)
+            self.watch.slots.leave(attempt.ticket, end, result, is_unreached=is_unreached)
         self.connections.release(attempt.connection, now)
 
     def _await_members(self, tries: CallTries) -> Steps[None]:
@@ -346,7 +359,7 @@ class Router(Generic[ChannelT]):
             raise QueueError(grpc.StatusCode.DEADLINE_EXCEEDED, self.service, reason)
         finally:
             if member is None:
-                slots.leave(ticket, SlotRequest.UNUSED)
+                slots.leave(ticket, SlotRequest.UNUSED, _name_end_of_wait(tries))
 
     @property
     def _is_closed(self) -> bool:
@@ -412,6 +425,11 @@ async def route_on_loop(steps: Steps[ResultT], ask: Callable[[AskBalancer], Awai
         return result
     finally:
         steps.close()
+
+
+def _name_end_of_wait(tries: CallTries) -> CallResult:
+    """A queue has counted the calls that it refuses."""
+    return CallResult.EXPIRED_WAITING if time.monotonic() >= tries.deadline else CallResult.CANCELLED
 
 
 def _read_metadata(metadata: Iterable[tuple[str, Any]] | None, key: str) -> bytes | None:

@@ -11,15 +11,18 @@ from __future__ import annotations
 import asyncio
 import math
 import os
+import sys
 import threading
 import time
 from bisect import bisect_left, insort
+from collections import deque
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
 from operator import attrgetter
+from pathlib import PurePath
 from typing import Any, Protocol
 
 import grpc
@@ -32,6 +35,7 @@ from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.client.slot_stream import SlotStream, open_slot_stream
 from quaestor_actors.client.survey import Survey
 from quaestor_actors.client.waiting import Wake, get_own_loop
+from quaestor_actors.core.balancing.call_result import REPEATED
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest, SlotResponse
 
 TICK_S = 0.5
@@ -42,6 +46,8 @@ OUTAGE_S = 3.0
 Without a balancer, a call waits so long for a free member, or for a quarter of its timeout. Then a process that has no
 running call sends one anyway. Otherwise the process that frees a slot would always be the one to take it.
 """
+MAX_UNHEARD_RESULTS = 10_000
+"""Of the calls that end while no balancer answers. The next one counts them."""
 
 _MAX_UINT32 = 2**32 - 1
 _TURN = attrgetter("is_background", "began_at", "number")
@@ -63,6 +69,7 @@ class Ticket:
     """A call's place in the queue, and then its slot."""
 
     number: int
+    tries: CallTries
     began_at: float
     deadline: float
     avoided: Collection[ServiceLocation]
@@ -74,9 +81,16 @@ class Ticket:
     refusal: str = ""
     lapses_at: float = math.inf
     wants_receipt: bool = False
-    is_used: bool = False
+    used_at: float | None = None
     pass_on_s: float = 0.0
     """Not 0: its slot may go to the next call, which has so long to use it."""
+
+    @property
+    def is_used(self) -> bool:
+        return self.used_at is not None
+
+    def measure_work_s(self, now: float) -> float:
+        return self.tries.worked_s + (0.0 if self.used_at is None else now - self.used_at)
 
     @property
     def patience_s(self) -> float:
@@ -119,6 +133,7 @@ class Slots:
         self._waiting: list[Ticket] = []
         """In the order of their turns."""
         self._link: _Link | None = None
+        self._unheard = deque[SlotRequest](maxlen=MAX_UNHEARD_RESULTS)
         self._retry_at: dict[str, float] = {}
         """The balancers that have failed."""
         self._outage_since = math.inf
@@ -134,7 +149,7 @@ class Slots:
             reason = "this process was forked from one that uses the channel; make no call before the fork"
             raise ClientError(grpc.StatusCode.FAILED_PRECONDITION, reason, grpc.StatusCode.FAILED_PRECONDITION, reason)
         with self._lock:
-            ticket = Ticket(next(self._numbers), tries.began_at, tries.deadline, avoided, is_background)
+            ticket = Ticket(next(self._numbers), tries, tries.began_at, tries.deadline, avoided, is_background)
             self.tickets[ticket.number] = ticket
             self._line_up(ticket)
             self._send(self._describe(ticket))
@@ -158,7 +173,7 @@ class Slots:
                 self._withdraw(ticket)
                 self._send(self._describe(ticket))
                 return None
-            ticket.is_used = True
+            ticket.used_at = time.monotonic()
             return ticket.member
 
     def confirm(self, ticket: Ticket) -> None:
@@ -167,10 +182,10 @@ class Slots:
             with self._lock:
                 self._send(self._describe(ticket))
 
-    def leave(self, ticket: Ticket, end: SlotRequest.End.ValueType, *, is_unreached: bool = False) -> None:
+    def leave(self, ticket: Ticket, end: SlotRequest.End.ValueType, result: str, *, is_unreached: bool = False) -> None:
         """End a call's wait, or free its slot. If it has used that, the caller first ends the picker's count."""
         with self._lock:
-            request = SlotRequest(call=ticket.number, end=end)
+            request = SlotRequest(call=ticket.number, end=end, result=result)
             del self.tickets[ticket.number]
             if ticket.is_waiting:
                 self._step_out(ticket)
@@ -184,9 +199,25 @@ class Slots:
                     request.next_call, request.runs_at = heir.number, location.address
                     self._answer(heir)
             self._send(request)
+            if end != SlotRequest.UNUSED:
+                ticket.tries.worked_s = ticket.measure_work_s(time.monotonic())
+            ticket.tries.is_uncounted = result == REPEATED
+            if result != REPEATED and not self._is_heard:
+                self._unheard.append(_describe_result(ticket.tries, result))
             if ticket.member is not None and not ticket.is_used:
                 self._picker.end(ticket.member, has_failed=None)
             self._choose_without_balancer()
+
+    def report(self, tries: CallTries, result: str) -> None:
+        """Have a call counted that has ended without a ticket."""
+        with self._lock:
+            self._send(request := _describe_result(tries, result))
+            if not self._is_heard:
+                self._unheard.append(request)
+
+    @property
+    def _is_heard(self) -> bool:
+        return (link := self._link) is not None and link.has_answered and not link.is_silent
 
     @property
     def reports_outcomes(self) -> bool:
@@ -224,6 +255,7 @@ class Slots:
             if link.is_silent or not link.has_answered:
                 link.has_answered, link.is_silent, self._outage_since = True, False, math.inf
                 self._retry_at.pop(link.connection.location, None)
+                self._unheard.clear()
             if response.wants_ping:
                 self._post(self._ping)
             if response.ends_passing_on:
@@ -270,22 +302,29 @@ class Slots:
             pool.release(connection, now)
 
     def _open_link(self, connection: Connection[str, Any], *, is_resumed: bool) -> None:
-        self._close_link()
+        self._close_link(is_moving=True)
         link = self._link = _Link(connection)
         link.stream = open_slot_stream(
             connection.channel, partial(self._on_response, link), partial(self._on_end, link)
         )
-        scope = self._balancers.scope
-        self._send(SlotRequest(scope=scope, service_name=self._service, is_resumed=is_resumed, sends_receipts=True))
+        first = SlotRequest(service_name=self._service, is_resumed=is_resumed, sends_receipts=True)
+        first.scope, first.client_name = self._balancers.scope, _name_process()
+        self._send(first)
         # Those that run come first, so that their slots are not given away.
         for ticket in sorted(self.tickets.values(), key=lambda each: (each.member is None, each.began_at)):
             self._send(self._describe(ticket))
+        for request in self._unheard:
+            self._send(request)
 
-    def _close_link(self) -> None:
+    def _close_link(self, *, is_moving: bool = False) -> None:
         link, self._link = self._link, None
         if link is None:
             return
-        if link.stream is not None:
+        if link.stream is not None and is_moving:
+            link.stream.send(SlotRequest(is_moving=True))
+            # That would overtake the message.
+            self._post(link.stream.cancel, after_s=TICK_S)
+        elif link.stream is not None:
             link.stream.cancel()
         self._balancers.connections.release(link.connection, time.monotonic())
         self._end_passing_on()
@@ -303,11 +342,13 @@ class Slots:
         self._send(SlotRequest())
 
     def _describe(self, ticket: Ticket) -> SlotRequest:
-        timeout_ms = (ticket.deadline - ticket.began_at) * 1000
+        timeout_ms, now = (ticket.deadline - ticket.began_at) * 1000, time.monotonic()
         return SlotRequest(
             call=ticket.number,
             timeout_ms=math.ceil(timeout_ms) if timeout_ms < _MAX_UINT32 else 0,
-            waited_ms=min(int((time.monotonic() - ticket.began_at) * 1000), _MAX_UINT32),
+            waited_ms=_to_ms(now - ticket.began_at),
+            worked_ms=_to_ms(ticket.measure_work_s(now)),
+            method=ticket.tries.method,
             avoid=[each.address for each in ticket.avoided] if ticket.avoided else None,
             is_background=ticket.is_background,
             place=ticket.began_at,
@@ -420,3 +461,17 @@ class Slots:
             self._picker.end(ticket.member, has_failed=None)
         ticket.member, ticket.lapses_at, ticket.wants_receipt = None, math.inf, False
         self._line_up(ticket)
+
+
+def _describe_result(tries: CallTries, result: str) -> SlotRequest:
+    age_s = time.monotonic() - tries.began_at
+    return SlotRequest(result=result, waited_ms=_to_ms(age_s), worked_ms=_to_ms(tries.worked_s))
+
+
+def _to_ms(seconds: float) -> int:
+    return min(int(seconds * 1000), _MAX_UINT32)
+
+
+def _name_process() -> str:
+    program = PurePath("".join(sys.argv[:1])).name.encode(errors="replace").decode()
+    return f"{'python' if program in {'', '-', '-c'} else program} (pid {os.getpid()})"

@@ -34,6 +34,8 @@ ServiceAddress = tuple[str, str]
 
 ADDRESS_KEY_FOR_REMOVED_MEMBERS = ""
 """The dummy address under which balancers count recent calls to members that have left a service."""
+ADDRESS_KEY_FOR_OTHER_HOSTS = "elsewhere"
+"""The dummy address that also asks for the counts of some members on other hosts than those of the real addresses."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,3 +63,11 @@ class LocationCallCounts(WireMessage):
     """
     has_affinity: bool = False
     """Whether the service routes calls by an affinity key, so its members get different kinds of calls."""
+    is_offered: bool = False
+    is_elsewhere: bool = False
+    """Whether it is there for `ADDRESS_KEY_FOR_OTHER_HOSTS`."""
+    pace: tuple[float, ...] = ()
+    """With a queue, the `Pace` of the location's ended calls, and `running` that of a running one, or its first."""
+    running: tuple[float, ...] = ()
+    slots: tuple[int, int] = (0, 0)
+    """With a queue: its own, and those of the whole service."""

@@ -104,7 +104,7 @@ class IncidentKind(StrEnum):
     GIVEN_UP = "given_up"
     """The cluster has stopped restarting a member, an agent or an actor, or shuts down because of one."""
     UNHEALTHY = "unhealthy"
-    """A member or an actor does not serve, or fails again and again."""
+    """A member or an actor does not serve, or fails again and again. Or a service fails its callers."""
     HOST_LOST = "host_lost"
     ETCD_AWAY = "etcd_away"
     DEPLOY_FAILED = "deploy_failed"

@@ -350,6 +350,11 @@ class SlotRequest(google.protobuf.message.Message):
     NEXT_CALL_FIELD_NUMBER: builtins.int
     IS_BACKGROUND_FIELD_NUMBER: builtins.int
     PLACE_FIELD_NUMBER: builtins.int
+    CLIENT_NAME_FIELD_NUMBER: builtins.int
+    METHOD_FIELD_NUMBER: builtins.int
+    WORKED_MS_FIELD_NUMBER: builtins.int
+    RESULT_FIELD_NUMBER: builtins.int
+    IS_MOVING_FIELD_NUMBER: builtins.int
     scope: builtins.str
     """Only those of a stream's first request count."""
     service_name: builtins.str
@@ -379,6 +384,21 @@ class SlotRequest(google.protobuf.message.Message):
     Of equal ones, the lower `call` is first. Without it, calls of one moment may change places: `waited_ms` lacks the
     time that a request is on its way.
     """
+    client_name: builtins.str
+    """The rest is only for the figures of the service.
+    In a first request: the program, as `quaestor explain` shows it beside the client's address.
+    """
+    method: builtins.str
+    worked_ms: builtins.int
+    """How much of `waited_ms` the call has spent at members: in earlier tries, or at `runs_at` so far."""
+    result: builtins.str
+    """With `end`: `repeated` if another try follows, so that the call counts once. Otherwise its result: `answered`,
+    `failed`, `expired_waiting`, `expired_running`, `refused` or `cancelled`. Without it, `end` and the timeout decide,
+    and a lost connection counts as cancelled.
+    With `call` 0 and the two times: a call has ended between two tries, or while no balancer answered.
+    """
+    is_moving: builtins.bool
+    """With `call` 0: the client goes on with its calls on another stream, so they are not cancelled. This one then ends."""
     @property
     def avoid(self) -> google.protobuf.internal.containers.RepeatedScalarFieldContainer[builtins.str]:
         """The addresses of members that the call should not get for a second, unless there are no others. With `end`:
@@ -401,9 +421,14 @@ class SlotRequest(google.protobuf.message.Message):
         next_call: builtins.int = ...,
         is_background: builtins.bool = ...,
         place: builtins.float | None = ...,
+        client_name: builtins.str = ...,
+        method: builtins.str = ...,
+        worked_ms: builtins.int = ...,
+        result: builtins.str = ...,
+        is_moving: builtins.bool = ...,
     ) -> None: ...
     def HasField(self, field_name: typing.Literal["_place", b"_place", "place", b"place"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["_place", b"_place", "avoid", b"avoid", "call", b"call", "end", b"end", "is_background", b"is_background", "is_resumed", b"is_resumed", "next_call", b"next_call", "place", b"place", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "timeout_ms", b"timeout_ms", "waited_ms", b"waited_ms"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["_place", b"_place", "avoid", b"avoid", "call", b"call", "client_name", b"client_name", "end", b"end", "is_background", b"is_background", "is_moving", b"is_moving", "is_resumed", b"is_resumed", "method", b"method", "next_call", b"next_call", "place", b"place", "result", b"result", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "timeout_ms", b"timeout_ms", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]) -> None: ...
     def WhichOneof(self, oneof_group: typing.Literal["_place", b"_place"]) -> typing.Literal["place"] | None: ...
 
 Global___SlotRequest: typing_extensions.TypeAlias = SlotRequest

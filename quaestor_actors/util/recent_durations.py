@@ -15,13 +15,14 @@ AMPLE_DEVIATIONS = 6
 class RecentDurations:
     """Moving averages of durations, and of their distance from the mean. Both are 0 without a call."""
 
-    __slots__ = ("_count", "_deviation_s", "mean_s")
+    __slots__ = ("_deviation_s", "count", "mean_s")
 
     def __init__(self) -> None:
         """Start without calls."""
         self.mean_s = 0.0
         self._deviation_s = 0.0
-        self._count = 0
+        self.count = 0
+        """Up to `WINDOW_CALLS`."""
 
     @property
     def ample_s(self) -> float:
@@ -30,10 +31,10 @@ class RecentDurations:
 
     def record(self, duration_s: float) -> None:
         """Add a call."""
-        distance_s = abs(duration_s - self.mean_s) if self._count else 0.0
-        self._count = min(self._count + 1, WINDOW_CALLS)
-        self._deviation_s += (distance_s - self._deviation_s) / self._count
-        self.mean_s += (duration_s - self.mean_s) / self._count
+        distance_s = abs(duration_s - self.mean_s) if self.count else 0.0
+        self.count = min(self.count + 1, WINDOW_CALLS)
+        self._deviation_s += (distance_s - self._deviation_s) / self.count
+        self.mean_s += (duration_s - self.mean_s) / self.count
 
 
 class DurationsByTimeout:

@@ -10,7 +10,11 @@ from quaestor_actors.operations.views.command_documents import LogLineMetadataFi
 from quaestor_actors.operations.views.common_fields import OptionalHostNameField
 from quaestor_actors.operations.views.fields import Field, Time
 from quaestor_actors.operations.views.plan import PlanActionDocument
-from quaestor_actors.operations.views.status_documents import ConfigurationDocument, SchemaVersionAndClusterFields
+from quaestor_actors.operations.views.status_documents import (
+    CallCountsDocument,
+    ConfigurationDocument,
+    SchemaVersionAndClusterFields,
+)
 from quaestor_actors.operations.waiting.goals import GoalProgress
 from quaestor_actors.web.overview_documents import UsageFields
 
@@ -133,3 +137,33 @@ class UsageHistoryDocument(SchemaVersionAndClusterFields):
     """The time between two samples."""
     samples: Sequence[UsageSampleDocument]
     """The oldest first. There is none while the member has no process."""
+
+
+@final
+class CallSampleDocument(TypedDict):
+    """The calls of a service that have ended in one step."""
+
+    at: Time
+    """The beginning of the step."""
+    for_s: float
+    """Its length. The last one may be shorter."""
+    calls: CallCountsDocument
+    wait_median_s: float | None
+    """Estimated from a histogram, like the next three; null: there was no such call, or the service has no queue."""
+    wait_p99_s: float | None
+    work_median_s: float | None
+    work_p99_s: float | None
+    busy_members: float
+    """The mean number of members that had a call."""
+    members: float | None
+    """The mean number of those that were offered; null: the service was idle."""
+
+
+class CallHistoryDocument(SchemaVersionAndClusterFields):
+    """GET /v1/calls."""
+
+    service: str
+    agents: Sequence[str]
+    """Those that offer it."""
+    samples: Sequence[CallSampleDocument]
+    """The oldest first, from the first call of the last hour on."""

@@ -25,13 +25,12 @@ from quaestor_actors.actors.messages.observer import (
     UsageRequest,
 )
 from quaestor_actors.actors.messages.status import StatusDifferenceReply
-from quaestor_actors.actors.messages.view import LoadView, MemberView, map_loads_to_members
+from quaestor_actors.actors.messages.view import MemberView, map_loads_to_members
 from quaestor_actors.actors.tree_versions import FOLLOWER_REQUEST_ID, TreeCopy
 from quaestor_actors.adapters.machine.host_usage import HostUsage, measure_host_usage
 from quaestor_actors.adapters.members.usage import UsageMeter
 from quaestor_actors.adapters.records.usage_ring import SAMPLE_INTERVAL_S, UsageSample, read_samples, write_samples
 from quaestor_actors.core.hosts.selector import match_name_ignoring_case
-from quaestor_actors.core.location import QueueLength
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.web.observed_host import VersionedHostState
 
@@ -82,7 +81,7 @@ class HostObserver:
                 self._root_tree = self._root_tree.apply(message.difference)
                 self._api_actor.send(self._api_actor.parent, self._root_tree.request_next())
             case LoadsReply() if message.request_id == _REQUEST_ID_FOR_ROOT_QUERIES:
-                self._finish_usage_measurement(message.loads, message.queues)
+                self._finish_usage_measurement(message)
             case HostFacts():
                 self._versioned_host_state.update_host_facts(message)
             case _:
@@ -93,7 +92,7 @@ class HostObserver:
     def _on_timer(self) -> None:
         """Start a measurement, or finish one for which the balancer's loads have not arrived in time."""
         if self._is_waiting_for_balancer_loads:
-            self._finish_usage_measurement((), ())
+            self._finish_usage_measurement(LoadsReply(request_id="", loads=()))
             self._answer_subscribers()
         else:
             self._begin_usage_measurement()
@@ -139,7 +138,7 @@ class HostObserver:
         if self._has_recent_subscribers:
             self._start_collecting_host_facts()
 
-    def _finish_usage_measurement(self, loads: tuple[LoadView, ...], queues: tuple[QueueLength, ...]) -> None:
+    def _finish_usage_measurement(self, reply: LoadsReply) -> None:
         if not self._is_waiting_for_balancer_loads:
             return
         self._is_waiting_for_balancer_loads = False
@@ -154,8 +153,9 @@ class HostObserver:
         measurement = HostMeasurement(
             at=now,
             members=members,
-            loads=loads,
-            queues=queues,
+            loads=reply.loads,
+            queues=reply.queues,
+            services=reply.services,
             cpu_percent=None if busy is None else round(100 * min(busy, 1.0), 1),
             memory_percent=round(100 * (1 - machine.available_bytes / machine.memory_bytes), 1),
         )

@@ -19,6 +19,7 @@ from quaestor_actors.actors.messages.view import (
     map_loads_to_members,
 )
 from quaestor_actors.actors.problems import find_release_differences
+from quaestor_actors.actors.services import merge_services
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.states import (
@@ -36,7 +37,13 @@ from quaestor_actors.operations.views.fields import (
 )
 from quaestor_actors.operations.views.member_documents import OverviewMemberEntry
 from quaestor_actors.operations.views.next_step import describe_next_step
-from quaestor_actors.operations.views.problems import MemberProblem, find_member_problems, find_placement_problems
+from quaestor_actors.operations.views.problems import (
+    MemberProblem,
+    describe_service_problems,
+    find_member_problems,
+    find_placement_problems,
+)
+from quaestor_actors.operations.views.services import build_service_document
 from quaestor_actors.operations.views.silences import build_silence_documents
 from quaestor_actors.operations.views.status import (
     build_member_row,
@@ -150,7 +157,13 @@ def build_overview(parts: Sequence[HostOverview], now: float) -> OverviewDataSec
     coordination = next((tree.coordination for tree in collect_current_trees(views).values()), None)
     differences = describe_host_differences(views) if len(views) > 1 else ()
     releases = find_release_differences(collect_current_trees(views))
+    measurements = [found for part in parts if (found := part.seen.usage_measurement) is not None]
+    queues = [each for found in measurements for each in found.queues]
+    reports = [each for found in measurements for each in found.services]
+    agents = [each for tree in collect_current_trees(views).values() for each in tree.agents] if reports else []
+    services = merge_services(reports, queues, agents)
     problems = [
+        *map(_build_member_problem_entry, describe_service_problems(services)),
         *(_build_problem_entry(ProblemSeverity.ERROR, line, host) for host, line in releases.items()),
         *(problem for part in parts for problem in part.problems),
         *map(_build_member_problem_entry, find_placement_problems(views)),
@@ -167,9 +180,8 @@ def build_overview(parts: Sequence[HostOverview], now: float) -> OverviewDataSec
         "hosts": [part.host_entry for part in parts],
         "problems": sorted(problems, key=_build_problem_sort_key),
         "groups": _build_group_entries(parts),
-        "queues": build_queue_documents(
-            each for part in parts if (found := part.seen.usage_measurement) is not None for each in found.queues
-        ),
+        "queues": build_queue_documents(queues),
+        "services": list(map(build_service_document, services)),
         "silences": build_silence_documents(views, now),
         "members": members,
         "usage": {key: entry for part in parts for key, entry in part.usage.items()},
@@ -399,6 +411,8 @@ def _build_problem_entry(severity: ProblemSeverity, title: str, host: str = "") 
         "why": "",
         "remedy": "",
         "members": [],
+        "service": "",
+        "agent": "",
         "is_given_up": False,
         "is_host": False,
         "is_configuration": False,
@@ -413,12 +427,19 @@ def _build_member_problem_entry(problem: MemberProblem) -> ProblemEntry:
         "why": problem.reason,
         "remedy": "" if problem.has_recovered else problem.remedy,
         "members": [] if problem.first.member is None else list(problem.members),
+        "service": "" if problem.first.cause is None else problem.first.subject,
+        "agent": problem.agent,
         "is_given_up": problem.is_given_up,
     }
 
 
-def _build_problem_sort_key(problem: ProblemEntry) -> tuple[int, bool, int]:
-    return _SEVERITY_RANKS[problem["severity"]], not problem["is_host"], -len(problem["members"])
+def _build_problem_sort_key(problem: ProblemEntry) -> tuple[int, bool, bool, int]:
+    return (
+        _SEVERITY_RANKS[problem["severity"]],
+        not problem["is_host"],
+        not problem["service"],
+        -len(problem["members"]),
+    )
 
 
 def _iter_problems(observation: HostStatusSnapshot, now: float) -> Iterator[ProblemEntry]:

@@ -10,7 +10,12 @@ from quaestor_actors.core.access.api_access import ApiPermission
 from quaestor_actors.operations.views.common_fields import SchemaVersionField
 from quaestor_actors.operations.views.fields import Field, Filled, Share, Time, rounded
 from quaestor_actors.operations.views.member_documents import OverviewMemberEntry
-from quaestor_actors.operations.views.status_documents import ConfigurationDocument, QueueDocument, SilenceDocument
+from quaestor_actors.operations.views.status_documents import (
+    ConfigurationDocument,
+    QueueDocument,
+    ServiceDocument,
+    SilenceDocument,
+)
 
 
 class ProblemSeverity(StrEnum):
@@ -66,6 +71,10 @@ class ProblemEntry(TypedDict):
     remedy: str
     members: Sequence[str]
     """Keys of `members`."""
+    service: str
+    """The service that fails its callers; empty: it is about something else."""
+    agent: str
+    """The agent or actor that it is about, if any."""
     is_given_up: bool
     """These members start only by hand."""
     is_host: bool
@@ -200,6 +209,8 @@ class OverviewDataSections(TypedDict, total=False):
     """The queues of the services that have one."""
     silences: Sequence[SilenceDocument]
     """The silences in force, which hold back alerts."""
+    services: Sequence[ServiceDocument]
+    """The services that gRPC clients can call."""
     members: Mapping[str, OverviewMemberEntry | None]
     """By the name that `select` takes: Worker/2, or Worker/2@a3. In a change, null removes an entry."""
     usage: Mapping[str, UsageEntry | None]

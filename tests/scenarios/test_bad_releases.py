@@ -176,19 +176,25 @@ def test__second_service_of_an_agent__is_compared_by_itself(simulate):
     assert "calls of Admin," in site.wait(PROMPT_S)
 
 
-@pytest.mark.parametrize("agents", [(WEB | {"processCount": 4},), (WEB, OTHER)], ids=["member", "agent"])
-def test__addition__has_no_old_version(simulate, agents):
+def test__added_member__has_no_old_version(simulate):
     site = Site(simulate, WEB)
     site.new = ALL
-    site.change(*agents)
+    site.change(WEB | {"processCount": 4})
     assert site.wait(SETTLE_S + 0.1) == "good"
+
+
+def test__added_agent__fails_only_by_its_ejection(simulate):
+    site = Site(simulate, WEB)
+    site.new = ALL
+    site.change(WEB, OTHER)
+    assert site.wait(20).endswith("and is ejected")
 
 
 def test__other_agent_of_the_service__is_not_the_old_version(simulate):
     site = Site(simulate, ALONE, OTHER, old={"Web/1": 1.0})
     site.new = ALL
     site.change(options="--canary 1")
-    assert site.wait(20) == "canary"
+    assert site.wait(20).endswith("and is ejected")
 
 
 def test__rolling_restart__is_not_aborted(simulate):

@@ -49,6 +49,7 @@ DOCUMENTS: Mapping[str, type] = {
     "silence": status_documents.SilenceCommandDocument,
     "status": report_documents.StatusDocument,
     "top": top.TopDocument,
+    "calls": documents.CallHistoryDocument,
     "usage": documents.UsageHistoryDocument,
     "version": command_documents.VersionsDocument,
     "xds": xds.XdsDocument,

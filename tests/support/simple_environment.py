@@ -340,7 +340,10 @@ class RecordingBalancer:
     def measure_queues(self) -> tuple[()]:
         return ()
 
-    def list_ejected_addresses(self) -> frozenset[str]:
+    def report_services(self, **_: object) -> list[object]:
+        return []
+
+    def list_unused_addresses(self) -> frozenset[str]:
         return frozenset(
             each.registration.location.address for each in self.build_status().locations if each.errors.ejection
         )
@@ -386,12 +389,14 @@ class RecordingBalancer:
             self.traffic.track_member(self.known, self._clock.now())
 
     def count_calls(self, places: Sequence[ServiceAddress]) -> tuple[LocationCallCounts, ...]:
-        self.looks += 1
         self.follow_traffic()
-        return () if self.traffic is None else count_calls(self._view(lambda _: False), places, self.traffic.counts)
+        if self.traffic is None:
+            return ()
+        return count_calls(self._view(lambda _: False), places, self.traffic.counts, lambda _: None)
 
     def find_objections(self, questions: Iterable[IsSuccessorOfferedQuery]) -> tuple[str, ...]:
         """Every location is offered, unless `World.withholds` says otherwise, or the registry has not spoken yet."""
+        self.looks += 1
         return tuple(
             find_objection(self._view(self._withholds), question, PublishedLocations())
             if self._has_registrations

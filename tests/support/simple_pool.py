@@ -162,6 +162,7 @@ class Balancer:
             traffic=self.traffic,
             on_client=bool,
             on_traffic=self._publish,
+            on_ended=lambda _, calls: world.counted.extend(calls),
             poll_load=self._poll,
             post=self.lane.call_soon_threadsafe,
         )
@@ -419,8 +420,8 @@ class Call:
             if code is Code.OK:
                 del member.failures_in_a_row[self.service]
         status = attempt.read_status(SimpleNamespace(code=lambda: code, details=lambda: details))
-        self.router.end(attempt, status)
-        if self.tries.should_retry(status, location):
+        self.router.end(attempt, status, is_repeated=(is_repeated := self.tries.should_retry(status, location)))
+        if is_repeated:
             self._route()
         else:
             self.ends.append((self.world.now, code))
@@ -432,7 +433,7 @@ class World:
     def __init__(self, *, members, capacity, has_sdk, services, balancers, clients):
         self.now, self._events, self._numbers, self._ports = 100.0, [], count(), count(1)
         self.capacity, self.has_sdk, self.services = capacity, has_sdk, "AB"[:services]
-        self.calls, self.overfilled, self.gated = [], [], []
+        self.calls, self.overfilled, self.gated, self.counted = [], [], [], []
         self.reports = Lane(self)
         """Load reports pass it, so they can be late."""
         self._sizes = members, balancers, clients

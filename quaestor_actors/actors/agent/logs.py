@@ -16,7 +16,12 @@ from quaestor_actors.actors.agent.host_watch import HostWatch, Reaper
 from quaestor_actors.adapters.machine import disk_errors
 from quaestor_actors.adapters.members import output_relay
 from quaestor_actors.adapters.members.processes import WatchedProcess
-from quaestor_actors.adapters.output.member_output import build_log_path, read_last_error, read_log_excerpt
+from quaestor_actors.adapters.output.member_output import (
+    build_log_path,
+    read_last_error,
+    read_line_shapes,
+    read_log_excerpt,
+)
 from quaestor_actors.adapters.output.output_file import MemberLogFile
 from quaestor_actors.adapters.output.rotation import LogRotationError, read_file_size
 from quaestor_actors.core.member.state import to_member_id, to_successor_id
@@ -58,6 +63,8 @@ class Logs:
         self._limits: OutputSpec | None = None
         self._offsets: dict[str, int] = {}
         """The size of each log when this supervisor started or adopted the process."""
+        self._alone_since: dict[str, int] = {}
+        """The size of each log when its member's last successor ended."""
         self._statuses_before_start: dict[str, os.stat_result | None] = {}
         self._adopted: set[str] = set()
         self._retry_times: dict[str, float] = {}
@@ -145,6 +152,7 @@ class Logs:
                 del self._offsets[member_id]
                 self._statuses_before_start.pop(member_id, None)
                 self._retry_times.pop(member_id, None)
+                self._alone_since.pop(name, None)
                 self._adopted.discard(member_id)
                 self._host.unwatch_file(self._agent, build_log_path(self._directory, name))
 
@@ -158,7 +166,14 @@ class Logs:
         if name == member_id:
             self._check(member_id, file)
         is_adopted, is_shared = member_id in self._adopted, self._has_process(name)
-        return LastOutput(self._directory, file, self._offsets[member_id], is_adopted=is_adopted, is_shared=is_shared)
+        since, foreign = self._offsets[member_id], None
+        if is_shared:
+            # What came before this process is the other one's.
+            alone_since = max(self._offsets.get(name, 0), self._alone_since.get(name, 0))
+            foreign = read_line_shapes(file.path, since=alone_since, until=since)
+        if name != member_id:
+            self._alone_since[name] = read_file_size(file.path)
+        return LastOutput(self._directory, file, since, is_adopted=is_adopted, foreign=foreign)
 
     def poll(self) -> None:
         """Repair killed relays and logs that were renamed or removed, and rotate those that are too large."""
@@ -207,6 +222,7 @@ class Logs:
     def _reset_offsets(self, name: str) -> None:
         for member_id in {name, to_successor_id(name)} & self._offsets.keys():
             self._offsets[member_id] = 0
+        self._alone_since.pop(name, None)
 
     def _rotate(self, member_id: str, file: MemberLogFile, limits: OutputSpec) -> None:
         try:
@@ -226,8 +242,12 @@ class Logs:
 class LastOutput:
     """What one process has written from the offset `since` to its end. The next may already write to the same file."""
 
-    def __init__(self, directory: Path, file: MemberLogFile, since: int, *, is_adopted: bool, is_shared: bool) -> None:
-        self._directory, self.file, self._is_adopted, self._is_shared = directory, file, is_adopted, is_shared
+    def __init__(
+        self, directory: Path, file: MemberLogFile, since: int, *, is_adopted: bool, foreign: frozenset[str] | None
+    ) -> None:
+        """`foreign` has the shapes of the lines of the member's other process, or is None if it has none."""
+        self._directory, self.file, self._is_adopted = directory, file, is_adopted
+        self._is_shared, self._foreign = foreign is not None, foreign or frozenset()
         buffer = file.buffered_output_path
         self._path, self._since = (file.path, since) if buffer is None else (buffer, 0)
         try:
@@ -237,17 +257,25 @@ class LastOutput:
             self._until, self._written_at = 0, 0.0
         self._is_empty = buffer is None and self._until == since
 
-    def read_last_line(self, mask: Callable[[str], str]) -> str:
-        if self._is_empty and not self._is_adopted:
+    def read_last_line(self, reason: str, mask: Callable[[str], str]) -> str:
+        # A process that is killed has no reason to write last.
+        if (self._is_empty and not self._is_adopted) or (self._is_shared and reason.startswith(_KILLS)):
             return ""
         # If it wrote nothing since it was adopted, the last line before is also from this process.
         since = 0 if self._is_empty else self._since
-        return read_log_excerpt(self._path, since=since, until=self._until, count=1, mask=mask)
+        return read_log_excerpt(self._path, since=since, until=self._until, count=1, foreign=self._foreign, mask=mask)
 
     def find_error(self, reason: str, mask: Callable[[str], str], *, now: float) -> str:
         if reason.startswith(_KILLS) or self._is_empty or self._written_at < now - MAX_ERROR_AGE_S:
             return ""
-        return read_last_error(self._path, since=self._since, until=self._until, is_shared=self._is_shared, mask=mask)
+        return read_last_error(
+            self._path,
+            since=self._since,
+            until=self._until,
+            is_shared=self._is_shared,
+            foreign=self._foreign,
+            mask=mask,
+        )
 
     def add_disk_error(self, reason: str) -> str:
         """A process that has ended by itself may have failed to write its log."""

@@ -16,6 +16,7 @@ from quaestor_actors.core.agent.state import CallsCounted, Event, OffersAnswered
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.member.state import Member, to_member_id
 from quaestor_actors.core.offer_question import (
+    ADDRESS_KEY_FOR_OTHER_HOSTS,
     ADDRESS_KEY_FOR_REMOVED_MEMBERS,
     MAX_OLD_ADDRESSES_PER_OFFER_QUERY,
     IsSuccessorOfferedQuery,
@@ -75,7 +76,8 @@ class OfferRequests:
         self._monitored, self._change_number = monitored, trial.change_number
         self._is_pending, self._next_at = True, self._agent.env.clock() + REPLY_TIMEOUT_S
         addresses = [each.address for each in monitored or ()]
-        addresses += [(service, ADDRESS_KEY_FOR_REMOVED_MEMBERS) for service, _ in addresses]
+        keys = ADDRESS_KEY_FOR_REMOVED_MEMBERS, *([ADDRESS_KEY_FOR_OTHER_HOSTS] if trial.last_good else [])
+        addresses += [(service, key) for service, _ in addresses for key in keys]
         request = CheckAgentOffersRequest(
             agent=self._agent.identity.name,
             request_id=self._request_id,

@@ -125,7 +125,7 @@ class Processes:
             if event.is_normal and self._agent.plan.spec.job is None:
                 return replace(event, reason=reason)
             error = "" if event.is_normal else output.find_error(cause, mask, now=self._agent.env.wall_clock())
-            return replace(event, reason=reason, error=error, output=output.read_last_line(mask))
+            return replace(event, reason=reason, error=error, output=output.read_last_line(cause, mask))
         finally:
             output.file.close()
 

@@ -28,14 +28,17 @@ from quaestor_actors.actors.problems import (
     find_last_failed_member,
     find_problems,
     find_release_differences,
+    find_service_problems,
     is_on_trial,
 )
+from quaestor_actors.actors.services import merge_services
 from quaestor_actors.core.alerts.crashes import CrashSeries, describe_crash_loop, update_crash_series
-from quaestor_actors.core.alerts.incidents import CRASH_LOOP_STAGE, AlertCondition
+from quaestor_actors.core.alerts.incidents import CRASH_LOOP_STAGE, SERVICE_PREFIX, AlertCondition
 from quaestor_actors.core.alerts.message import WHOLE_CLUSTER_SUBJECT
 from quaestor_actors.core.hosts.membership import HOST_LEFT_REASON
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.service_report import ServiceReport
 from quaestor_actors.core.spec import IncidentKind
 from quaestor_actors.core.states import (
     ActorState,
@@ -88,9 +91,12 @@ class LatestClusterViews:
     hosts: dict[str, HostView] = field(default_factory=dict)
     """The views of the cluster's hosts by name, in configuration order, or empty for a single host."""
     ejected_members: dict[str, MemberView] = field(default_factory=dict)
-    """The members that the balancers last reported as ejected, with their error rates."""
+    """The members that the balancers last reported as ejected or withheld, with their error rates."""
     last_ejected_at: dict[str, float] = field(default_factory=dict)
     """When each member that has not yet recovered was last seen ejected, in seconds since the epoch."""
+    troubled_services: tuple[ServiceReport, ...] = ()
+    last_troubled_at: dict[str, float] = field(default_factory=dict)
+    """Like `last_ejected_at`, for services."""
     crashes: dict[str, CrashSeries] = field(default_factory=dict)
     """The recent crashes, by the name of the member or actor."""
     silences: tuple[SilenceView, ...] = ()
@@ -155,16 +161,25 @@ class LatestClusterViews:
         return host.tree.coordination if host and host.tree else None
 
     def update_ejections(self, reply: LoadsReply, *, at: float) -> None:
-        """Update the list of ejected members from the balancers' load report.
+        """Update the ejected members and the troubled services from the balancers' load report.
 
         A member counts as recovered only after `RECOVERY_PERIOD_S` without an ejection, because a restarted balancer
         must see new calls before it ejects the member again.
         """
         members = add_error_rates(self.list_followed_members().values(), reply.loads)
-        self.ejected_members = {each.member: each for each in members if each.ejected_at is not None}
-        earlier = self.last_ejected_at if reply.is_complete else dict.fromkeys(self.last_ejected_at, at)
-        recent = {name: seen_at for name, seen_at in earlier.items() if at < seen_at + RECOVERY_PERIOD_S}
-        self.last_ejected_at = recent | dict.fromkeys(self.ejected_members, at)
+        self.ejected_members = {each.member: each for each in members if each.ejected_at or each.withheld_at}
+        self.troubled_services = reply.services
+
+        def update(before: dict[str, float], present: Iterable[str]) -> dict[str, float]:
+            earlier = before if reply.is_complete else dict.fromkeys(before, at)
+            recent = {name: seen_at for name, seen_at in earlier.items() if at < seen_at + RECOVERY_PERIOD_S}
+            return recent | dict.fromkeys(present, at)
+
+        # Every server without gRPC is withheld.
+        problems = find_problems(self.ejected_members.values(), self.agents.values())
+        unused = (each.subject for each in problems if each.kind in {ProblemKind.EJECTED, ProblemKind.WITHHELD})
+        self.last_ejected_at = update(self.last_ejected_at, unused)
+        self.last_troubled_at = update(self.last_troubled_at, (each["service"] for each in reply.services))
 
 
 def find_host_alert_conditions(views: LatestClusterViews, *, host: str, at: float) -> ConditionsOrUncertainSubjects:
@@ -187,6 +202,17 @@ def find_host_alert_conditions(views: LatestClusterViews, *, host: str, at: floa
         else:
             # A floating agent that was given up has not recovered just because its members move.
             yield from (each, MemberName.parse(each).agent) if each in views.floating else (each,)
+
+
+def find_service_conditions(views: LatestClusterViews, *, own: str, at: float) -> ConditionsOrUncertainSubjects:
+    """Yield the conditions of services that fail their callers. The first host whose balancer sees one reports it."""
+    reports = views.troubled_services
+    own_reports = (each for each in reports if each["host"] in {"", own})
+    yield from (SERVICE_PREFIX + name for name in views.last_troubled_at)
+    for problem in find_service_problems(merge_services(own_reports, (), views.agents.values())):
+        witnesses = {each["host"] for each in reports if each["service"] == problem.subject}
+        reporters = [host for host in _list_earlier_hosts(own, views.hosts) if host.name in witnesses]
+        yield _assign_reporters(_build_condition(problem, SERVICE_PREFIX + problem.subject, at=at), reporters)
 
 
 def _find_floating_conditions_elsewhere(
@@ -307,6 +333,8 @@ def _build_condition(problem: Problem, subject: str, *, at: float) -> AlertCondi
     if one is not None and problem.kind is ProblemKind.EJECTED:
         rate = "" if one.error_rate is None else f" with an error rate of {describe_error_rate(one.error_rate)}"
         reason = f"ejected{rate}: {reason}"
+    if problem.kind is ProblemKind.WITHHELD:
+        reason = f"withheld by the balancer: {reason}"
     return AlertCondition(
         subject=subject,
         kind=kind,

@@ -213,6 +213,7 @@ class NotifierActor(ProcessActor):
         self._views.update_floating_members(own=host, at=at)
         found = [
             *alert_conditions.find_host_alert_conditions(self._views, host=host, at=at),
+            *alert_conditions.find_service_conditions(self._views, own=host, at=at),
             *alert_conditions.suppress_duplicate_conditions(
                 self._find_cluster_conditions(at), self._views, own=host, at=at
             ),

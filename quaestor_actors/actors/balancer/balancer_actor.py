@@ -22,7 +22,7 @@ from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.messages.view import LoadView, LocationUpdateView
 from quaestor_actors.adapters.balancing.balancer import BalancerBecameReady, BalancerServer, LocationStatus, Notice
 from quaestor_actors.adapters.machine.mailbox import PollableQueue
-from quaestor_actors.core.balancing.live_view import LocationOffered, LocationWithheld
+from quaestor_actors.core.balancing.live_view import LocationOffered, LocationWithheld, OfferStatus
 from quaestor_actors.core.balancing.traffic import LocationEjected, LocationRestored
 from quaestor_actors.core.location import Registration, join_address
 from quaestor_actors.core.states import LocationEventState
@@ -35,6 +35,8 @@ DRAIN_GRACE_S = 1.0
 """Running requests need only milliseconds."""
 MIN_REPORT_INTERVAL_S = 0.1
 """When thousands of locations change at once, one message for each would burden three processes."""
+MIN_WITHHELD_S = 5.0
+"""Before it counts as lasting. The balancer usually finds a dead or hung member before its supervisor does."""
 THREAD_SWITCH_INTERVAL_S = 0.0005
 """With Python's default, a request would wait 5 ms several times while the loop processes load reports."""
 
@@ -51,6 +53,7 @@ class BalancerActor(ProcessActor):
         self._offer_requests: list[tuple[OffersRequest, ActorAddress]] = []
         self._address = ""
         self._is_first = True
+        self._queued: frozenset[str] = frozenset()
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         match message:
@@ -59,8 +62,7 @@ class BalancerActor(ProcessActor):
             case RegistryChanged():
                 self._on_registry_changed(message)
             case ForwardedRequest(request=LoadsRequest() as request):
-                loads, queues = self._list_loads(request), self._balancer.measure_queues()
-                self.send(message.reply_to, LoadsReply(request_id=request.request_id, loads=loads, queues=queues))
+                self.send(message.reply_to, self._build_loads_reply(request))
             case ListXdsClients():
                 self._list_xds_clients(message)
             case OffersRequest():
@@ -78,6 +80,7 @@ class BalancerActor(ProcessActor):
         self._raise_file_limit()
         sys.setswitchinterval(THREAD_SWITCH_INTERVAL_S)
         self._is_first = message.frontend_number == 1
+        self._queued = frozenset(each.name for each in message.spec.services if each.has_queue)
         self._balancer = self.env.create_adapter(
             BalancerServer,
             message.spec,
@@ -123,24 +126,35 @@ class BalancerActor(ProcessActor):
         if not requests:
             return
         objections = iter(self._balancer.find_objections([each for one, _ in requests for each in one.questions]))
-        counts = iter(self._balancer.count_calls([each for one, _ in requests for each in one.watched]))
         for request, sender in requests:
             reply = OffersReply(
                 request_id=request.request_id,
                 objections=tuple(islice(objections, len(request.questions))),
-                counted=tuple(islice(counts, len(request.watched))),
+                counted=self._balancer.count_calls(request.watched),
             )
             self.send_batched(sender, reply)
+
+    def _build_loads_reply(self, request: LoadsRequest) -> LoadsReply:
+        services = []
+        if request.needs_services:
+            services = self._balancer.report_services(with_holders=request.needs_holders, history_of=request.history_of)
+        return LoadsReply(
+            request_id=request.request_id,
+            loads=self._list_loads(request),
+            queues=self._balancer.measure_queues(),
+            services=tuple(each for each in services if each["trouble"] or not request.needs_only_ejected),
+        )
 
     def _list_loads(self, request: LoadsRequest) -> tuple[LoadView, ...]:
         addresses = frozenset(request.addresses)
         if ALL_EJECTED_ADDRESSES in addresses:
-            addresses = self._balancer.list_ejected_addresses()
+            addresses = self._balancer.list_unused_addresses()
         return tuple(map(self._describe_load, self._balancer.build_status(addresses).locations)) if addresses else ()
 
     def _describe_load(self, status: LocationStatus) -> LoadView:
         location, report = status.registration.location, status.report
         total, ejection = status.errors.total_calls, status.errors.ejection
+        withheld_s = status.withheld_s or 0.0
         return LoadView(
             service=location.service_name,
             address=location.address,
@@ -158,6 +172,9 @@ class BalancerActor(ProcessActor):
             recent_calls=status.errors.recent_calls.ended,
             ejected_at=None if ejection is None else self.to_wall_clock_time(ejection.since),
             ejection="" if ejection is None else ejection.reason,
+            withheld_at=self.env.wall_clock() - withheld_s if withheld_s >= MIN_WITHHELD_S else None,
+            withholding=status.reason if withheld_s >= MIN_WITHHELD_S else "",
+            takes_grpc_calls=status.status is OfferStatus.OFFERED or location.service_name in self._queued,
         )
 
     def _list_xds_clients(self, request: ListXdsClients) -> None:

@@ -135,8 +135,7 @@ class HostsActor(ProcessActor):
                     request, {host.name: request for host in self._list_hosts_to_ask_for_offers()}, message.reply_to
                 )
             case ForwardedRequest(request=LoadsRequest() as request):
-                ask = replace(request, addresses=(ALL_EJECTED_ADDRESSES,)) if request.needs_only_ejected else request
-                self._send_to_hosts(request, dict.fromkeys(self._host_membership.hosts, ask), message.reply_to)
+                self._ask_for_loads(request, message.reply_to)
             case StatusReply() | StatusDifferenceReply():
                 self._store_tree(message)
                 self._handle_answer(message)
@@ -267,6 +266,14 @@ class HostsActor(ProcessActor):
                 self._request_status(name, wait_s=everywhere.wait_s)
         else:
             self._send_to_hosts(request, asks, reply_to)
+
+    def _ask_for_loads(self, request: LoadsRequest, reply_to: ActorAddress) -> None:
+        if request.needs_only_ejected:
+            elsewhere = replace(request, addresses=(ALL_EJECTED_ADDRESSES,))
+        else:
+            elsewhere = replace(request, needs_services=False)
+        asks = dict.fromkeys(self._host_membership.hosts, elsewhere) | {self._own_host: request}
+        self._send_to_hosts(request, asks, reply_to)
 
     def _has_latest_trees(self, request: HostsRequest) -> bool:
         known = dict(request.known_versions or ())
@@ -408,6 +415,7 @@ class HostsActor(ProcessActor):
             is_complete=not finished_inquiry.hosts_yet_to_answer
             and all(reply.is_complete for reply in replies.values()),
             queues=replies[self._own_host].queues if self._own_host in replies else (),
+            services=tuple({**each, "host": name} for name, reply in replies.items() for each in reply.services),
         )
 
     def _build_hosts_reply(self, request: HostsRequest, answers: Mapping[str, Any]) -> HostsReply:

@@ -9,12 +9,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from quaestor_actors.actors.messages.view import LoadView
-from quaestor_actors.core.location import QueueLength
+from quaestor_actors.core.location import QueueLength, is_loopback
+from quaestor_actors.core.service_report import ServiceReport
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
 ALL_EJECTED_ADDRESSES = "ejected"
-"""The entry of `LoadsRequest.addresses` that stands for the addresses of all ejected locations."""
+"""The entry of `LoadsRequest.addresses` that stands for the addresses of all ejected or withheld locations."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,7 +24,11 @@ class LoadsRequest(WireMessage):
     addresses: tuple[str, ...] = ()
     """Empty for the receiver's own members. A host asks another's balancer about its own. 0.2.0 ignores it."""
     needs_only_ejected: bool = False
-    """Whether the locations that are not ejected may be left out, which saves traffic between hosts."""
+    """Whether other hosts may leave out the locations and services without trouble, which saves traffic."""
+    needs_services: bool = True
+    needs_holders: bool = False
+    history_of: str = ""
+    """If it names a service, the reply has only that one's report."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,16 +39,24 @@ class LoadsReply(WireMessage):
     """False if a balancer does not run at the moment, or is silent."""
     queues: tuple[QueueLength, ...] = ()
     """The queues of the answering host's own balancer."""
+    services: tuple[ServiceReport, ...] = ()
+    """Likewise. For `needs_only_ejected`, those with trouble at any balancer."""
 
 
 def merge_loads(addresses: Iterable[str], answers: Mapping[str, Sequence[LoadView]]) -> tuple[LoadView, ...]:
     """Merge the answers of several hosts. The first one that knows a location gives its status and its load."""
     wanted = frozenset(addresses)
     found: dict[tuple[str, str, str], list[LoadView]] = {}
+    own = next(iter(answers), "")
     for host, loads in answers.items():
         for each in loads:
             if each.address in wanted:
                 named = replace(each, calls=tuple((host, ended, failed) for _, ended, failed in each.calls))
+                if each.withheld_at is not None:
+                    # On another host, a loopback address is another server.
+                    is_same = host == own or not is_loopback(each.address.rpartition(":")[0].strip("[]"))
+                    at = each.withheld_at if is_same else None
+                    named = replace(named, withheld_at=at, withholding=f"on {host}, {each.withholding}")
                 found.setdefault((each.scope, each.service, each.address), []).append(named)
     return tuple(map(_merge_location_loads, found.values()))
 
@@ -58,6 +71,7 @@ def _merge_location_loads(views: Sequence[LoadView]) -> LoadView:
     # An ejected member gets few calls. Compared with these, the earlier successes that other balancers have seen would
     # mislead.
     rated = ejecting or counted
+    withholding = next((each for each in views if each.withheld_at is not None), views[0])
     return replace(
         views[0],
         counts_failures=counted[0].counts_failures,
@@ -66,6 +80,9 @@ def _merge_location_loads(views: Sequence[LoadView]) -> LoadView:
         recent_calls=sum(each.recent_calls for each in rated),
         ejected_at=first.ejected_at,
         ejection=first.ejection,
+        withheld_at=withholding.withheld_at,
+        withholding=withholding.withholding,
+        takes_grpc_calls=any(each.takes_grpc_calls for each in views),
     )
 
 

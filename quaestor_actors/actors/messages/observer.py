@@ -8,6 +8,7 @@ from __future__ import annotations
 from quaestor_actors.actors.messages.status import TreeDifference
 from quaestor_actors.actors.messages.view import LoadView
 from quaestor_actors.core.location import QueueLength
+from quaestor_actors.core.service_report import ServiceReport
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
@@ -25,6 +26,7 @@ class HostMeasurement(WireMessage):
     """The usage of all CPUs of the machine in per cent, or None for the first measurement."""
     memory_percent: float
     queues: tuple[QueueLength, ...] = ()
+    services: tuple[ServiceReport, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

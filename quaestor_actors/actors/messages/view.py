@@ -108,6 +108,10 @@ class MemberView(WireMessage):
     """Whether a one-off step has failed with settings that have succeeded before, so that nothing waits for it."""
     will_restart: bool = False
     """Whether the member's process is ending, and another one follows."""
+    withheld_at: float | None = None
+    """This and the next two are those of its `LoadView`."""
+    withholding: str = ""
+    takes_grpc_calls: bool = False
 
     @property
     def is_running_step(self) -> bool:
@@ -187,6 +191,10 @@ class AgentView(WireMessage):
     depends_on: tuple[str, ...] = ()
     dependencies_away: tuple[str, ...] = ()
     """Agents that it needs, directly or not, and that do not serve. Meanwhile it is not given up."""
+    services: tuple[str, ...] = ()
+    is_probed_by_grpc: bool = False
+    trial_remarks: tuple[int, tuple[str, ...]] = (0, ())
+    """The number of the last change that it has tried, and what the calls have shown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -229,6 +237,12 @@ class LoadView(WireMessage):
     ejected_at: float | None = None
     ejection: str = ""
     """The reason why the location is ejected."""
+    withheld_at: float | None = None
+    """Only once that has lasted, and not for a location that is just too busy to answer."""
+    withholding: str = ""
+    """Which balancer withholds it, and why."""
+    takes_grpc_calls: bool = False
+    """Its service has a queue, or some balancer offers it. Balancers withhold every server without gRPC."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -479,10 +493,10 @@ def map_loads_to_members(members: Iterable[MemberView], loads: Iterable[LoadView
 
 
 def add_error_rates(members: Iterable[MemberView], loads: Iterable[LoadView]) -> tuple[MemberView, ...]:
-    """A server with several services has the rate of its worst one."""
+    """Add what only balancers know. A server with several services has the rate of its worst one."""
     found: dict[str, list[LoadView]] = {}
     for each in loads:
-        if each.error_rate is not None or each.ejected_at is not None:
+        if each.error_rate is not None or each.ejected_at is not None or each.withheld_at is not None:
             found.setdefault(each.address, []).append(each)
     return tuple(
         _with_error_rate(each, found.get(join_address(each.host, each.port), [])) if found and each.port else each
@@ -494,6 +508,11 @@ def _with_error_rate(member: MemberView, locations: list[LoadView]) -> MemberVie
     # The balancer may not know yet that the process has ended.
     if not locations or member.pid is None:
         return member
+    if withheld := [each for each in locations if each.withheld_at is not None]:
+        at = max(withheld, key=lambda each: each.takes_grpc_calls)
+        member = replace(
+            member, withheld_at=at.withheld_at, withholding=at.withholding, takes_grpc_calls=at.takes_grpc_calls
+        )
     worst = max(locations, key=lambda each: (each.ejected_at is not None, each.error_rate or 0.0))
     if worst.ejected_at is None or member.state != MemberState.SERVING:
         return replace(member, error_rate=worst.error_rate)

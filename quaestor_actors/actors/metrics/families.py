@@ -14,11 +14,14 @@ from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, HostView,
 from quaestor_actors.adapters.machine.host_usage import HostUsage
 from quaestor_actors.adapters.members.usage import Usage
 from quaestor_actors.core.agent.events import RESTART_KINDS
+from quaestor_actors.core.balancing.call_result import CallResult
+from quaestor_actors.core.balancing.tally import Row
 from quaestor_actors.core.etcd.space import SPACE_METRIC_DESCRIPTIONS
 from quaestor_actors.core.job.record import JobRunOutcome
 from quaestor_actors.core.location import QueueLength, join_address
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.metrics.counter_files import (
+    CALL_DURATION_BUCKETS,
     COUNTED_RPC_METHODS,
     COUNTERS_PER_RPC_METHOD,
     DISCOVER_LATENCY_BUCKETS,
@@ -36,6 +39,7 @@ from quaestor_actors.core.metrics.exposition import (
     counter,
     gauge,
 )
+from quaestor_actors.core.service_report import ServiceReport
 from quaestor_actors.core.states import ConfigurationOutcome, HostConnectionState, MemberState, StoreConnectionState
 from quaestor_actors.util.data_classes import dataclass
 
@@ -65,6 +69,7 @@ class HostMeasurements:
     loads: Sequence[LoadView] = ()
     """The loads of this host's members."""
     queues: Sequence[QueueLength] = ()
+    services: Sequence[ServiceReport] = ()
     hosts: Sequence[HostView] = ()
     member_usage_by_pid: Mapping[int, Usage] = field(default_factory=dict)
     """The CPU and memory usage of the members, by pid."""
@@ -208,6 +213,19 @@ def _build_usage_metrics(tree: TreeView, measurements: HostMeasurements) -> Iter
         ],
     )
     yield from _build_call_error_metrics(members, measurements.loads)
+    yield from _build_queue_metrics(measurements)
+    if (machine := measurements.host_resource_usage) is not None:
+        yield counter("quaestor_host_cpu_seconds_total", "Total CPU time used on this host.", [((), machine.cpu_s)])
+        yield gauge("quaestor_host_cpus", "CPUs of this host.", [((), machine.cpu_count)])
+        yield gauge("quaestor_host_memory_bytes", "Memory of this host.", [((), machine.memory_bytes)])
+        yield gauge(
+            "quaestor_host_memory_available_bytes",
+            "Memory that is available to programs on this host.",
+            [((), machine.available_bytes)],
+        )
+
+
+def _build_queue_metrics(measurements: HostMeasurements) -> Iterator[MetricFamily]:
     yield gauge(
         "quaestor_queue_waiting_calls",
         "Calls that wait for a slot at this host's balancer.",
@@ -218,14 +236,28 @@ def _build_usage_metrics(tree: TreeView, measurements: HostMeasurements) -> Iter
         "How long the oldest of these calls has waited.",
         [((("service", name),), wait_s) for name, _, wait_s in measurements.queues],
     )
-    if (machine := measurements.host_resource_usage) is not None:
-        yield counter("quaestor_host_cpu_seconds_total", "Total CPU time used on this host.", [((), machine.cpu_s)])
-        yield gauge("quaestor_host_cpus", "CPUs of this host.", [((), machine.cpu_count)])
-        yield gauge("quaestor_host_memory_bytes", "Memory of this host.", [((), machine.memory_bytes)])
-        yield gauge(
-            "quaestor_host_memory_available_bytes",
-            "Memory that is available to programs on this host.",
-            [((), machine.available_bytes)],
+    pools: list[tuple[Labels, tuple[int, int], Row]] = [
+        ((("service", each["service"]),), each["slots"], Row(each["totals"]))
+        for each in measurements.services
+        if each["slots"] is not None
+    ]
+    yield gauge("quaestor_queue_slots", "Slots of the offered members.", [(at, total) for at, (_, total), _ in pools])
+    yield gauge("quaestor_queue_used_slots", "Those that are in use.", [(at, used) for at, (used, _), _ in pools])
+    yield counter(
+        "quaestor_queue_calls_total",
+        "Calls that have ended, each once, by their result.",
+        [((*at, ("result", each.value)), row.count_calls(each)) for at, _, row in pools for each in CallResult],
+    )
+    for name, place in (("wait", "without a member"), ("work", "at members, if any has got it")):
+        yield MetricFamily(
+            name=f"quaestor_queue_call_{name}_seconds",
+            type=MetricType.HISTOGRAM,
+            help=f"Time that each of these calls has spent {place}.",
+            samples=[
+                sample
+                for at, _, row in pools
+                for sample in build_histogram_samples(at, CALL_DURATION_BUCKETS, getattr(row, name))
+            ],
         )
 
 

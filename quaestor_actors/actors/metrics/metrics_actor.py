@@ -182,6 +182,7 @@ class MetricsActor(ProcessActor):
         found = HostMeasurements(
             loads=() if loads is None else loads.loads,
             queues=() if loads is None else loads.queues,
+            services=() if loads is None else loads.services,
             hosts=() if hosts is None else hosts.hosts,
             member_usage_by_pid=self._member_usage_meter.measure(
                 each.pid for each in tree.members if each.pid is not None

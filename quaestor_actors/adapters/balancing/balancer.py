@@ -33,6 +33,7 @@ from quaestor_actors.adapters.balancing.load_watch import LoadWatch
 from quaestor_actors.adapters.balancing.queues import ServiceQueues
 from quaestor_actors.adapters.balancing.ranking_plugin import load_ranking_or_default
 from quaestor_actors.adapters.balancing.service_polls import ServicePolls
+from quaestor_actors.adapters.balancing.tallies import SAMPLE_INTERVAL_S, ServiceTallies
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.server_connection import Credentials
 from quaestor_actors.adapters.connections.tls import load_channel_credentials
@@ -80,6 +81,7 @@ from quaestor_actors.core.location import ClientTls, Location, QueueLength, Regi
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.metrics.counter_files import build_discovery_counter_file_name
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery, LocationCallCounts, ServiceAddress
+from quaestor_actors.core.service_report import ServiceReport
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.core.xds.clients import XdsClient, XdsRejected
 from quaestor_actors.core.xds.names import build_resource_name
@@ -115,7 +117,7 @@ class BalancerServer:
 
     Args:
         number: Among the `spec.frontends` that share the port, from 1.
-        directory: Where those find each other, and count their requests. Only the user may enter it.
+        directory: Where those find each other, and count their requests and calls. Only the user may enter it.
         on_notice: Called on the loop; must not block.
         on_crash: Called on the loop. The owner must then end its process.
         ranking: Replaces the one that `spec` names.
@@ -141,7 +143,15 @@ class BalancerServer:
         ranking = ranking or load_ranking_or_default(spec, seed=number - 1)
         counter = MetricCounterFile(directory / build_discovery_counter_file_name(number) if directory else None)
         self._engine = _Engine(
-            spec, self._loop, ranking, on_notice, exchange=exchange, counter=counter, queue_balancers=queue_balancers
+            spec,
+            self._loop,
+            ranking,
+            on_notice,
+            exchange=exchange,
+            counter=counter,
+            # All frontends know the same calls.
+            tally_directory=directory if number == 1 else None,
+            queue_balancers=queue_balancers,
         )
 
     def start(self) -> int:
@@ -186,7 +196,7 @@ class BalancerServer:
     # These do not wait for the loop
 
     def count_calls(self, places: Sequence[ServiceAddress]) -> tuple[LocationCallCounts, ...]:
-        return count_calls(self._engine.view, places, self._engine.traffic)
+        return count_calls(self._engine.view, places, self._engine.traffic, self._engine.queues.measure_member)
 
     def list_xds_clients(self) -> tuple[XdsClient, ...]:
         return () if self._engine.xds is None else self._engine.xds.list_clients()
@@ -194,8 +204,13 @@ class BalancerServer:
     def measure_queues(self) -> tuple[QueueLength, ...]:
         return self._engine.queues.measure()
 
-    def list_ejected_addresses(self) -> frozenset[str]:
-        return frozenset(location.address for location in self._engine.traffic.list_ejected())
+    def report_services(self, *, with_holders: bool = False, history_of: str = "") -> list[ServiceReport]:
+        return self._engine.tallies.report(self._engine.queues, with_holders=with_holders, history_of=history_of)
+
+    def list_unused_addresses(self) -> frozenset[str]:
+        """Return those of the locations that are ejected or withheld."""
+        withheld = (each.registration.location for each in self._engine.view.iter_entries() if each.withheld_since)
+        return frozenset(location.address for location in (*self._engine.traffic.list_ejected(), *withheld))
 
     def build_status(self, addresses: frozenset[str] | None = None) -> BalancerStatus:
         """Call this after `start`. With `addresses`, the status has only the locations at these."""
@@ -223,6 +238,7 @@ class _Engine:
         *,
         exchange: HandOutExchange | None,
         counter: MetricCounterFile,
+        tally_directory: Path | None,
         queue_balancers: Sequence[str],
     ) -> None:
         self._spec, self._loop, self._exchange, self._on_notice = spec, loop, exchange, on_notice
@@ -234,6 +250,9 @@ class _Engine:
         """Held while `_top` changes."""
         self.traffic = TrafficTracker(lambda service: spec.find_service(build_resource_name(*service)))
         self._share_timer: asyncio.TimerHandle | None = None
+        queued = (each.name for each in spec.services if each.has_queue)
+        self.tallies = ServiceTallies(tally_directory, queued=queued, view=lambda: self.view, traffic=self.traffic)
+        self._sample_timer: asyncio.TimerHandle | None = None
         self._has_registrations = False
         self._unchecked: set[Registration] = set()
 
@@ -267,6 +286,7 @@ class _Engine:
             traffic=self.traffic,
             on_client=self._start_ticks,
             on_traffic=self._publish_shares,
+            on_ended=self.tallies.count_calls,
             poll_load=self._load_watch.poll_now,
             post=loop.post,
         )
@@ -493,6 +513,9 @@ class _Engine:
                 self._notify_clients({effect.service})
             else:
                 self._on_notice(effect)
+        if calls := self.traffic.collect_calls():
+            self.tallies.count_reported(calls)
+            self._start_samples()
         if self._share_timer is None and self.traffic.needs_ticks:
             self._share_timer = self._loop.call_later(SHARE_INTERVAL_S, self._tick_shares)
 
@@ -502,12 +525,21 @@ class _Engine:
 
     def _start_ticks(self) -> None:
         self._queue_timer = self._queue_timer or self._loop.call_later(TICK_S, self._tick_queues)
+        self._start_samples()
 
     def _tick_queues(self) -> None:
         self._queue_timer = None
-        if self.queues.has_clients:
+        if self.queues.needs_ticks:
             self._start_ticks()
         self.queues.tick()
+
+    def _start_samples(self) -> None:
+        self._sample_timer = self._sample_timer or self._loop.call_later(SAMPLE_INTERVAL_S, self._sample)
+
+    def _sample(self) -> None:
+        self._sample_timer = None
+        if self.tallies.sample(self.queues):
+            self._start_samples()
 
     # Start and end
 
@@ -555,8 +587,8 @@ class _Engine:
         self.queues.close()
         await self.frontend.drain(0)
         self._polls.release_all()
-        if self._share_timer is not None:
-            self._share_timer.cancel()
+        for timer in filter(None, (self._share_timer, self._sample_timer)):
+            timer.cancel()
         if self.xds is not None:
             await self.xds.close()
         self._hand_outs.close()
@@ -589,6 +621,7 @@ class _Engine:
             registration=entry.registration,
             status=entry.status,
             reason=entry.reason,
+            withheld_s=None if entry.withheld_since is None else now - entry.withheld_since,
             report=None if candidate is None else candidate.report,
             load=load if entry.busy_candidate is None else 1.0,
             handed_out=0 if candidate is None else candidate.handed_out,
@@ -625,6 +658,8 @@ class LocationStatus:
     handed_out: int
     """The hand-outs that the report does not include yet."""
     report_age_s: float | None
+    withheld_s: float | None = None
+    """None also if it is only too busy to answer."""
     weight: float | None = None
     """What xDS clients get, or without xDS the capacity. None if the location is not offered."""
     errors: MemberErrorStats = field(default_factory=MemberErrorStats)

@@ -13,7 +13,9 @@ import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import islice
 from typing import assert_never
+from urllib.parse import unquote
 from weakref import WeakValueDictionary
 
 import grpc
@@ -21,6 +23,7 @@ from google.protobuf.message import DecodeError
 
 from quaestor_actors.adapters.balancing.methods import NOT_KNOWN_DETAILS, UNDECODABLE_REQUEST_DETAILS
 from quaestor_actors.adapters.balancing.streams import Stream
+from quaestor_actors.core.balancing.call_result import REPEATED, CallResult
 from quaestor_actors.core.balancing.calls import Call, Client, Outcome
 from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.balancing.live_view import (
@@ -32,6 +35,7 @@ from quaestor_actors.core.balancing.live_view import (
     list_usable,
 )
 from quaestor_actors.core.balancing.load import LoadReport
+from quaestor_actors.core.balancing.pace import Pace
 from quaestor_actors.core.balancing.pool import (
     AskForPing,
     Disconnect,
@@ -45,8 +49,11 @@ from quaestor_actors.core.balancing.pool import (
     Refuse,
     Result,
 )
+from quaestor_actors.core.balancing.service_health import PoolState
+from quaestor_actors.core.balancing.tally import EndedCall
 from quaestor_actors.core.balancing.traffic import ClientReport, TrafficEffect, TrafficTracker, name_client
 from quaestor_actors.core.location import Location, QueueLength
+from quaestor_actors.core.service_report import Holder
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest, SlotResponse
@@ -54,7 +61,11 @@ from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest, SlotResponse
 MAX_STREAMS = 2_000
 MAX_CALLS_PER_STREAM = 250_000
 """Also the most responses that it may leave unread."""
+MAX_NAME_CHARS = 200
+"""Of a client or a method."""
+MAX_HOLDERS = 1_000
 
+_RESULTS = frozenset(CallResult)
 _OUTCOMES = {SlotRequest.End.Value(each.name): each for each in Outcome}
 _PING_WANTED = SlotResponse(wants_ping=True).SerializeToString()
 _PASSING_ON_ENDS = SlotResponse(ends_passing_on=True).SerializeToString()
@@ -65,6 +76,7 @@ _Status = tuple[grpc.StatusCode, str]
 
 @dataclass(slots=True)
 class _Queue:
+    service: str
     pool: Pool
     locations: dict[str, Location] = field(default_factory=dict)
     """Those that the service has, by address."""
@@ -77,7 +89,7 @@ class _Queue:
 
 
 class ServiceQueues:
-    """The pools of the services that have a queue. The owner calls `tick` every `TICK_S` while there are clients."""
+    """The pools of the services that have a queue. The owner calls `tick` every `TICK_S` while `needs_ticks`."""
 
     def __init__(
         self,
@@ -87,15 +99,16 @@ class ServiceQueues:
         traffic: TrafficTracker,
         on_client: Callable[[], None],
         on_traffic: Callable[[Iterable[TrafficEffect]], None],
+        on_ended: Callable[[str, Iterable[EndedCall]], None],
         poll_load: Callable[[Location], None],
         post: Callable[[Callable[[], None]], None],
     ) -> None:
-        """`post` brings a function to the owner's loop, on which all callbacks run."""
-        self._view, self._traffic, self._post = view, traffic, post
+        """`post` brings a function to the owner's loop, on which all callbacks but `on_ended` run."""
+        self._view, self._traffic, self._post, self._on_ended = view, traffic, post, on_ended
         self._on_client, self._on_traffic, self._poll_load = on_client, on_traffic, poll_load
         loads = WeakValueDictionary[tuple[str, int], Load]()
         self._queues = {
-            each.name: _Queue(Pool(loads, max_waiting=each.max_waiting_calls))
+            each.name: _Queue(each.name, Pool(loads, max_waiting=each.max_waiting_calls))
             for each in spec.services
             if each.has_queue
         }
@@ -137,8 +150,8 @@ class ServiceQueues:
         return (queue := self._find_queue(service)) is not None and queue.has_served
 
     @property
-    def has_clients(self) -> bool:
-        return bool(self._streams)
+    def needs_ticks(self) -> bool:
+        return any(queue.pool.needs_ticks for queue in self._queues.values())
 
     def tick(self) -> None:
         for queue in self._queues.values():
@@ -154,12 +167,31 @@ class ServiceQueues:
             for queue in self._queues.values():
                 queue.pool.set_members({}, now=time.monotonic())
             for client in list(self._streams):
-                self._end(client, _ENDING)
+                self._end(client, _ENDING, may_resume=True)
 
     def measure(self) -> tuple[QueueLength, ...]:
         with self._lock:
             waiting = ((name, queue.pool.waiting) for name, queue in self._queues.items())
             return tuple((name, len(calls), calls.measure_oldest_s(time.monotonic())) for name, calls in waiting)
+
+    def describe(self, *, only_active: bool = False) -> dict[str, PoolState]:
+        with self._lock:
+            queues = (each for each in self._queues.values() if each.pool.needs_ticks or not only_active)
+            return {each.service: each.pool.describe(time.monotonic()) for each in queues}
+
+    def list_holders(self, service: str) -> tuple[Holder, ...]:
+        if (queue := self._queues.get(service)) is None:
+            return ()
+        with self._lock:
+            return tuple(islice(queue.pool.list_holders(time.monotonic()), MAX_HOLDERS))
+
+    def measure_member(self, location: Location) -> tuple[Pace, Pace, int, int] | None:
+        """Return what `Pool.measure_member` does, and the slots of the service. None if it has no queue."""
+        if (queue := self._find_queue(get_service_key(location))) is None:
+            return None
+        with self._lock:
+            now = time.monotonic()
+            return *queue.pool.measure_member(location.address, now), queue.pool.describe(now).slots
 
     def _judge(self, queue: _Queue) -> None:
         """Pass the calls that have ended to ejection. Its verdict comes by `update_members`, which takes the lock."""
@@ -198,6 +230,10 @@ class ServiceQueues:
         queue.pool.hear(client)
         if request.call:
             _tell(queue.pool, client, request, now)
+        elif request.is_moving:
+            self._end(client, (grpc.StatusCode.OK, ""), may_resume=True)
+        elif request.result in _RESULTS:
+            queue.pool.count(_parse_call(client, request, now), CallResult(request.result), now=now)
         else:
             stream.send(queue.pong)
         self._grant(queue)
@@ -214,19 +250,19 @@ class ServiceQueues:
             return grpc.StatusCode.FAILED_PRECONDITION, reason
         if not is_service_known(view, service) and not list_usable(view, service):
             return grpc.StatusCode.UNAVAILABLE, NOT_KNOWN_DETAILS
-        client.sends_receipts = first.sends_receipts
+        client.sends_receipts, client.name = first.sends_receipts, _describe_client(first.client_name, stream.peer)
         queue.pool.connect(client, is_resumed=first.is_resumed, now=time.monotonic())
         self._streams[client], queue.has_served = (stream, queue), True
         self._post(self._on_client)
         return None
 
-    def _end(self, client: Client, status: _Status) -> None:
+    def _end(self, client: Client, status: _Status, *, may_resume: bool = False) -> None:
         stream, queue = self._streams.pop(client)
         stream.end(*status)
-        queue.pool.disconnect(client, now=time.monotonic())
+        queue.pool.disconnect(client, may_resume=may_resume, now=time.monotonic())
         self._grant(queue)
 
-    def _grant(self, queue: _Queue) -> None:
+    def _grant(self, queue: _Queue) -> None:  # noqa: C901 - a table
         for effect in queue.pool.grant(random.random, now=time.monotonic()):
             match effect:
                 case Grant(call):
@@ -247,6 +283,9 @@ class ServiceQueues:
                     self._post(partial(self._judge, queue))
                 case _:
                     assert_never(effect)
+        # After the grants, which must not wait for it.
+        if ended := queue.pool.collect_ended():
+            self._on_ended(queue.service, ended)
 
     def _find_queue(self, service: ServiceKey) -> _Queue | None:
         return self._queues.get(build_resource_name(*service))
@@ -258,7 +297,8 @@ def _tell(pool: Pool, client: Client, request: SlotRequest, now: float) -> None:
     elif not request.end:
         pool.enter(_parse_call(client, request, now), now=now)
     elif (call := client.calls.get(request.call)) is not None:
-        pool.end(call, _OUTCOMES.get(request.end, Outcome.ABANDONED), now=now)
+        result = request.result if request.result == REPEATED or request.result in _RESULTS else ""
+        pool.end(call, _OUTCOMES.get(request.end, Outcome.ABANDONED), result=result, now=now)
     if request.end and request.avoid:
         pool.avoid(client, request.avoid, now=now)
     if request.next_call and (call := client.calls.get(request.next_call)) is not None:
@@ -274,9 +314,16 @@ def _parse_call(client: Client, request: SlotRequest, now: float) -> Call:
         began_at=began_at,
         place=request.place if request.HasField("place") and math.isfinite(request.place) else None,
         deadline=deadline,
+        method=request.method[:MAX_NAME_CHARS],
+        worked_s=min(request.worked_ms, request.waited_ms) / 1000,
         is_background=request.is_background,
         avoided=set(request.avoid),
     )
+
+
+def _describe_client(name: str, peer: str) -> str:
+    """`peer` is gRPC's, such as `ipv4:10.0.0.7:41234`."""
+    return f"{name[:MAX_NAME_CHARS] or 'a client'} at {unquote(peer).partition(':')[2]}"
 
 
 def _encode_grant(grant: Grant) -> bytes:

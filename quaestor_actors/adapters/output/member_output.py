@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
@@ -58,6 +58,7 @@ This applies if two processes share the log, so that the other one may have writ
 """
 _EXCERPT_LINE_SEPARATOR = " | "
 _ELLIPSIS = "…"
+_NUMBERS = re.compile(r"\d+")
 _REPLACEMENT_CHARACTER_RUN = re.compile("\ufffd{2,}")
 
 
@@ -86,6 +87,7 @@ def read_log_excerpt(
     count: int = 3,
     max_chars: int = _MAX_EXCERPT_CHARS,
     separator: str = _EXCERPT_LINE_SEPARATOR,
+    foreign: Container[str] = (),
     mask: Callable[[str], str] = str,
 ) -> str:
     """Return the last lines that were written to a file since it had a certain size, as one printable line.
@@ -101,12 +103,13 @@ def read_log_excerpt(
         count: the maximum number of lines.
         max_chars: the maximum length of the result.
         separator: between the lines.
+        foreign: the result of `read_line_shapes` for another writer of the file. Such lines at the end are left out.
         mask: returns a line without secrets. It gets the line before that is cut to `max_chars`.
 
     Returns:
         The lines, oldest first; empty if there are none or the file cannot be read.
     """
-    pieces = _try_read_tail(path, since, until, _EXCERPT_TAIL_BYTES)
+    pieces = _drop_foreign_end(_try_read_tail(path, since, until, _EXCERPT_TAIL_BYTES), foreign)
     # Hundreds of members may end together, so this handles only the lines that will be shown.
     cleaned = (_make_printable(mask(_truncate_line(piece, _MAX_LINE_CHARS))) for piece in reversed(pieces) if piece)
     masked_lines = (mask(line) for line in cleaned if line.strip(_ELLIPSIS))
@@ -119,6 +122,7 @@ def read_last_error(
     since: int,
     until: int | None = None,
     is_shared: bool = False,
+    foreign: Container[str] = (),
     mask: Callable[[str], str] = str,
 ) -> str:
     """Return the log line with the error that ended a process, or an empty string if there is none.
@@ -128,19 +132,32 @@ def read_last_error(
         since: its size when the writer started, as for `read_log_excerpt`.
         until: its size when the writer ended, likewise.
         is_shared: whether another process writes to the same file. Its lines may follow the error.
-        mask: as for `read_log_excerpt`.
+        foreign: likewise.
+        mask: likewise.
     """
     from quaestor_actors.core.member.last_error import find_error_line  # noqa: PLC0415 - its patterns are slow to compile
 
     lines = [
         TERMINAL_SEQUENCE.sub("", _truncate_line(line, _MAX_LINE_CHARS))
-        for line in _try_read_tail(path, since, until, _ERROR_SEARCH_TAIL_BYTES)
+        for line in _drop_foreign_end(_try_read_tail(path, since, until, _ERROR_SEARCH_TAIL_BYTES), foreign)
     ]
     error = find_error_line(lines)
-    for foreign in range(1, min(len(lines), _MAX_FOREIGN_LINES_AFTER_ERROR + 1) if is_shared and not error else 0):
-        if error := find_error_line(lines[:-foreign]):
+    for count in range(1, min(len(lines), _MAX_FOREIGN_LINES_AFTER_ERROR + 1) if is_shared and not error else 0):
+        if error := find_error_line(lines[:-count]):
             break
     return _join_lines([mask(_make_printable(mask(error)))], _MAX_EXCERPT_CHARS)
+
+
+def read_line_shapes(path: Path, *, since: int, until: int) -> frozenset[str]:
+    """Return the last lines between two offsets without their numbers, to recognise further ones of their writer."""
+    lines = _try_read_tail(path, since, until, _ERROR_SEARCH_TAIL_BYTES) if since < until else []
+    return frozenset(_NUMBERS.sub("", line) for line in lines)
+
+
+def _drop_foreign_end(lines: list[str], foreign: Container[str]) -> list[str]:
+    while foreign and lines and (not lines[-1] or _NUMBERS.sub("", lines[-1]) in foreign):
+        lines.pop()
+    return lines
 
 
 def _try_read_tail(path: Path, since: int, until: int | None, max_bytes: int) -> list[str]:

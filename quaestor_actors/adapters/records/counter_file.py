@@ -12,6 +12,8 @@ import mmap
 import os
 import struct
 import time
+from array import array
+from collections.abc import Sequence
 from pathlib import Path
 
 from quaestor_actors.core.metrics.counter_files import (
@@ -60,6 +62,17 @@ class MetricCounterFile:
         _COUNTER_LAYOUT.pack_into(
             self._counter_memory, at, _COUNTER_LAYOUT.unpack_from(self._counter_memory, at)[0] + amount
         )
+
+    def read(self, index: int, count: int) -> Sequence[float]:
+        """Return the counters from an index on. Those beyond the end of the file are missing."""
+        return array("d", self._counter_memory[index * _COUNTER_LAYOUT.size : (index + count) * _COUNTER_LAYOUT.size])
+
+    def write(self, index: int, values: Sequence[float]) -> None:
+        """Replace the counters from an index on."""
+        at, content = index * _COUNTER_LAYOUT.size, array("d", values).tobytes()
+        if at + len(content) > len(self._counter_memory):
+            self._grow_to_include_offset(at + len(content))
+        self._counter_memory[at : at + len(content)] = content
 
     def record_duration_in_histogram(
         self, buckets: LatencyHistogramLayout, duration_s: float, *, base: int = 0

@@ -221,7 +221,7 @@ def _report_problems(status: ClusterStatus) -> Iterator[Finding]:
     for problem in list_problems(status):
         explain = shlex.join(("quaestor", "explain", problem.members[0], "--cluster", cluster))
         yield Finding(
-            check="members",
+            check="members" if problem.first.cause is None else "services",
             severity=Severity.WARNING if problem.first.is_mild else Severity.ERROR,
             what=f"{problem.member_names_text} of {cluster} {problem.symptom}: {problem.reason}",
             where=cluster,

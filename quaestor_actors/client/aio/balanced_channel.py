@@ -8,6 +8,7 @@ object at once, and can await it, iterate over it, write to it or cancel it whil
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Generator, Sequence
@@ -213,7 +214,7 @@ class _Caller:
         tries = self._begin(details, max_tries=self._max_tries, usual_duration=self._durations[details.method])
         while True:
             try:
-                attempt, status = await self._route(tries), CANCELLED
+                attempt, status, is_repeated = await self._route(tries), CANCELLED, False
             except ClientError as error:
                 return FailedCall(error)
             try:
@@ -221,13 +222,13 @@ class _Caller:
                 await call
             except grpc.aio.AioRpcError as error:
                 status = attempt.read_status(error)
-                if not tries.should_retry(status, attempt.connection.location):
+                if not (is_repeated := tries.should_retry(status, attempt.connection.location)):
                     return call
             else:
                 status = SUCCEEDED
                 return call
             finally:
-                self.router.end(attempt, status)
+                self.router.end(attempt, status, is_repeated=is_repeated)
 
     async def unary_stream(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
         """Return the call once it has output or has ended."""
@@ -237,23 +238,30 @@ class _Caller:
                 call, attempt = await self._start_stream(details, tries, request)
             except ClientError as error:
                 return FailedCall(error)
+            is_repeated = False
             try:
                 # Without any metadata, it is not known yet whether a server has answered.
                 return call if await call.initial_metadata() else ReadAheadCall(call, [await call.read()])
             except grpc.aio.AioRpcError as error:
-                if not tries.should_retry(attempt.read_status(error), attempt.connection.location):
+                status = attempt.read_status(error)
+                if not (is_repeated := tries.should_retry(status, attempt.connection.location)):
                     # Not the call itself: after `read`, gRPC does not allow iteration.
                     return ReadAheadCall(call, [], error)
+                self.router.end(attempt, status, is_repeated=True)
             except BaseException:
                 call.cancel()
                 raise
+            finally:
+                if not is_repeated:
+                    self._end_when_done(attempt, call)
 
     async def stream_requests(self, details: grpc.aio.ClientCallDetails, requests: Any) -> Any:
         """Return the call once it has started. It has only one try, which uses up the requests."""
         try:
-            call, _ = await self._start_stream(details, self._begin(details, max_tries=1), requests)
+            call, attempt = await self._start_stream(details, self._begin(details, max_tries=1), requests)
         except ClientError as error:
             return FailedCall(error)
+        self._end_when_done(attempt, call)
         return call
 
     def _begin(
@@ -264,6 +272,7 @@ class _Caller:
             self.router.budget,
             max_tries=max_tries,
             timeout_s=details.timeout,
+            method=os.fsdecode(details.method),
             metadata=details.metadata,
             wait_for_ready=details.wait_for_ready,
             usual_duration=usual_duration,
@@ -286,8 +295,14 @@ class _Caller:
         except BaseException:
             self.router.end(attempt, CANCELLED)
             raise
-        call.add_done_callback(partial(self._on_stream_done, attempt))
         return call, attempt
+
+    def _end_when_done(self, attempt: Attempt[grpc.aio.Channel], call: Any) -> None:
+        if call.done():
+            # gRPC would never call back.
+            self._on_stream_done(attempt, call)
+        else:
+            call.add_done_callback(partial(self._on_stream_done, attempt))
 
     def _on_stream_done(self, attempt: Attempt[grpc.aio.Channel], call: Any) -> None:
         if call.cancelled():

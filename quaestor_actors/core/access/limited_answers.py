@@ -100,6 +100,7 @@ class TokenResponseFilter:
             members=self._build_filter_for_allowed_items("member", self._is_allowed_member),
             agents=self._build_filter_for_allowed_items("agent", self._is_allowed_agent),
             silences=self._select_allowed_silences,
+            services=self._select_allowed_services,
             canary=self._build_filter_for_allowed_items("agent", self._is_allowed_agent),
             actors=self._build_filter_for_allowed_items("name", self._is_allowed_actor),
         )
@@ -117,6 +118,8 @@ class TokenResponseFilter:
             *("cluster_host", "subject", "process_started", "output", "output_path"),
             **dict.fromkeys(("member", "members", "agent", "supervisor", "next", "advice"), self._redact_other_agents),
             events=self._select_allowed_events,
+            services=self._select_allowed_services,
+            slots=self._build_filter_for_allowed_items("member", self._is_allowed_member),
             change=self._filter_configuration_change,
             others=lambda others: [
                 filtered
@@ -139,6 +142,7 @@ class TokenResponseFilter:
             *("now", "token"),
             hosts=_build_list_filter(lambda host: _keep_only_allowed_json_fields(host, "name", "state", "strategy")),
             problems=self._filter_problems,
+            services=self._select_allowed_services,
             silences=self._select_allowed_silences,
             members=self._filter_member_table,
             usage=self._filter_member_table,
@@ -149,6 +153,10 @@ class TokenResponseFilter:
 
     def _filter_usage(self, document: JsonDocument) -> JsonDocument:
         return self._filter_response(document, "samples")
+
+    def _filter_calls(self, document: JsonDocument) -> JsonDocument | None:
+        is_own = any(map(self._is_allowed_agent, _require_list_of_json_strings(document["agents"])))
+        return self._filter_response(document, "service", "samples", agents=self._select_agents) if is_own else None
 
     def _filter_change_outcome(self, document: JsonDocument) -> JsonDocument:
         return self._filter_response(
@@ -176,6 +184,7 @@ class TokenResponseFilter:
         )
 
     FILTERS_BY_SCHEMA: ClassVar[Mapping[str, Callable[[TokenResponseFilter, JsonDocument], JsonDocument | None]]] = {
+        "calls": _filter_calls,
         "change": _filter_change_outcome,
         "error": _filter_response,
         "events": _filter_events,
@@ -199,7 +208,7 @@ class TokenResponseFilter:
             reason=self._cut_text_at_forbidden_agent_name,
             registry=self._filter_registry,
             change=self._filter_configuration_change,
-            scaled=lambda agents: list(filter(self._is_allowed_agent, _require_list_of_json_strings(agents))),
+            scaled=self._select_agents,
         )
 
     def _filter_registry(self, registry: object) -> JsonDocument:
@@ -228,6 +237,7 @@ class TokenResponseFilter:
             for each in _require_list_of_json_objects(problems)
             if (members := list(filter(self._is_allowed_member, _require_list_of_json_strings(each["members"]))))
             or each["is_host"]
+            or (each["service"] and self._is_allowed_agent(_get_text_field(each, "agent")))
         ]
 
     # Entries of agents
@@ -238,6 +248,14 @@ class TokenResponseFilter:
             for each in _require_list_of_json_objects(entries)
             if is_own(_get_text_field(each, field))
         ]
+
+    def _select_agents(self, agents: object) -> list[str]:
+        return list(filter(self._is_allowed_agent, _require_list_of_json_strings(agents)))
+
+    def _select_allowed_services(self, services: object) -> list[JsonDocument]:
+        # Their texts hold only numbers and fixed words.
+        found = ((each, self._select_agents(each["agents"])) for each in _require_list_of_json_objects(services))
+        return [{**each, "agents": agents} for each, agents in found if agents]
 
     def _select_allowed_silences(self, silences: object) -> object:
         # That of a whole host holds back the alerts of the token's agents, too.

@@ -1,26 +1,28 @@
-"""Detects that a newly deployed process fails clearly more calls than the old version does.
+"""Detects that a newly deployed process fails clearly more calls than the old version does, or is ejected.
 
 During the trial of a configuration change, the supervisor polls the balancers for their call counts. It compares each
-new process with the old ones over the same period, so errors that hit both versions do not count.
+new process with the old ones of all hosts over the same period, so errors that hit both versions do not count.
+`slow_calls.py` compares the durations.
 
 A new process whose error rate looks higher becomes *suspect*, and the rollout waits. If the process keeps failing, the
 change fails.
 
-Each service is compared separately, and other agents of that service do not count. A renamed agent is compared with its
-old members, unless they had to stop first. With session affinity, the new process must fail three quarters of the calls
-that succeed elsewhere, because one broken session fails at one member. If a balancer hangs, restarts or has version
-0.2.0, the counts of the others decide.
+Each service is compared separately, and this host's other agents of that service do not count. A renamed agent is
+compared with its old members, unless they had to stop first. With session affinity, the new process must fail three
+quarters of the calls that succeed elsewhere, because one broken session fails at one member. If a balancer hangs,
+restarts or has version 0.2.0, the counts of the others decide.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Mapping
-from dataclasses import field
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import field, replace
 from enum import Enum, auto
 from functools import reduce
 from typing import Annotated, NamedTuple
 
+from quaestor_actors.core.agent.slow_calls import Growth, PaceComparison, compare_pace
 from quaestor_actors.core.agent.trial import Trial
 from quaestor_actors.core.balancing.ejection import (
     AFFINITY_MARGIN,
@@ -33,6 +35,7 @@ from quaestor_actors.core.balancing.ejection import (
 )
 from quaestor_actors.core.member.state import Member, to_member_id
 from quaestor_actors.core.offer_question import (
+    ADDRESS_KEY_FOR_OTHER_HOSTS,
     ADDRESS_KEY_FOR_REMOVED_MEMBERS,
     MAX_OLD_ADDRESSES_PER_OFFER_QUERY,
     LocationCallCounts,
@@ -55,6 +58,7 @@ If both versions fail often, chance reaches this in less than one of 1,000 compa
 SUSPECT_SILENCE_S = FIRST_EJECTION_S + 2 * REPORT_DELAY_S
 """Then a suspect without further calls is judged by those that it has had. An ejected one gets its probation first."""
 MAX_SUSPECT_WAIT_S = 10.0
+"""Then a suspect passes. One that is still ejected fails, whatever the old version does."""
 MIN_CALLS = 20
 """An error rate needs so many. That of the old version covers `REPORT_DELAY_S`, or reaches back until it has them."""
 FIRST_CALLS_WAIT_S = 5.0
@@ -70,6 +74,7 @@ MAX_NEW_PROCESSES = 32
 """Of more, the youngest are monitored."""
 
 _NO_CALLS = CallCounts()
+_DUMMY_ADDRESSES = ADDRESS_KEY_FOR_REMOVED_MEMBERS, ADDRESS_KEY_FOR_OTHER_HOSTS
 
 
 class LocationVersion(Enum):
@@ -105,10 +110,14 @@ class _Comparison:
     counts_after: float = 0.0
     """Earlier reports may be about the previous process on the port."""
     inherits_ejection: bool = False
-    is_ejected: bool = False
+    ejected_since: float | None = None
     suspected_since: float | None = None
     later: CallCounts = _NO_CALLS
     """The calls since it became suspect, without late reports of earlier ones."""
+
+    @property
+    def is_ejected(self) -> bool:
+        return self.ejected_since is not None
 
 
 @draftable
@@ -123,6 +132,10 @@ class CallMonitor:
     """At the last poll, by location and balancer."""
     comparisons: Mapping[tuple[ServiceAddress, int], _Comparison] = field(default_factory=dict)
     """By location and incarnation."""
+    paces: Mapping[str, PaceComparison] = field(default_factory=dict)
+    """By service, for those with a queue."""
+    offered: frozenset[str] = frozenset()
+    """The services that a balancer has offered, and so may know calls of."""
     has_lost_counts: bool = False
     """The supervisor has restarted since the last poll."""
     first_calls_until: float = 0.0
@@ -132,10 +145,23 @@ class CallMonitor:
     """Enough first calls have come, or their time is over."""
 
     def is_in_doubt(self, now: float) -> bool:
-        """Return whether a new process is suspect, or has had too few calls."""
+        """Return whether a new process is suspect or ejected, or has had too few calls."""
+        if any(each.is_in_doubt for each in self.paces.values()):
+            return True
+        if any(each.is_ejected for each in self.comparisons.values()):
+            return True
         awaits_calls = self.has_few_calls or (now < self.first_calls_until and not self.has_waited)
         times = (each.suspected_since for each in self.comparisons.values())
         return awaits_calls or any(since is not None and now < since + MAX_SUSPECT_WAIT_S for since in times)
+
+    def list_remarks(self) -> Iterator[str]:
+        """Say how long calls take with both versions, and whether there were too few to judge."""
+        for service in sorted(self.offered):
+            if service in self.paces and (times := self.paces[service].describe_times()):
+                yield f"{service}: {times}"
+            calls = sum(each.new.ended for ((name, _), _), each in self.comparisons.items() if name == service)
+            if calls < MIN_CALLS:
+                yield f"{service}: the trial saw too few calls to judge: {calls}, and it takes {MIN_CALLS}"
 
 
 class _Sample(NamedTuple):
@@ -148,10 +174,10 @@ class _Sample(NamedTuple):
 class _Baseline(NamedTuple):
     """A service's old version at one poll."""
 
-    calls: CallCounts
-    recent: CallCounts
-    former: CallCounts
-    margin: float
+    calls: CallCounts = _NO_CALLS
+    recent: CallCounts = _NO_CALLS
+    former: CallCounts = _NO_CALLS
+    margin: float = ERROR_MARGIN
 
 
 def list_processes_to_compare(trial: Trial, processes: list[Member]) -> list[tuple[Member, LocationVersion]]:
@@ -190,9 +216,9 @@ def compare(
     monitor.totals = {at: {each.source: CallCounts(*each.total) for each in found} for at, found in counts.items()}
     new = [each for each in poll.locations if each.version is not LocationVersion.OLD]
 
-    baselines = {}
+    baselines = defaultdict[str, _Baseline](_Baseline)
     for service in {service for service, _ in samples}:
-        not_old = {(service, ADDRESS_KEY_FOR_REMOVED_MEMBERS), *(each.address for each in new)}
+        not_old = {(service, key) for key in _DUMMY_ADDRESSES} | {each.address for each in new}
         old = [each for at, each in samples.items() if at[0] == service and at not in not_old]
         if old or has_stopped_old or service in monitor.former_calls:
             baselines[service] = _add_old_calls(monitor, service, old, poll, now)
@@ -205,15 +231,40 @@ def compare(
             # An ejection that begins while it shares the port is its own.
             inherits = (sample is None or sample.ejected_for is not None) and (known is None or known.inherits_ejection)
             comparisons[key] = _Comparison(counts_after=now + REPORT_DELAY_S, inherits_ejection=inherits)
-        elif sample is None or service not in baselines:
+        elif sample is None:
             comparisons[key] = known or _Comparison()
         else:
             comparisons[key] = _add_new_calls(known or _Comparison(), sample, baselines[service], now)
             if reason := _explain_failure(comparisons[key], baselines[service], service, now):
                 failures[each] = reason
     monitor.comparisons = comparisons
+    monitor.offered |= {each.service for each in poll.counts if each.is_offered}
     _wait_for_calls(monitor, new, now)
     return freeze(monitor, before), failures
+
+
+def compare_paces(
+    before: CallMonitor, poll: CallPoll, now: float, *, growth: Growth, settle_s: float
+) -> tuple[CallMonitor, dict[MonitoredLocation, str]]:
+    """Return the same as `compare`, for the durations of calls."""
+    paces, failures = dict(before.paces), dict[MonitoredLocation, str]()
+    for service in {each.service for each in poll.counts if each.pace}:
+        changed = [
+            each for each in poll.locations if each.address[0] == service and each.version is not LocationVersion.OLD
+        ]
+        new = {each.address[1]: each for each in changed if each.version is LocationVersion.NEW}
+        paces[service] = compare_pace(
+            paces.get(service, PaceComparison()),
+            [each for each in poll.counts if each.service == service and each.pace],
+            new=new,
+            shared=[each.address[1] for each in changed],
+            growth=growth,
+            settle_s=settle_s,
+            now=now,
+        )
+        if failure := paces[service].failure:
+            failures |= dict.fromkeys(new.values(), f"its new process is too slow for {service}: {failure}")
+    return replace(before, paces=paces), failures
 
 
 def _wait_for_calls(monitor: CallMonitor, new: list[MonitoredLocation], now: float) -> None:
@@ -283,7 +334,7 @@ def _add_new_calls(before: _Comparison, sample: _Sample, baseline: _Baseline, no
         # It gets too few calls from now on to outweigh its earlier successes.
         comparison.new = ejected_for
     comparison.inherits_ejection &= sample.ejected_for is not None
-    comparison.is_ejected = ejected_for is not None
+    comparison.ejected_since = None if ejected_for is None else before.ejected_since or now
     if not _is_suspect(comparison, baseline):
         comparison.suspected_since, comparison.later = None, _NO_CALLS
     elif comparison.suspected_since is None:
@@ -314,8 +365,10 @@ def _explain_failure(comparison: _Comparison, baseline: _Baseline, service: str,
     new, old = comparison.new, max(comparison.old, baseline.former)
     since, later = comparison.suspected_since, comparison.later
     evidence = EVIDENCE if new.failed_calls < new.ended else EVIDENCE_WITHOUT_SUCCESS
+    failed = f"its new process failed {new.failed_calls} of {new.ended} calls of {service}"
+    if comparison.ejected_since is not None and now >= comparison.ejected_since + MAX_SUSPECT_WAIT_S:
+        return f"{failed}, and is ejected"
     if since is None or not is_clearly_worse(new, old, evidence=evidence, margin=baseline.margin):
         return ""
     keeps_failing = _fails_more(later, old, baseline.margin) if later.ended else now >= since + SUSPECT_SILENCE_S
-    failed = f"its new process failed {new.failed_calls} of {new.ended} calls of {service}"
     return f"{failed}, and the old version {old.failed_calls} of {old.ended}" if keeps_failing else ""

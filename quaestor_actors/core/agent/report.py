@@ -50,6 +50,8 @@ class AgentReport:
     """How many of those already run with the change."""
     settles_at: float | None = None
     """When the first changed member will have served for the settle time. None before it serves, and afterwards."""
+    trial_remarks: tuple[int, tuple[str, ...]] = 0, ()
+    """As in `AgentState`, once the change is proven."""
 
 
 def build_agent_report(state: AgentState, *, is_one_off: bool = False) -> AgentReport:
@@ -128,6 +130,7 @@ def _report_progress(state: AgentState, *, is_one_off: bool) -> AgentReport:
         changed=0 if trial.last_good is None else sum(map(trial.tries, state.members.values())),
         settles_at=None if is_one_off else state.settles_at,
         is_one_off=is_one_off,
+        trial_remarks=state.trial_remarks if trial.is_proven or trial.last_good is None else (0, ()),
     )
 
 

@@ -147,6 +147,8 @@ class AgentState:
     """The processes about which the supervisor must ask the balancers now."""
     objections: Annotated[Mapping[str, Objection], NOT_STORED] = field(default_factory=dict)
     calls: Annotated[CallMonitor, INLINE] = field(default_factory=CallMonitor)
+    trial_remarks: Annotated[tuple[int, tuple[str, ...]], NOT_STORED] = 0, ()
+    """The number of the last change with a trial, and what its calls have shown. They outlast the commit."""
     must_stop_first: Annotated[bool, NOT_STORED] = False
     """Members get no successors, because one has needed the port or the socket of the old process."""
     settles_at: Annotated[float | None, NOT_STORED] = None

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from quaestor_actors.core.agent import failing_calls, offers
+from quaestor_actors.core.agent.slow_calls import Growth
 from quaestor_actors.core.agent.state import CallsCounted
 from quaestor_actors.core.agent.transition import Transition
 from quaestor_actors.core.agent.trial import TrialStage, find_failure, is_serving_or_starting
@@ -154,11 +155,17 @@ def yield_to_member(step: Transition, name: str, event: MemberEvent) -> None:
 
 
 def judge_calls(step: Transition, event: CallsCounted) -> None:
-    """Fail the change if a new process fails clearly more calls than the old version. While in doubt, it waits."""
+    """Fail the change if a new process fails clearly more calls than the old version, or is too slow.
+
+    While that is in doubt, the change waits.
+    """
     state, trial = step.state, step.state.trial
     if event.change_number != trial.change_number or not trial.compares_error_rates:
         return
     state.calls, failures = failing_calls.compare(state.calls, event.poll, step.now, has_stopped_old=bool(trial.served))
+    growth, settle_s = Growth(len(trial.last_good or ()), len(trial.new)), step.rules.settle_time_s
+    state.calls, slow = failing_calls.compare_paces(state.calls, event.poll, step.now, growth=growth, settle_s=settle_s)
+    failures, state.trial_remarks = slow | failures, (trial.change_number, tuple(state.calls.list_remarks()))
     for location, reason in failures.items():
         successor = step.successors.get(location.member)
         if successor is not None and successor.should_run and successor.incarnation == location.incarnation:

@@ -42,6 +42,8 @@ The supervisors and balancers may not have reported the others yet.
 """
 CRASH_LOOP_STAGE = "crash loop"
 """The stage of a member or an actor that keeps crashing. It lasts while that serves between its crashes."""
+SERVICE_PREFIX = "service "
+"""Begins the subject of a service, which may have the name of an agent."""
 
 
 class AlertBatch(NamedTuple):
@@ -111,7 +113,7 @@ class AlertCondition:
         return format_view_address(
             self.kind,
             host=self.host or own_host,
-            agent=self.agent,
+            agent="" if self.subject.startswith(SERVICE_PREFIX) else self.agent,
             member=self.member,
             number=self.number,
         )

@@ -10,7 +10,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Final
 
-from quaestor_actors.core.alerts.incidents import AlertAction, AlertCondition, SendAlert
+from quaestor_actors.core.alerts.incidents import SERVICE_PREFIX, AlertAction, AlertCondition, SendAlert
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.spec import IncidentKind
@@ -210,7 +210,9 @@ def _summarize_reasons(conditions: Sequence[AlertCondition]) -> str:
 
 
 def _suggest_command(subject: str, kind: IncidentKind, cluster: str) -> str:
-    words = [_COMMANDS_BY_KIND[kind]] if kind in _COMMANDS_BY_KIND else ["explain", subject]
+    words = (
+        [_COMMANDS_BY_KIND[kind]] if kind in _COMMANDS_BY_KIND else ["explain", subject.removeprefix(SERVICE_PREFIX)]
+    )
     if subject == WHOLE_CLUSTER_SUBJECT:
         words = ["events"]
     return shlex.join(("quaestor", *words, "--cluster", cluster))

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
+from quaestor_actors.core.balancing.call_result import CallResult
 from quaestor_actors.core.balancing.ejection import FIRST_EJECTION_S, MAX_EJECTION_S, MIN_FAILURES_TO_EJECT
 from quaestor_actors.core.balancing.timing import CLIENT_ARRIVAL_S
 from quaestor_actors.util.backoff import grow_delay
@@ -24,6 +25,13 @@ class Outcome(Enum):
     """The call was not sent, or had no connection."""
 
 
+_RESULTS = {
+    Outcome.ANSWERED: CallResult.ANSWERED,
+    Outcome.FAILED: CallResult.FAILED,
+    Outcome.REFUSED: CallResult.REFUSED,
+}
+
+
 @dataclass(slots=True)
 class _Failures:
     in_a_row: int = 0
@@ -35,6 +43,7 @@ class _Failures:
 class Client:
     network: str = ""
     """Ejection tells the failures of a member from those of one network."""
+    name: str = ""
     sends_receipts: bool = False
     """Such a client also uses no grant that has lapsed, and says so if it has not used one."""
     calls: dict[int, Call] = field(default_factory=dict)
@@ -103,12 +112,17 @@ class Call:
     place: float | None = None
     """Among its client's calls. It is exact, while `began_at` has the delay of a message."""
     deadline: float = math.inf
+    method: str = ""
     is_background: bool = False
     avoided: Collection[str] = ()
     avoids_until: float = -math.inf
     address: str | None = None
     """None while it waits."""
     held_since: float = 0.0
+    worked_s: float = 0.0
+    """What it has spent at members before that: in earlier tries, or under another balancer."""
+    arrivals: int = 0
+    """Those of its pool when it got its slot."""
     grant_s: float = CLIENT_ARRIVAL_S
     """The time that it has to use a slot. That doubles whenever it asks again, for clients that are far away."""
     owes_receipt: bool = False
@@ -127,6 +141,18 @@ class Call:
     @property
     def lapses_at(self) -> float:
         return self.held_since + self.grant_s
+
+    def infer_result(self, outcome: Outcome, *, has_expired: bool) -> CallResult:
+        """Return the result of a call whose client does not name one."""
+        if outcome in _RESULTS:
+            return _RESULTS[outcome]
+        if not has_expired:
+            return CallResult.CANCELLED
+        has_run = self.address is not None and outcome is Outcome.ABANDONED
+        return CallResult.EXPIRED_RUNNING if has_run else CallResult.EXPIRED_WAITING
+
+    def measure_work_s(self, now: float) -> float:
+        return self.worked_s + (0.0 if self.address is None else now - self.held_since)
 
     def drop_avoided(self, addresses: set[str], now: float) -> set[str]:
         """Return the others, or all if there is no other."""

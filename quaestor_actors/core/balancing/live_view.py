@@ -60,6 +60,8 @@ class LiveLocation:
     """Takes the place of `candidate` while the location is too busy to answer."""
     reports_no_load: bool = False
     load_reported_at: float | None = None
+    withheld_since: float | None = None
+    """Unless that is only because it is too busy to answer."""
     may_have_clients: bool = False
     """From an earlier balancer, or an earlier incarnation. It counts only while the entry is pending."""
 
@@ -274,10 +276,19 @@ def decide(view: LiveView, event: Event, *, now: float) -> tuple[LiveView, tuple
             after = before.with_load_failure(event.reason, is_busy=event.is_busy, reports_no_load=event.reports_no_load)
         case _:
             assert_never(event)
+    if (since := _find_withheld_since(before, after, now)) != after.withheld_since:
+        after = replace(after, withheld_since=since)
     key = get_service_key(event.registration.location)
     entries = copy_with(view.services[key], {after.registration.location: after})
     services = copy_with(view.services, {key: entries})
     return LiveView(services=services, has_complete_list=view.has_complete_list), _list_effects(before, after)
+
+
+def _find_withheld_since(before: LiveLocation, after: LiveLocation, now: float) -> float | None:
+    """A new connection does not begin the time anew."""
+    if after.is_usable or after.busy_candidate is not None:
+        return None
+    return now if before.withheld_since is None and after.status is OfferStatus.WITHHELD else before.withheld_since
 
 
 def _list_effects(before: LiveLocation, after: LiveLocation) -> tuple[Effect, ...]:

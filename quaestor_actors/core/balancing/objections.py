@@ -8,13 +8,17 @@ another host.
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterator, Sequence
+from heapq import nsmallest
 
 from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.balancing.live_view import LiveLocation, LiveView, list_usable, select_tls_majority
+from quaestor_actors.core.balancing.pace import Pace
 from quaestor_actors.core.balancing.traffic import TrafficTracker
-from quaestor_actors.core.location import Registration
+from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.offer_question import (
+    ADDRESS_KEY_FOR_OTHER_HOSTS,
     ADDRESS_KEY_FOR_REMOVED_MEMBERS,
+    MAX_OLD_ADDRESSES_PER_OFFER_QUERY,
     IsSuccessorOfferedQuery,
     LocationCallCounts,
     ServiceAddress,
@@ -71,18 +75,24 @@ def find_objection(view: LiveView, question: IsSuccessorOfferedQuery, published:
 
 
 def count_calls(
-    view: LiveView, places: Sequence[ServiceAddress], traffic: TrafficTracker
+    view: LiveView,
+    places: Sequence[ServiceAddress],
+    traffic: TrafficTracker,
+    measure: Callable[[Location], tuple[Pace, Pace, int, int] | None],
 ) -> tuple[LocationCallCounts, ...]:
+    """Answer one supervisor. `measure` returns what a queue knows of a location."""
     names = {name for name, _ in places}
-    known = {(name, location.address): location for name in names for location in view.services.get(("", name), ())}
+    known = {(name, at.address): entry for name in names for at, entry in view.services.get(("", name), {}).items()}
+    own_hosts = {address.rpartition(":")[0] for _, address in places}
 
     def count(name: str, address: str) -> LocationCallCounts:
-        if (location := known.get((name, address))) is None:
+        if (entry := known.get((name, address))) is None:
             is_departed = address == ADDRESS_KEY_FOR_REMOVED_MEMBERS
             total = traffic.describe_departed(("", name)) if is_departed else CallCounts()
             return LocationCallCounts(service=name, address=address, total=(total.ended, total.failed_calls))
-        errors = traffic.get_error_stats(location)
+        errors = traffic.get_error_stats(location := entry.registration.location)
         cause = None if errors.ejection is None else errors.ejection.member_calls
+        pace, running, own_slots, all_slots = measure(location) or ((), (), 0, 0)
         return LocationCallCounts(
             service=name,
             address=address,
@@ -90,6 +100,17 @@ def count_calls(
             ejected_for=None if cause is None else (cause.ended, cause.failed_calls),
             is_from_server=traffic.counts_failures(location),
             has_affinity=traffic.has_affinity(("", name)),
+            is_offered=entry.is_usable or entry.busy_candidate is not None,
+            is_elsewhere=address.rpartition(":")[0] not in own_hosts,
+            pace=tuple(pace),
+            running=tuple(running),
+            slots=(own_slots, all_slots),
         )
 
-    return tuple(count(*place) for place in places)
+    def expand(name: str, address: str) -> list[ServiceAddress]:
+        if address != ADDRESS_KEY_FOR_OTHER_HOSTS:
+            return [(name, address)]
+        others = (each for each in known if each[0] == name and each[1].rpartition(":")[0] not in own_hosts)
+        return nsmallest(MAX_OLD_ADDRESSES_PER_OFFER_QUERY, others)
+
+    return tuple(count(*each) for place in places for each in expand(*place))

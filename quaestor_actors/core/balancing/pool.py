@@ -7,6 +7,8 @@ those of clients that do not use the queue, and those that their clients have gi
 Only `ejection.py` holds back a member that fails calls. The pool gathers the evidence: after each failure the member
 waits for the verdict, and a client whose calls keep failing there tries others, which shows who is at fault.
 
+Each call that ends for its caller goes to `collect_ended`, once. `pace.py` has what a trial learns from them.
+
 A grant that is not used *lapses* at a `tick`. A member that counts its calls shows that by itself. For any other
 member, the client sends a receipt.
 
@@ -16,17 +18,22 @@ The state changes in place, because each call changes it three times. Times are 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Iterable, Mapping, MutableMapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, MutableMapping
 from dataclasses import dataclass, field
 from functools import partial
 from operator import attrgetter
 from typing import NamedTuple
 
+from quaestor_actors.core.balancing.call_result import REPEATED, CallResult
 from quaestor_actors.core.balancing.calls import Call, Client, Outcome
 from quaestor_actors.core.balancing.ejection import MIN_FAILURES_TO_EJECT, pick_member_by_share
 from quaestor_actors.core.balancing.load import LoadReport
+from quaestor_actors.core.balancing.pace import FOLLOW_UP_S, Pace, measure_call
+from quaestor_actors.core.balancing.service_health import PoolState
+from quaestor_actors.core.balancing.tally import EndedCall
 from quaestor_actors.core.balancing.timing import AVOID_S
 from quaestor_actors.core.balancing.waiting import Line, Turn, WaitingCalls
+from quaestor_actors.core.service_report import Holder
 from quaestor_actors.util.recent_durations import RecentDurations
 
 TICK_S = 0.05
@@ -45,6 +52,8 @@ YIELD_FACTOR = 10
 MAX_YIELD_S = 3.0
 CLEARLY_SLOWER = 4
 """A free member gets no call while another free one is so many times faster."""
+MIN_TIMED_CALLS = 6
+"""It takes so many to know that, and a trial needs them, too."""
 
 
 class Offer(NamedTuple):
@@ -112,6 +121,8 @@ class Load:
     fewer_since: float = math.inf
     """Since when the reports show fewer calls without a slot."""
     answered_at: float = -math.inf
+    answers: int = 0
+    """As it has reported them."""
 
     def count_calls_without_slot(self, now: float) -> None:
         """Take a new report. The end of a call may be in it before its client has told of that, or the other way."""
@@ -151,6 +162,9 @@ class _Member:
     """It has refused a call. That lasts until another one ends there."""
     granted_at: float = -math.inf
     durations: RecentDurations = field(default_factory=RecentDurations)
+    pace: Pace = field(default_factory=Pace)
+    first_call: Pace = field(default_factory=Pace)
+    """It may warm the process up, so it is not part of `pace`."""
 
     @property
     def taken(self) -> int:
@@ -159,6 +173,9 @@ class _Member:
     @property
     def is_failing(self) -> bool:
         return self.failures_in_a_row >= MIN_FAILURES_TO_EJECT
+
+    def is_slower(self, limit_s: float) -> bool:
+        return self.durations.count >= MIN_TIMED_CALLS and self.durations.mean_s > limit_s
 
     def is_free(self, now: float) -> bool:
         return self.taken < self.slots and now >= self.full_until and not self.unjudged_failures
@@ -189,6 +206,11 @@ class Pool:
         """The calls that held a slot at the last tick, but did not seem to run."""
         self._results: list[Result] = []
         self._effects: list[Effect] = []
+        self._ended: list[EndedCall] = []
+        self._arrivals = 0
+        """The calls that have come by themselves, as `pace.py` counts them."""
+        self._blocked_since = math.inf
+        self._longest_s = 0.0
 
     # Calls
 
@@ -202,7 +224,10 @@ class Pool:
                 self._charge(earlier, now)
         elif reason := self.waiting.find_refusal(call):
             self._effects.append(Refuse(call, reason))
+            self.count(call, CallResult.REFUSED, now=now)
             return
+        elif not call.is_background and now > call.client.freed_at + FOLLOW_UP_S:
+            self._arrivals += 1
         call.avoids_until = now + AVOID_S
         call.client.add(call)
         self.waiting.add(call)
@@ -212,7 +237,7 @@ class Pool:
         if (earlier := call.client.calls.get(call.number)) is not None:
             self._release(earlier)
             call.is_granted = earlier.is_granted and earlier.address == address
-        call.address, call.held_since = address, now
+        call.address, call.held_since, call.arrivals = address, now, self._arrivals
         call.client.add(call)
         self._get_member(address).held.append(call)
 
@@ -222,10 +247,13 @@ class Pool:
         self._seat(call, self._get_member(address), now)
         call.owes_receipt = False
 
-    def end(self, call: Call, outcome: Outcome, *, now: float) -> None:
-        """End a call's wait or free its slot, and learn from its outcome."""
+    def end(self, call: Call, outcome: Outcome, *, result: str = "", now: float) -> None:
+        """End a call's wait or free its slot, and learn from its outcome. `result` is what its client has named."""
         del call.client.calls[call.number]
         had_slot = self._release(call)
+        if result != REPEATED:
+            result = result or call.infer_result(outcome, has_expired=now >= call.deadline - TICK_S)
+            self.count(call, CallResult(result), has_worked=outcome is not Outcome.UNUSED, now=now)
         if call.address is None:
             return
         member = self._get_member(call.address)
@@ -238,8 +266,7 @@ class Pool:
         call.client.freed_at = now
         # A call that has run until its deadline would have taken at least so long.
         if call.is_granted and (has_expired or outcome is Outcome.ANSWERED):
-            self.waiting.record_duration(call, now - call.held_since)
-            member.durations.record(now - call.held_since)
+            self._record_duration(call, member, now)
         if outcome is Outcome.UNUSED:
             self._charge(call, now)
         elif outcome is Outcome.ABANDONED:
@@ -248,6 +275,15 @@ class Pool:
             member.load.answered_at = now
         if outcome is Outcome.REFUSED:
             member.full_until = math.inf if member.held else now + AVOID_S
+
+    def count(self, call: Call, result: CallResult, *, has_worked: bool = True, now: float) -> None:
+        """Record the end of a call for its caller. The pool may never have known the call."""
+        work_s = call.measure_work_s(now) if has_worked else call.worked_s
+        self._ended.append(EndedCall(result, max(0.0, now - call.began_at - work_s), work_s, call.is_background))
+        if result is CallResult.ANSWERED:
+            self._longest_s = max(self._longest_s, work_s)
+        if result in {CallResult.ANSWERED, CallResult.FAILED}:
+            self._blocked_since = math.inf
 
     def avoid(self, client: Client, addresses: Iterable[str], *, now: float) -> None:
         """Keep all calls of a client from the members that it cannot reach. Otherwise each of them would try."""
@@ -274,6 +310,10 @@ class Pool:
         results, self._results = self._results, []
         return results
 
+    def collect_ended(self) -> list[EndedCall]:
+        ended, self._ended = self._ended, []
+        return ended
+
     def resume(self, judged: Iterable[Result]) -> None:
         for result in judged:
             if result.outcome is Outcome.FAILED:
@@ -285,6 +325,7 @@ class Pool:
             # One call is enough to try it again.
             call.client.try_others_first(member.address, now)
         call.address, call.held_since, call.is_granted, member.granted_at = member.address, now, True, now
+        call.arrivals = self._arrivals
 
     def _release(self, call: Call) -> bool:
         """Take a call from the queue or from its slot, and return whether it had one."""
@@ -295,6 +336,17 @@ class Pool:
             member.full_until = -math.inf
             return True
         return False
+
+    def _record_duration(self, call: Call, member: _Member, now: float) -> None:
+        if member.first_call.calls:
+            member.pace = member.pace.add(self._measure(call, now))
+        else:
+            member.first_call = self._measure(call, now)
+        self.waiting.record_duration(call, now - call.held_since)
+        member.durations.record(now - call.held_since)
+
+    def _measure(self, call: Call, now: float) -> Pace:
+        return measure_call(call, arrivals=self._arrivals - call.arrivals, slots=self._count_slots(), now=now)
 
     def _record_result(self, call: Call, member: _Member, outcome: Outcome, now: float) -> None:
         client, is_evidence = call.client, True
@@ -362,7 +414,7 @@ class Pool:
         slow_s = CLEARLY_SLOWER * min(each.durations.mean_s or math.inf for each in free)
         return min(
             free,
-            key=lambda each: (each in shares, each.durations.mean_s > slow_s, each.taken / each.slots, each.granted_at),
+            key=lambda each: (each in shares, each.is_slower(slow_s), each.taken / each.slots, each.granted_at),
         )
 
     def _may_pass_on(self, client: Client, now: float) -> bool:
@@ -387,12 +439,13 @@ class Pool:
         """Record any message of a client."""
         client.silent_ticks, client.is_stalled = 0, False
 
-    def disconnect(self, client: Client, *, now: float) -> None:
+    def disconnect(self, client: Client, *, may_resume: bool = False, now: float) -> None:
+        """Free all its slots. If it may go on with its calls on another stream, they count there."""
         del self.clients[client]
         if self._passing_on is client:
             self._passing_on = None
         for call in list(client.calls.values()):
-            self.end(call, Outcome.ABANDONED, now=now)
+            self.end(call, Outcome.ABANDONED, result=REPEATED if may_resume else "", now=now)
 
     def tick(self, *, now: float) -> None:
         """End the calls whose time is up, the grants that were not used, and the clients that hang."""
@@ -401,7 +454,7 @@ class Pool:
             silent_s = client.silent_ticks * TICK_S
             if silent_s > IDLE_SILENCE_S or (silent_s > CLIENT_SILENCE_S and _must_speak(client, now)):
                 self._effects.append(Disconnect(client, f"the client has sent nothing for {silent_s:.0f} s"))
-                self.disconnect(client, now=now)
+                self.disconnect(client, may_resume=True, now=now)
             for call in client.list_overdue(now):
                 if call.address is None:
                     self._effects.append(Refuse(call, "its timeout has passed in the queue"))
@@ -411,6 +464,8 @@ class Pool:
         for member in list(self._members.values()):
             self._check_slots(member, missed_before, now)
             self._forget_if_gone(member)
+        is_full = all(each.taken >= each.slots for each in self._members.values()) and bool(self._members)
+        self._blocked_since = min(self._blocked_since, now) if is_full or self.waiting else math.inf
 
     def _check_slots(self, member: _Member, missed_before: Collection[Call], now: float) -> None:
         load = member.load
@@ -464,6 +519,9 @@ class Pool:
         load.reported_calls = report.current_requests if rate is None else int(min(rate, 1) * report.request_capacity)
         load.counts_calls = rate is None and report.failed_requests is not None
         load.count_calls_without_slot(now)
+        # Calls that bypass the queue are answers, too.
+        if report.answered_requests != load.answers:
+            load.answers, self._blocked_since = report.answered_requests, math.inf
 
     def _get_member(self, address: str) -> _Member:
         if (member := self._members.get(address)) is None:
@@ -486,6 +544,38 @@ class Pool:
                 self.sharing.append(other.pool)
                 other.pool.sharing.append(self)
         member.load.members.append(member)
+
+    # Questions
+
+    @property
+    def needs_ticks(self) -> bool:
+        return bool(self.clients) or self._blocked_since < math.inf
+
+    def describe(self, now: float) -> PoolState:
+        offered = [each for each in self._members.values() if each.slots]
+        return PoolState(
+            slots=sum(each.slots for each in offered),
+            used_slots=sum(min(each.taken, each.slots) for each in offered),
+            members=len(offered),
+            busy_members=sum(each.taken > 0 for each in offered),
+            waiting=len(self.waiting),
+            held=sum(len(each.held) for each in offered),
+            blocked_s=max(0.0, now - self._blocked_since),
+            longest_s=self._longest_s,
+        )
+
+    def list_holders(self, now: float) -> Iterator[Holder]:
+        for address, member in self._members.items():
+            for call in member.held:
+                yield address, call.client.name, call.method, call.measure_work_s(now)
+            yield from ((address, "", "", None),) * member.load.calls_without_slot
+
+    def measure_member(self, address: str, now: float) -> tuple[Pace, Pace, int]:
+        """Return its pace, that of its longest call which is not part of that yet, and its slots."""
+        if (member := self._members.get(address)) is None:
+            return Pace(), Pace(), 0
+        others = Pace() if member.pace.calls else member.first_call, *(self._measure(at, now) for at in member.held[:1])
+        return member.pace, max(others, key=attrgetter("work_s")), member.slots
 
 
 def _must_speak(client: Client, now: float) -> bool:

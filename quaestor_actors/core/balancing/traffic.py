@@ -101,6 +101,7 @@ class TrafficTracker:
         self._ticking: set[ServiceKey] = set()
         """The services whose state changes with time."""
         self._departed: dict[ServiceKey, tuple[float, CallCounts]] = {}
+        self._uncollected: dict[ServiceKey, CallCounts] = {}
 
     def track_member(
         self, registration: Registration, *, is_usable: bool, is_new: bool, now: float
@@ -201,6 +202,11 @@ class TrafficTracker:
         service.ejections.judge_streak(location, has_failed=has_failed, is_evidence=is_evidence, usable=usable, now=now)
         return [] if service.ejections.reduced_shares is shares else self._update_shares(service, now)
 
+    def collect_calls(self) -> Mapping[ServiceKey, CallCounts]:
+        """Return those that have been reported since the last time."""
+        calls, self._uncollected = self._uncollected, {}
+        return calls
+
     def record_orca_load(self, location: Location, load: OrcaLoad | None) -> None:
         service, member = self._find(location)
         if service is not None and member is not None:
@@ -229,6 +235,9 @@ class TrafficTracker:
         ejections = service.ejections
         shares, failing = ejections.reduced_shares, ejections.failing
         ejections.record_calls(results, now=now)
+        for _, calls in results:
+            if calls.ended:
+                self._uncollected[service.key] = self._uncollected.get(service.key, CallCounts()).add(calls)
         if ejections.reduced_shares is shares and ejections.failing is failing:
             return []
         return self._update_shares(service, now)

@@ -389,3 +389,14 @@ def suggest_etcd_remedy(reason: str) -> str:
     if "Connection refused" in reason:
         return "start that etcd, or correct its address"
     return "that etcd hangs or has no majority, or the network to it is down" if "no answer" in reason else ""
+
+
+def suggest_remedy_for_withholding(reason: str) -> str:
+    """Return what to do about a member that serves, and that a balancer gives no calls."""
+    if "no load report within" in reason:
+        return "let the server run several streams on a connection: raise or remove its max_concurrent_streams"
+    if "request capacity is 0" in reason:
+        return "have it report a capacity above 0; to take a member out of service, use `quaestor drain`"
+    if "NOT_SERVING" in reason or "unknown to the server" in reason:
+        return "have its gRPC health service say SERVING for each of its serviceNames"
+    return "let the balancers of all hosts reach its port by gRPC: check the firewall, its hostName and its TLS files"

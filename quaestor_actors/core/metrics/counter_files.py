@@ -6,6 +6,7 @@ buckets, which is enough for percentiles and costs nothing to keep.
 
 from __future__ import annotations
 
+import zlib
 from bisect import bisect_left
 from collections.abc import Sequence
 
@@ -43,6 +44,20 @@ class LatencyHistogramLayout:
             totals.append(total)
         return totals
 
+    def compute_mean_s(self, values: Sequence[float]) -> float | None:
+        """Return the mean duration, or None if there is none."""
+        count = sum(values[: self.sum_index])
+        return values[self.sum_index] / count if count else None
+
+    def estimate_quantile_s(self, values: Sequence[float], share: float) -> float | None:
+        """Return the duration that this share does not exceed, as Prometheus estimates it, or None without any."""
+        totals = [0.0, *self.compute_cumulative_counts(values)]
+        if not (rank := share * totals[-1]):
+            return None
+        bucket, bounds_s = bisect_left(totals, rank), (0.0, *self.bounds_s, self.bounds_s[-1])
+        part = (rank - totals[bucket - 1]) / (totals[bucket] - totals[bucket - 1])
+        return bounds_s[bucket - 1] + part * (bounds_s[bucket] - bounds_s[bucket - 1])
+
 
 PROBE_LATENCY_BUCKETS = LatencyHistogramLayout(
     (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
@@ -59,6 +74,16 @@ DISCOVER_LATENCY_BUCKETS = LatencyHistogramLayout(
 
 An answer takes as long as a gRPC call that does nothing. Only the first answers after a start take longer.
 """
+
+CALL_DURATION_BUCKETS = LatencyHistogramLayout(
+    (
+        0.001,
+        0.003,
+        *(round(each * 10**power, 3) for power in range(-2, 3) for each in (1.0, 1.5, 2.0, 3.0, 5.0, 7.0)),
+        *(1200.0, 1800.0, 3600.0),
+    )
+)
+"""The histogram buckets for the wait and the work of calls. Hosts exchange the counters, so these stay."""
 
 COUNTER_FILE_SUFFIX = ".tally"
 """The suffix of the counter files."""
@@ -92,3 +117,9 @@ def build_probe_counter_file_name(agent: str) -> str:
 def build_discovery_counter_file_name(frontend: int) -> str:
     """Return the file in which a balancer counts requests."""
     return f"discover-{frontend}{COUNTER_FILE_SUFFIX}"
+
+
+def build_call_counter_file_name(service: str, *, has_queue: bool) -> str:
+    """Return the file in which a balancer counts the calls of a service, whose name may be any text."""
+    readable = "".join(each for each in service if each.isascii() and each.isalnum())[-100:]
+    return f"{readable}-{zlib.crc32(service.encode()):08x}.{'queue' if has_queue else 'calls'}{COUNTER_FILE_SUFFIX}"

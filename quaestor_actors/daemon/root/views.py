@@ -11,6 +11,7 @@ from quaestor_actors.actors.messages import view
 from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.view import ActorView, AgentView, MemberView
 from quaestor_actors.core.chunked_map import ChunkedMap
+from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import NEVER
 from quaestor_actors.core.tree.child_actors import ChildActor
 from quaestor_actors.core.tree.cluster_agents import TrackedAgent
@@ -152,14 +153,17 @@ class ActorAndAgentViews:
             is_one_off=report.is_one_off,
             strategy=spec.restart.strategy.value,
             restart=spec.restart.type.value,
+            services=spec.service_names,
+            is_probed_by_grpc=spec.probe.kind is ProbeKind.GRPC,
+            trial_remarks=report.trial_remarks,
             depends_on=tuple(other for other, _ in spec.depends_on),
             settles_at=None if report.settles_at is None else report.settles_at + self._wall_clock_offset_s,
         )
 
 
 def _drop_times(agent: AgentView) -> AgentView:
-    """Return the view without its times. They alone are no change, and appear only in the view of the whole tree."""
-    return replace(agent, recent_restarts=(), settles_at=None)
+    """Return the view without its times and remarks. They alone are no change, and appear only in the whole tree."""
+    return replace(agent, recent_restarts=(), settles_at=None, trial_remarks=(0, ()))
 
 
 def _has_agent_changed(new: AgentView, old: AgentView | None) -> bool:

@@ -21,7 +21,7 @@ from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError, QuaestorError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import RunningCluster, explain_unreachable_host
-from quaestor_actors.operations.queries.loads import add_member_loads, fetch_status_with_loads
+from quaestor_actors.operations.queries.loads import add_member_loads
 from quaestor_actors.operations.queries.peers import fetch_groups
 from quaestor_actors.operations.queries.records import require_log_directory
 from quaestor_actors.operations.remarks import emit_remark
@@ -32,6 +32,7 @@ from quaestor_actors.operations.views.explain import (
     find_actor,
 )
 from quaestor_actors.operations.views.listing import OutputListing
+from quaestor_actors.operations.views.services import ServiceCalls, build_slot_documents
 from quaestor_actors.operations.views.status import sort_members
 from quaestor_actors.operations.views.text import format_count
 from quaestor_actors.util.bounded import UnresponsiveError
@@ -124,7 +125,7 @@ def fetch_group_explain_listing(
 def _fetch_service_explanation(cluster: RunningCluster, subject: str) -> ServiceExplanation | None:
     """Fetch the locations, loads, xDS clients and events of a service for `quaestor explain`.
 
-    Return None if the service has no location and no xDS client subscribes to it.
+    Return None if the service is not known, and no xDS client subscribes to it.
     """
     from quaestor_actors.core.xds.names import build_resource_name
     from quaestor_actors.operations.queries.registry import fetch_registry_contents
@@ -134,11 +135,11 @@ def _fetch_service_explanation(cluster: RunningCluster, subject: str) -> Service
     found = fetch_registry_contents(cluster).entries
     services = [build_resource_name(each.location.scope, each.location.service_name) for each in found]
     entries = tuple(each for each, service in zip(found, services, strict=True) if service == subject)
-    status = cluster.fetch_status()
-    clients = fetch_xds_clients(cluster, status, (subject,)).rows
-    if not entries and not clients:
+    status = add_member_loads(cluster, cluster.fetch_status(), with_holders=True)
+    clients, calls = fetch_xds_clients(cluster, status, (subject,)).rows, _select_calls(status, (subject,))
+    if not entries and not clients and not calls.services:
         return None
-    loads = [load for of_host in add_member_loads(cluster, status).loads.values() for load in of_host]
+    loads = [load for of_host in status.loads.values() for load in of_host]
     # A load has no scope, and a server may have services of several names.
     names = {entry.location.service_name for entry in entries}
     logs = require_log_directory(cluster.directory)
@@ -151,8 +152,19 @@ def _fetch_service_explanation(cluster: RunningCluster, subject: str) -> Service
         subscribed_xds_clients=clients,
         events=tuple(reversed(events)),
         now=time.time(),
-        suggested_service_name=None if entries else find_nearest_name(subject, services),
+        suggested_service_name=None if entries or calls.services else find_nearest_name(subject, services),
+        calls=calls,
     )
+
+
+def _select_calls(status: ClusterStatus, names: Sequence[str], member: MemberView | None = None) -> ServiceCalls:
+    """Of a member, only its slots count."""
+    services = [each for each in status.services if each.service in names]
+    slots = build_slot_documents(services, status.current_trees)
+    if member is None:
+        return ServiceCalls(services=services, slots=slots)
+    address = join_address(member.host, member.port or 0)
+    return ServiceCalls(slots=[each for each in slots if each["address"] == address])
 
 
 def _build_group_explanation(subject: str, groups: Sequence[GroupView], error: QuaestorError) -> GroupExplanation:
@@ -199,7 +211,7 @@ def fetch_explanation(cluster: RunningCluster, subject: str) -> MemberExplanatio
         ConflictError: it has nothing of that name, or several other hosts have one.
         OperationError: the host has never answered.
     """
-    status = fetch_status_with_loads(cluster)
+    status = add_member_loads(cluster, cluster.fetch_status(), with_holders=True)
     subject, host = _split_into_name_and_host({each.name: each for each in status.all_hosts}, subject, status.own_host)
     if host.tree is None:
         raise OperationError(f"nothing is known of {explain_unreachable_host(host)}")
@@ -207,6 +219,7 @@ def fetch_explanation(cluster: RunningCluster, subject: str) -> MemberExplanatio
     explanation = _build_explanation(host.tree, subject)
     if isinstance(explanation, MemberExplanation):
         subject = subject if explanation.member is None else explanation.member.member
+        explanation = replace(explanation, calls=_select_calls(status, explanation.agent.services, explanation.member))
         if host.tree.xds_address is not None:
             clients = _find_rejecting_xds_clients(cluster, explanation, status)
             explanation = replace(explanation, rejecting_xds_clients=clients)

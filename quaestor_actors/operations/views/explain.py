@@ -62,6 +62,7 @@ from quaestor_actors.operations.views.problems import (
     find_member_problems,
     wrap_text,
 )
+from quaestor_actors.operations.views.services import ServiceCalls
 from quaestor_actors.operations.views.status import (
     summarise_members,
 )
@@ -149,6 +150,7 @@ class MemberExplanation:
     """The host's last configuration change, or None if the cluster has no configuration files."""
     rejecting_xds_clients: tuple[XdsClientRow, ...] = ()
     """The xDS clients that reject a resource of the agent's services."""
+    calls: ServiceCalls = ServiceCalls()
 
     @property
     def host_name(self) -> str:
@@ -160,7 +162,7 @@ class MemberExplanation:
         facts = _list_agent_facts(self) if self.member is None else _list_member_facts(self, self.member)
         return ExplainPage(
             title=_format_title(self),
-            facts=[*_list_host_facts(self.host, self.now), *facts],
+            facts=[*_list_host_facts(self.host, self.now), *self.calls.list_facts(), *facts],
             event_lines=format_event_lines(self.events, self.now, has_subjects=self.member is None),
             output_lines=_format_output_lines(self),
             rows=self.events[:MAX_DISPLAYED_EVENTS],
@@ -450,7 +452,9 @@ def _build_explain_document(explanation: MemberExplanation) -> ExplainDocument:
         "agent": build_document(AgentDocument, explanation.agent),
         "members": [build_document(MemberDocument, each, now) for each in explanation.members],
         "supervisor": build_optional_document(ActorFields, explanation.supervisor),
-        "advice": _list_what_to_do_advice(explanation),
+        "advice": [*explanation.calls.list_advice(), *_list_what_to_do_advice(explanation)],
+        "services": explanation.calls.documents,
+        "slots": explanation.calls.slots,
         "output": list(explanation.output[-MAX_DISPLAYED_OUTPUT_LINES:]),
         "output_path": explanation.output_path,
         "change": build_optional_document(ConfigurationDocument, explanation.change),

@@ -1,4 +1,4 @@
-"""Pure functions that format a service's locations and xDS clients for `quaestor explain`."""
+"""Pure functions that format a service's calls, locations and xDS clients for `quaestor explain`."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from quaestor_actors.operations.views.fields import (
     build_document,
 )
 from quaestor_actors.operations.views.registry import RegistryEntry
+from quaestor_actors.operations.views.services import ServiceCalls
 from quaestor_actors.operations.views.status_documents import LocationErrorsDocument
 from quaestor_actors.operations.views.text import format_count, label_first
 from quaestor_actors.operations.views.xds import XdsClientRow, build_client_documents, list_rejection_facts
@@ -44,6 +45,7 @@ class ServiceExplanation:
     """The current time, in seconds since the epoch."""
     suggested_service_name: str | None = None
     """A registered service with a similar name, which the user or a client may have meant."""
+    calls: ServiceCalls = ServiceCalls()
 
     def build_page(self) -> ExplainPage:
         """Describe the service."""
@@ -53,11 +55,18 @@ class ServiceExplanation:
             title += f", {format_count(len(clients), 'xDS client')}"
         return ExplainPage(
             title=((title, None),),
-            facts=label_first("locations", _list_locations(self)) + list_rejection_facts(clients),
+            facts=[
+                *self.calls.list_facts(),
+                *label_first("locations", _list_locations(self)),
+                *list_rejection_facts(clients),
+            ],
             event_lines=format_event_lines(self.events, self.now, has_subjects=True),
             rows=rows,
             document={
                 **build_bare_explanation(self.cluster, self.service, rows),
+                "advice": self.calls.list_advice(),
+                "services": self.calls.documents,
+                "slots": self.calls.slots,
                 "locations": [each.location.address for each in self.entries],
                 "errors": [build_document(LocationErrorsDocument, each) for each in self.loads.values()],
                 "clients": build_client_documents(clients, self.now),

@@ -16,8 +16,16 @@ from quaestor_actors.actors.messages.view import (
     MemberView,
     collect_current_trees,
 )
-from quaestor_actors.actors.problems import Problem, ProblemKind, find_absent_members, find_problems
-from quaestor_actors.core.diagnosis.remedies import suggest_remedy
+from quaestor_actors.actors.problems import (
+    Problem,
+    ProblemKind,
+    find_absent_members,
+    find_problems,
+    find_service_problems,
+)
+from quaestor_actors.actors.services import ServiceView
+from quaestor_actors.core.balancing.service_health import Cause
+from quaestor_actors.core.diagnosis.remedies import suggest_remedy, suggest_remedy_for_withholding
 from quaestor_actors.core.hosts.selector import MAX_NAMED_MEMBERS, append_host_to_member_name, format_member_list
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.states import MemberState
@@ -36,6 +44,14 @@ _SYMPTOMS = {
     ProblemKind.LATE: "does not serve",
     ProblemKind.FAILING: "fails",
     ProblemKind.GIVEN_UP: "is given up",
+    ProblemKind.WITHHELD: "is withheld by the balancer",
+}
+SERVICE_SYMPTOMS = {
+    Cause.NO_MEMBER: "has no member",
+    Cause.STALLED: "answers no calls",
+    Cause.OVERLOADED: "is overloaded",
+    Cause.FAILING: "fails its calls",
+    Cause.TOO_SLOW: "misses its calls' deadlines",
 }
 _DISTINCT_KINDS = frozenset({ProblemKind.GIVEN_UP, ProblemKind.RECOVERED, ProblemKind.JOB_FAILED})
 """The kinds that are shown apart from others with the same cause."""
@@ -45,10 +61,10 @@ _NUMBERS_IN_REASON_PATTERN = re.compile(r"\d+")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberProblem:
-    """A problem that keeps some members of one agent from serving."""
+    """A problem that keeps some members of one agent from serving, or that of a service."""
 
     members: tuple[str, ...]
-    """The names of the affected members, or of an agent or actor, with the host if the cluster has several."""
+    """The names of the affected members, or of an agent, actor or service, with the host if it has one."""
     agent: str
     host: str = ""
     """The name of the host; empty if the cluster has a single host."""
@@ -73,7 +89,7 @@ class MemberProblem:
     @property
     def member_names_text(self) -> str:
         """A text that names the first affected members and counts the others."""
-        return format_member_list(self.members)
+        return f"service {self.members[0]}" if self.first.cause else format_member_list(self.members)
 
     @property
     def selectors(self) -> tuple[str, ...]:
@@ -110,6 +126,11 @@ def find_placement_problems(hosts: Iterable[HostView]) -> list[MemberProblem]:
     return _group_problems(problems, {}, "")
 
 
+def describe_service_problems(services: Iterable[ServiceView]) -> list[MemberProblem]:
+    """Return the problems of the services that fail their callers."""
+    return [each for problem in find_service_problems(services) for each in _group_problems([problem], {}, "")]
+
+
 def _group_problems(problems: Iterable[Problem], agents: Mapping[str, AgentView], host: str) -> list[MemberProblem]:
     found: dict[object, list[Problem]] = {}
     for each in problems:
@@ -135,7 +156,8 @@ def sort_problems(problems: Iterable[MemberProblem]) -> list[MemberProblem]:
         problems,
         key=lambda each: (
             each.first.is_harmless or each.has_recovered,
-            each.first.kind in {ProblemKind.BLOCKED, ProblemKind.LATE},
+            each.first.kind in {ProblemKind.BLOCKED, ProblemKind.LATE} or each.first.cause is Cause.NO_MEMBER,
+            each.first.cause is None,
             -len(each.members),
         ),
     )
@@ -187,7 +209,8 @@ def wrap_text(text: str, width: int | None, *, first: str = "") -> list[str]:
 
 
 def _describe_cause(problem: Problem) -> str:
-    return problem.reason if problem.kind is ProblemKind.JOB_FAILED else extract_cause(problem.reason)
+    is_whole = problem.kind in {ProblemKind.JOB_FAILED, ProblemKind.WITHHELD, ProblemKind.SERVICE}
+    return problem.reason if is_whole else extract_cause(problem.reason)
 
 
 def _describe_symptom(problem: Problem) -> str:
@@ -206,10 +229,14 @@ def _describe_symptom(problem: Problem) -> str:
             return f"{_describe_failures(one)}; {end}"
         case ProblemKind.FAILING if one:
             return _describe_failures(one)
-    return _SYMPTOMS[problem.kind] + (at and f" since {at}")
+    return (SERVICE_SYMPTOMS[problem.cause] if problem.cause else _SYMPTOMS[problem.kind]) + (at and f" since {at}")
 
 
 def _suggest_remedy(problem: Problem, agent: AgentView | None, host: str) -> str:
+    if problem.cause is not None:
+        return _suggest_service_remedy(problem.cause, problem.agent or "AGENT")
+    if problem.kind is ProblemKind.WITHHELD:
+        return suggest_remedy_for_withholding(problem.reason)
     if problem.member is not None and problem.member.is_excused:
         return "unless you have rolled back, read its output; it has succeeded before, so nothing waits for it"
     if agent is not None and agent.dependencies_away and problem.kind is not ProblemKind.JOB_FAILED:
@@ -220,6 +247,18 @@ def _suggest_remedy(problem: Problem, agent: AgentView | None, host: str) -> str
     if problem.kind is ProblemKind.LATE:
         return f"wait for its start; the output of {problem.agent} may say what it waits for"
     return suggest_remedy(problem.reason, problem.agent)
+
+
+def _suggest_service_remedy(cause: Cause, agent: str) -> str:
+    logs, restart, start = (f"`{format_advised_command(each, agent)}`" for each in ("logs", "restart", "start"))
+    scale, rollback = f"`{format_advised_command('scale', agent, 'N')}`", f"`{format_advised_command('rollback')}`"
+    return {
+        Cause.NO_MEMBER: f"mend the problems of its members, if they have any; {start} starts stopped ones",
+        Cause.STALLED: f"see which calls hold its slots; if they are stuck, {restart} ends them",
+        Cause.OVERLOADED: f"add members with {scale}, or send fewer calls; mark bulk work as background",
+        Cause.FAILING: f"read the errors in {logs}, and check what all members depend on; after a deploy, {rollback}",
+        Cause.TOO_SLOW: f"give the calls longer timeouts; if they used to be quick, read {logs}, and try {restart}",
+    }[cause]
 
 
 def _describe_failures(one: MemberView) -> str:

@@ -19,7 +19,9 @@ from quaestor_actors.operations.views.status_documents import (
     AgentDocument,
     ConfigurationDocument,
     LocationErrorsDocument,
+    ServiceDocument,
     SilenceDocument,
+    SlotDocument,
     TreeDocument,
 )
 from quaestor_actors.operations.views.xds import XdsClientDocument
@@ -62,6 +64,10 @@ class OptionalExplainFields(OptionalHostNameField, total=False):
     """HOST:PORT of the registered locations. Only of a service."""
     errors: Sequence[LocationErrorsDocument]
     """The errors of the locations that are members of this cluster. Only of a service."""
+    services: Sequence[ServiceDocument]
+    """The explained service, or those of the agent."""
+    slots: Sequence[SlotDocument]
+    """Who holds the slots of these services, or of the member: the longest calls first."""
     clients: Sequence[XdsClientDocument]
     """Of a service, the clients that follow it by xDS; otherwise those that reject something about the services of the
     member or agent.

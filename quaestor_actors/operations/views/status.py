@@ -28,7 +28,8 @@ from quaestor_actors.actors.messages.view import (
     collect_current_trees,
     describe_error_rate,
 )
-from quaestor_actors.actors.problems import find_problems, find_release_differences
+from quaestor_actors.actors.problems import find_problems, find_release_differences, is_withheld
+from quaestor_actors.actors.services import ServiceView
 from quaestor_actors.core.alerts.silences import list_silences_in_force
 from quaestor_actors.core.diagnosis.remedies import suggest_etcd_remedy
 from quaestor_actors.core.duration import format_duration
@@ -73,10 +74,12 @@ from quaestor_actors.operations.views.member_documents import HostMemberDocument
 from quaestor_actors.operations.views.next_step import describe_state_reason, has_failed_recently
 from quaestor_actors.operations.views.problems import (
     MemberProblem,
+    describe_service_problems,
     find_member_problems,
     find_placement_problems,
     sort_problems,
 )
+from quaestor_actors.operations.views.services import build_service_document, format_service_lines
 from quaestor_actors.operations.views.silences import collect_silence_versions
 from quaestor_actors.operations.views.status_documents import (
     ActorDocument,
@@ -143,6 +146,7 @@ class ClusterStatus:
     """Whether a balancer did not answer, so that loads are missing."""
     queues: Sequence[QueueLength] = ()
     """Those of all balancers."""
+    services: Sequence[ServiceView] = ()
 
     @property
     def all_hosts(self) -> tuple[HostView, ...]:
@@ -240,6 +244,8 @@ def filter_status(status: ClusterStatus, selectors: Sequence[str]) -> tuple[Clus
         )
 
     part = replace(_map_trees(status, filter_tree), selectors=tuple(selectors))
+    chosen = {agent.agent for tree in part.current_trees.values() for agent in tree.agents}
+    part = replace(part, services=[each for each in status.services if not chosen.isdisjoint(each.agents)])
     return part, [text for text, _, _ in parsed_selectors if text not in known]
 
 
@@ -259,7 +265,8 @@ def list_problems(status: ClusterStatus) -> list[MemberProblem]:
     trees = status.current_trees.items()
     found = (find_member_problems(sort_members(tree), tree.agents, tree.actors, host=name) for name, tree in trees)
     # With selectors, the other members are not there.
-    return sort_problems(chain(*found, () if status.selectors else find_placement_problems(status.hosts)))
+    absent = () if status.selectors else find_placement_problems(status.hosts)
+    return sort_problems(chain(*found, absent, describe_service_problems(status.services)))
 
 
 def format_recent_failures(status: ClusterStatus) -> str:
@@ -367,6 +374,8 @@ def choose_summary_state(member: MemberView) -> str:
 
 
 def _describe_member_state_reason(member: MemberView, agents: Mapping[str, AgentView]) -> str:
+    if is_withheld(member, agents.get(member.agent)):
+        return f"withheld by the balancer: {member.withholding}"
     if member.state != MemberState.PENDING:
         reason = member.ejection or member.reason
         return f"{reason}; {member.beside}" if member.beside else reason
@@ -411,7 +420,7 @@ def _build_columns(status: ClusterStatus, rows: Sequence[MemberRow]) -> tuple[Co
 
 
 def build_header_lines(status: ClusterStatus, rows: Sequence[MemberRow]) -> tuple[str, ...]:
-    """Return the summary and the warnings above a table of members."""
+    """Return the services, the summary and the warnings above a table of members."""
     trees = status.current_trees
     current = [row.member for row in rows if row.host in trees]
     summary = summarise_members(current, unknown=len(rows) - len(current))
@@ -429,7 +438,8 @@ def build_header_lines(status: ClusterStatus, rows: Sequence[MemberRow]) -> tupl
         found = format_config_change_lines(tree.change, tree.agents, status.now, refused, is_elsewhere=is_elsewhere)
         lines += [f"{name}: {line}" if name else line for line in (*found, *list_tree_warnings(tree, status.now))]
     lines += list_floating_placement_warnings(_select_best_coordination_view(status))
-    return (*lines, *_list_balancer_lines(status))
+    lines += [NO_LOADS_WARNING] if status.are_loads_missing else []
+    return (*format_service_lines(status.services), *lines)
 
 
 def _summarise_hosts(status: ClusterStatus) -> str:
@@ -441,15 +451,6 @@ def _summarise_hosts(status: ClusterStatus) -> str:
     coordinator = find_coordinator(status)
     coordinates = "" if coordinator is None else f", {coordinator} coordinates"
     return answering + coordinates + (f", balancers on {addresses}" if addresses else "")
-
-
-def _list_balancer_lines(status: ClusterStatus) -> list[str]:
-    lines = [
-        f"queue of {each['service']}: {each['waiting']} waiting"
-        + (f", the oldest for {format_duration(each['longest_wait_s'], in_sentence=True)}" if each["waiting"] else "")
-        for each in build_queue_documents(status.queues)
-    ]
-    return [*lines, NO_LOADS_WARNING] if status.are_loads_missing else lines
 
 
 def build_queue_documents(queues: Iterable[QueueLength]) -> list[QueueDocument]:
@@ -684,6 +685,8 @@ def build_cluster_document(status: ClusterStatus, rows: Sequence[MemberRow] = ()
         document["coordination"] = build_document(CoordinationDocument, coordination)
     if status.queues:
         document["queues"] = build_queue_documents(status.queues)
+    if status.services:
+        document["services"] = list(map(build_service_document, status.services))
     return document
 
 

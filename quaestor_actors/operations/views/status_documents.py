@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Annotated, NotRequired, TypedDict, final
 
+from quaestor_actors.core.balancing.service_health import Cause
 from quaestor_actors.core.states import (
     ActorState,
     AgentPhase,
@@ -225,6 +226,55 @@ class QueueDocument(TypedDict):
     """How long the oldest of them has waited."""
 
 
+class CallCountsDocument(TypedDict):
+    """Calls by how they have ended. Without a queue, all are answered or failed."""
+
+    answered: int
+    """Also with an error of the caller, such as NOT_FOUND."""
+    failed: int
+    expired_waiting: int
+    expired_running: int
+    refused: int
+    cancelled: int
+
+
+class ServiceDocument(TypedDict):
+    """How the calls of a service fare."""
+
+    service: str
+    agents: Sequence[str]
+    """Those that offer it."""
+    summary: str
+    """The other fields as one line of text."""
+    problem: Annotated[str | None, Field(examples=Cause)]
+    """How it fails its callers; null: it does not."""
+    members: int
+    """Those that the balancers offer."""
+    slots: int | None
+    """Null without a queue, like the next two."""
+    used_slots: int | None
+    waiting: int | None
+    calls: CallCountsDocument
+    """Since the start of the cluster, at the balancers that answer."""
+    last_minute: CallCountsDocument
+    mean_wait_s: float | None
+    """Of the calls of the last minute; null: there were none, or the service has no queue."""
+    mean_work_s: float | None
+
+
+class SlotDocument(TypedDict):
+    """A slot that is in use."""
+
+    service: str
+    address: str
+    member: str
+    """Empty: the address is that of no member, or of a successor."""
+    client: str | None
+    """Its program and address; null: it has given the call up, or bypasses the queue."""
+    method: str | None
+    for_s: float | None
+
+
 class LocationErrorsDocument(TypedDict):
     """The failed calls of a location."""
 
@@ -261,6 +311,8 @@ class OptionalClusterFields(TypedDict, total=False):
     """
     queues: Sequence[QueueDocument]
     """The queues of the services that have one."""
+    services: Sequence[ServiceDocument]
+    """The services that gRPC clients can call."""
 
 
 class ClusterFields(SchemaVersionAndClusterFields, OptionalClusterFields):

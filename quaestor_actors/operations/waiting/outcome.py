@@ -92,6 +92,8 @@ class ChangeEvaluation:
     """The error message for the user if the change has failed."""
     configuration: ConfigurationView | None = None
     """The last configuration change that the host reports, or None if the command only acts on members."""
+    remarks: Sequence[str] = ()
+    """What the calls have shown in the trial of a configuration that has passed it."""
 
 
 def evaluate_requested_change(change: RequestedChange, hosts: Mapping[str, HostView]) -> ChangeEvaluation:
@@ -159,7 +161,10 @@ def _evaluate_config_change_on_host(
         )
     is_reported = is_canary or not _has_new_agent_without_members(wanted, tree)
     is_done = is_reported and not _is_any_goal_in_state(states, GoalProgress.OPEN)
-    return replace(outcome, progress=GoalProgress.REACHED) if is_done else outcome
+    prefix = f"{change.reconfigured_host}: " if change.reconfigured_host else ""
+    tried = (agent.trial_remarks for agent in tree.agents if wanted.must_pass_trial)
+    remarks = dict.fromkeys(prefix + text for number, texts in tried if number == wanted.number for text in texts)
+    return replace(outcome, progress=GoalProgress.REACHED, remarks=list(remarks)) if is_done else outcome
 
 
 def _find_configuration_error(wanted: AwaitedConfiguration, view: ConfigurationView, tree: TreeView) -> str:

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.queries.hosts import RunningCluster
+from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.retries import poll_until
 from quaestor_actors.operations.waiting.goals import GoalProgress
 from quaestor_actors.operations.waiting.outcome import ChangeEvaluation, RequestedChange, evaluate_requested_change
@@ -87,6 +88,8 @@ def follow_change(
     """Yield how far a change is, until it is complete or has failed. If the last one is open, the time is over."""
     for look in watch_hosts(find, deadline, only_here=not change.targets_named_hosts):
         outcome = evaluate_requested_change(change, look.hosts)
+        for remark in outcome.remarks:
+            emit_remark(remark)
         yield outcome, look
         if outcome.progress is not GoalProgress.OPEN:
             return

@@ -1,4 +1,4 @@
-"""The API operations for the web dashboard: the cluster overview and a member's usage history."""
+"""The API operations for the web dashboard: the cluster overview, and the last hour of members and services."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from starlette.exceptions import HTTPException
 
+from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.adapters.records.usage_ring import RETENTION_S, SAMPLE_INTERVAL_S
 from quaestor_actors.core.hosts.selector import split_selector
 from quaestor_actors.errors import ConflictError
@@ -20,6 +21,7 @@ from quaestor_actors.operations.views.text import format_timestamp
 from quaestor_actors.web.api.operations import (
     JSON_MEDIA_TYPE,
     ApiOperation,
+    ApiParameter,
     ApiRequest,
     StreamChunk,
     StreamResult,
@@ -28,10 +30,11 @@ from quaestor_actors.web.api.operations import (
 from quaestor_actors.web.api.overview_feed import OverviewFeed, OverviewSnapshot
 from quaestor_actors.web.api.responses import coalesce_requests
 from quaestor_actors.web.api.streams import FOLLOW_QUERY_PARAMETER, STREAM_MEDIA_TYPES
+from quaestor_actors.web.call_history import build_call_samples
 from quaestor_actors.web.observations import fetch_member_usage
 
 if TYPE_CHECKING:
-    from quaestor_actors.web.documents import UsageHistoryDocument
+    from quaestor_actors.web.documents import CallHistoryDocument, UsageHistoryDocument
     from quaestor_actors.web.overview_documents import OverviewDocument, OverviewHeaderFields
 
 
@@ -108,6 +111,27 @@ def handle_usage(api_request: ApiRequest) -> UsageHistoryDocument:
     }
 
 
+def handle_calls(api_request: ApiRequest) -> CallHistoryDocument:
+    """Return the calls of one service over the last hour."""
+    if len(names := api_request.values["service"]) != 1 or not (service := names[0]):
+        raise HTTPException(400, "service names one service here, such as Greeter")
+    trees = api_request.cluster.fetch_status().current_trees
+    # No location has this address, so each root asks only its own balancer.
+    request = LoadsRequest(request_id="", addresses=("",), history_of=service)
+    _, answers = api_request.cluster.ask_hosts(dict.fromkeys(trees, request))
+    reports = [each for reply in answers.values() if isinstance(reply, LoadsReply) for each in reply.services]
+    agents = sorted({agent.agent for tree in trees.values() for agent in tree.agents if service in agent.services})
+    if not reports and not agents:
+        raise ConflictError(f"no balancer knows the service {service!r}; the status lists the services")
+    return {
+        "schemaVersion": SCHEMA_VERSION,
+        "cluster": api_request.directory.name,
+        "service": service,
+        "agents": agents,
+        "samples": build_call_samples(reports, time.time()),
+    }
+
+
 OPERATIONS = (
     ApiOperation(
         method="GET",
@@ -126,5 +150,13 @@ OPERATIONS = (
         accepts_selectors=True,
         needs_selectors=True,
         schema_name="usage",
+    ),
+    ApiOperation(
+        method="GET",
+        path="/v1/calls",
+        summary="The calls of one service over the last hour: their results, wait and work, and the busy members.",
+        handler=coalesce_requests(handle_calls),
+        parameters=(ApiParameter(name="service", description="Its name.", is_repeatable=True, is_required=True),),
+        schema_name="calls",
     ),
 )

@@ -27,10 +27,11 @@ import { compareNames, getServerTime, setClock } from "./text.js";
  * @typedef {{name: string, state: string, is_current: boolean, is_measured: boolean, cpu_percent: number | null,
  *   memory_percent: number | null, change: Change | null, strategy: string}} Host
  * @typedef {{severity: "error" | "warning" | "note", title: string, why: string, remedy: string, members: string[],
- *   is_given_up: boolean, is_host: boolean, is_configuration: boolean, cluster_host: string}} Problem
+ *   service: string, is_given_up: boolean, is_host: boolean, is_configuration: boolean, cluster_host: string}} Problem
  * @typedef {{group: string, leader: string | null, member: string | null, since: string | null, why: string,
  *   members: string[]}} Group
- * @typedef {{service: string, waiting: number, longest_wait_s: number}} Queue
+ * @typedef {{service: string, agents: string[], summary: string, problem: string | null, slots: number | null,
+ *   waiting: number | null}} Service
  * @typedef {"bad" | "unknown" | "warn" | "busy" | "idle" | "ok"} Tone
  */
 
@@ -49,7 +50,7 @@ export const cluster = {
   hosts: /** @type {Host[]} */ ([]),
   problems: /** @type {Problem[]} */ ([]),
   groups: /** @type {Group[]} */ ([]),
-  queues: /** @type {Queue[]} */ ([]),
+  services: /** @type {Service[]} */ ([]),
   members: /** @type {Map<string, Member>} */ (new Map()),
   usage: /** @type {Map<string, Usage & Errors>} */ (new Map()),
   locations: /** @type {Map<string, Location>} */ (new Map()),
@@ -70,7 +71,7 @@ export function applyOverview(document) {
   setClock(document.now, document.utc_offset_s);
   cluster.disconnectedSince = null;
   if (document.is_whole) Object.assign(cluster, { name: document.cluster, host: document.host, token: document.token });
-  for (const list of /** @type {const} */ (["hosts", "problems", "groups", "queues", "silences"]))
+  for (const list of /** @type {const} */ (["hosts", "problems", "groups", "services", "silences"]))
     cluster[list] = document[list] ?? cluster[list];
   for (const table of /** @type {const} */ (["members", "usage", "locations", "actors", "agents"])) {
     if (document.is_whole) cluster[table].clear();

@@ -1,17 +1,10 @@
-// How each service is balanced, and which member leads each group.
+// How the calls of each service fare and are balanced, and which member leads each group.
 
-import { average, chooseTone, cluster, selectMembers, sum } from "./cluster.js";
+import { buildCallCharts } from "./calls.js";
+import { chooseTone, cluster, selectMembers, sum } from "./cluster.js";
 import { getElement, h, measureWidestText, render } from "./dom.js";
 import { buildErrorsCell, buildLoadBar, buildMemberLink, buildToneIcon } from "./parts.js";
-import {
-  compareNames,
-  formatAge,
-  formatCount,
-  formatDuration,
-  formatNumber,
-  formatState,
-  MISSING_VALUE,
-} from "./text.js";
+import { compareNames, formatAge, formatCount, formatNumber, formatState, MISSING_VALUE } from "./text.js";
 
 /**
  * @typedef {import("./cluster.js").Location} Location
@@ -20,10 +13,14 @@ import {
 
 /** The largest total of locations at which all services are expanded at first. */
 const FEW_LOCATIONS = 16;
+/** So many services have their charts at first. Each takes two requests. */
+const FEW_SERVICES = 6;
+/** A queue gives a call to the first free member, whatever these say. */
+const RANKING_COLUMN = /^(load|weight|share) /;
 const REGISTERED_STATES = ["serving", "degraded"];
 const COLUMNS = [
-  ["service", "Service"],
-  ["state", "Offered"],
+  ["service", "Member"],
+  ["state", "State"],
   ["rate number", "Requests/s"],
   ["running number", "Running"],
   ["load number", "Load"],
@@ -71,92 +68,83 @@ function listServices() {
 }
 
 export function showServices() {
-  const found = listServices();
-  const areFew = (sum(found.map(([, endpoints]) => endpoints.length)) ?? 0) <= FEW_LOCATIONS;
-  const isOpen = (/** @type {string} */ name) => isOpenByService.get(name) ?? areFew;
-  const names = found.flatMap(([name, endpoints]) => [
-    name,
-    ...(isOpen(name) ? endpoints.map((each) => each.name) : []),
-  ]);
-  getElement("services-panel").hidden = !found.length && !cluster.queues.length;
-  getElement("services-panel").style.setProperty("--rows", String(names.length + 1));
-  getElement("services-panel").style.setProperty("--service", `${measureWidestText(document.body, names)}px`);
-  const headings = COLUMNS.map(([kind, title]) => h("th", { scope: "col", class: kind }, title));
-  render(getElement("queues"), cluster.queues.map(buildQueue));
+  const endpointsByService = new Map(listServices());
+  const services = new Map(cluster.services.map((each) => [each.service, each]));
+  const hasProblem = (/** @type {string} */ name) => Number(Boolean(services.get(name)?.problem));
+  const names = [...new Set([...services.keys(), ...endpointsByService.keys()])].sort(
+    (one, other) => hasProblem(other) - hasProblem(one) || compareNames(one, other),
+  );
+  const endpoints = [...endpointsByService.values()].flat();
+  getElement("services-panel").hidden = !names.length;
+  const width = measureWidestText(
+    document.body,
+    endpoints.map((each) => each.name),
+  );
+  getElement("services-panel").style.setProperty("--service", `${width}px`);
   render(
     getElement("services"),
-    h(
-      "table",
-      { class: "rows", "aria-labelledby": "services-title" },
-      h("thead", {}, h("tr", {}, headings)),
-      found.map(([name, endpoints]) => buildService(name, endpoints, isOpen(name))),
-    ),
+    names.map((name, index) => {
+      const isOpen = isOpenByService.get(name) ?? (endpoints.length <= FEW_LOCATIONS && index < FEW_SERVICES);
+      const hasCharts = isOpen || index < FEW_SERVICES;
+      return buildService(name, services.get(name), endpointsByService.get(name) ?? [], { isOpen, hasCharts });
+    }),
   );
 }
 
-/** @param {import("./cluster.js").Queue} queue */
-function buildQueue({ service, waiting, longest_wait_s: seconds }) {
-  const oldest = waiting ? `, the oldest for ${formatDuration(seconds)}` : "";
-  return h("p", { key: service }, "Queue of ", h("b", {}, service), `: ${formatNumber(waiting)} waiting${oldest}`);
+/**
+ * @param {string} name
+ * @param {import("./cluster.js").Service | undefined} service None if gRPC clients cannot call it.
+ * @param {Endpoint[]} endpoints
+ * @param {{isOpen: boolean, hasCharts: boolean}} shown
+ */
+function buildService(name, service, endpoints, { isOpen, hasCharts }) {
+  const offered = endpoints.filter(({ location }) => location?.standing === "offered" && !location.ejected_at).length;
+  const onclick = () => {
+    isOpenByService.set(name, !isOpen);
+    showServices();
+  };
+  const tone = service?.problem || !offered ? "bad" : offered === endpoints.length ? "ok" : "warn";
+  return h(
+    "section",
+    { key: name, class: service?.problem ? "service-card bad" : "service-card", "aria-label": name },
+    h(
+      "div",
+      { class: "service-head" },
+      h("h3", {}, h("button", { type: "button", class: "toggle", "aria-expanded": String(isOpen), onclick }, name)),
+      h("p", {}, buildToneIcon(tone), service?.summary ?? `${offered} of ${endpoints.length} members offered`),
+    ),
+    service && hasCharts && buildCallCharts(service),
+    isOpen && endpoints.length > 0 && buildTable(name, endpoints, typeof service?.waiting === "number"),
+  );
 }
 
 /**
  * @param {string} name
  * @param {Endpoint[]} endpoints
- * @param {boolean} isOpen
+ * @param {boolean} hasQueue
  */
-function buildService(name, endpoints, isOpen) {
-  const locations = endpoints.flatMap(({ location }) => location ?? []);
-  const offered = locations.filter((each) => each.standing === "offered" && !each.ejected_at).length;
-  const sumField = (/** @type {"requests" | "capacity" | "requests_per_s" | "weight"} */ field) =>
-    sum(locations.map((each) => each[field]));
-  const onclick = () => {
-    isOpenByService.set(name, !isOpen);
-    showServices();
-  };
-  const tone = offered === endpoints.length ? "ok" : offered ? "warn" : "bad";
-  const weights = sumField("weight");
+function buildTable(name, endpoints, hasQueue) {
+  const weights = sum(endpoints.map(({ location }) => location?.weight));
+  /** @param {import("./dom.js").View[]} cells */
+  const select = (cells) => cells.filter(({ props }) => !hasQueue || !RANKING_COLUMN.test(props.class));
+  const headings = COLUMNS.map(([kind, title]) => h("th", { scope: "col", class: kind }, title));
   return h(
-    "tbody",
-    { key: name },
+    "table",
+    { key: "table", class: "rows", "aria-label": `Members of ${name}` },
+    h("thead", {}, h("tr", {}, select(headings))),
     h(
-      "tr",
-      { class: "total" },
-      h(
-        "th",
-        { scope: "row", class: "service" },
-        h("button", { type: "button", class: "toggle", "aria-expanded": String(isOpen), onclick }, name),
-      ),
-      h("td", { class: "state" }, buildToneIcon(tone), `${offered} of ${endpoints.length}`),
-      buildFigureCells(
-        sumField("requests_per_s"),
-        sumField("requests"),
-        sumField("capacity"),
-        average(locations.map((each) => each.load)),
-      ),
-      buildErrorsCell(computeErrorRate(locations)),
-      ["weight", "share", "why"].map((kind) => h("td", { class: kind })),
+      "tbody",
+      {},
+      endpoints.map((each) => h("tr", { key: each.name }, select(buildEndpointCells(each, weights)))),
     ),
-    isOpen && endpoints.map((each) => buildEndpointRow(each, weights)),
   );
-}
-
-/**
- * Return the error rate of a service: the mean of its locations, weighted by their calls if all report them.
- * @param {Location[]} locations
- */
-function computeErrorRate(locations) {
-  const known = locations.filter((each) => each.error_rate !== null);
-  const calls = known.every((each) => each.requests_per_s !== null) && sum(known.map((each) => each.requests_per_s));
-  if (!calls) return average(known.map((each) => each.error_rate));
-  return (sum(known.map((each) => (each.error_rate ?? 0) * (each.requests_per_s ?? 0))) ?? 0) / calls;
 }
 
 /**
  * @param {Endpoint} entry
  * @param {number | null} weights The sum of the weights of the service's locations.
  */
-function buildEndpointRow({ name, location }, weights) {
+function buildEndpointCells({ name, location }, weights) {
   const status = location?.ejected_at ? "ejected" : location?.standing;
   const state = status ?? formatState(cluster.members.get(name)?.state ?? "unknown").replace("serving", "pending");
   const tone = status === "offered" ? "ok" : status === "ejected" ? "bad" : location ? "warn" : chooseTone(name);
@@ -165,17 +153,20 @@ function buildEndpointRow({ name, location }, weights) {
       ? `${formatNumber((100 * location.weight) / weights, 1)}%`
       : MISSING_VALUE;
   const detail = describeLocation(location, tone);
-  return h(
-    "tr",
-    { key: name },
-    h("th", { scope: "row", class: "service location" }, buildMemberLink(name)),
+  const { requests, capacity } = location ?? {};
+  const running =
+    typeof requests === "number" ? `${formatNumber(requests)} of ${formatNumber(capacity)}` : MISSING_VALUE;
+  return [
+    h("th", { scope: "row", class: "service" }, buildMemberLink(name)),
     h("td", { class: "state" }, buildToneIcon(tone), state),
-    buildFigureCells(location?.requests_per_s, location?.requests, location?.capacity, location?.load),
+    h("td", { class: "rate number" }, formatNumber(location?.requests_per_s, 1)),
+    h("td", { class: "running number" }, running),
+    h("td", { class: "load number" }, buildLoadBar(location?.load)),
     buildErrorsCell(location?.error_rate),
     h("td", { class: "weight number" }, formatNumber(location?.weight, 1)),
     h("td", { class: "share number" }, share),
     h("td", { class: "why muted" }, detail),
-  );
+  ];
 }
 
 /**
@@ -188,17 +179,6 @@ function describeLocation(location, tone) {
   if (cluster.problemsByMember.has(location.member)) return location.address;
   if (location.ejected_at) return `${location.address}: ${location.ejection}`;
   return location.standing === "offered" ? location.address : `${location.address}: ${location.reason}`;
-}
-
-/** @param {(number | null | undefined)[]} numbers */
-function buildFigureCells(...[rate, requests, capacity, load]) {
-  const running =
-    typeof requests === "number" ? `${formatNumber(requests)} of ${formatNumber(capacity)}` : MISSING_VALUE;
-  return [
-    h("td", { class: "rate number" }, formatNumber(rate, 1)),
-    h("td", { class: "running number" }, running),
-    h("td", { class: "load number" }, buildLoadBar(load)),
-  ];
 }
 
 export function showGroups() {

@@ -18,9 +18,12 @@ function computeVerdict() {
   const counts = countMembers(selectMembers(() => true));
   const silent = cluster.hosts.filter((host) => !host.is_current).map((host) => host.name);
   const actors = listFailingActors().length;
+  const failing = cluster.services.filter((each) => each.problem);
   const errors = [
     silent.length === 1 && `${silent[0] ? `Host ${silent[0]}` : "The cluster"} does not answer`,
     silent.length > 1 && `${silent.length} hosts do not answer`,
+    failing.length === 1 && `${failing[0].service} fails its callers`,
+    failing.length > 1 && `${failing.length} services fail their callers`,
     ...describeFailures(counts),
     actors > 0 && `${formatCount(actors, "actor")} ${actors === 1 ? "is" : "are"} failing`,
   ].filter(Boolean);

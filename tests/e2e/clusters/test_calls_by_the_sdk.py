@@ -106,7 +106,7 @@ def test__queue__loses_no_call__and_is_shown_by_status(cluster: Cluster, monkeyp
         configure(cluster, version="2")
         for command in (("apply", "--yes"), ("scale", SERVICE, "1"), ("stop", SERVICE)):
             assert cluster.run(*command).returncode == 0
-        wait_until(lambda: f"queue of {SERVICE}: {THREADS} waiting, the oldest for " in cluster.run("status").stdout)
+        wait_until(lambda: f"in use, {THREADS} waiting, the oldest for " in cluster.run("status").stdout)
         (found,) = json.loads(cluster.run("status", "-o", "json").stdout)["queues"]
         assert (found["waiting"], found["longest_wait_s"] > 0) == (THREADS, True)
         assert cluster.run("start", SERVICE).returncode == 0

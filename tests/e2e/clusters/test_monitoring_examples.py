@@ -15,6 +15,7 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
+import grpc
 import pytest
 import yaml
 from e2e.clusters.prometheus import EXAMPLE, Phase, Prometheus, expect_firing, program, run_prometheus
@@ -24,6 +25,8 @@ from testbed.etcd import EtcdCluster, run_etcd
 from testbed.host_cluster import HostCluster, make_hosts, start_hosts
 from testbed.ports import free_port
 from testbed.waiting import wait_until
+
+from quaestor_actors.client import Balancers, balanced_channel
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
@@ -96,16 +99,24 @@ def story(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Story]:
         targets = [f"127.0.0.1:{give_ports(host)['METRICS']}" for host in hosts]
         try:
             start_hosts(hosts)
-            with run_prometheus(folder, targets) as server:
+            with (
+                run_prometheus(folder, targets) as server,
+                Balancers([hosts[0].status()["balancer_address"]]) as balancers,
+                balanced_channel("Worker", balancers) as channel,
+            ):
                 begun = time.time()
                 wait_until(lambda: is_proven(pages_of(targets)), what="the first configuration to be good")
                 healthy, early = pages_of(targets), set(server.alerts())
                 authority.issue("localhost", file_name="api", valid_for=timedelta(minutes=1))
+                lacking = channel.unary_unary("/Worker/Lacking")
+                assert lacking.future(b"").code() is grpc.StatusCode.UNIMPLEMENTED
                 break_everything(hosts, etcd, broken)
+                _waiting = lacking.future(b"")
                 expected = names_of_rules()
 
                 def all_fire() -> bool:
                     hosts[0].run("discover", "Nobody")
+                    lacking.future(b"", timeout=0.1).exception()
                     return server.alerts().keys() == expected
 
                 wait_until(all_fire, what="every alert to fire")
@@ -123,6 +134,9 @@ def give_ports(host: HostCluster) -> dict[str, int]:
     for word, port in ports.items():
         text = re.sub(rf"\b{word}\b", str(port), text)
     file.write_text(text)
+    (host.directory / "quaestor.loadbalancer.config.yml").write_text(
+        "loadBalancerConfig: {services: {Worker: {queue: true}}}"
+    )
     return ports
 
 

@@ -33,13 +33,19 @@ def test__ejected_member__stands_out_with_its_error_rate(browser: Browser, tmp_p
             expect(member.locator("dl")).to_contain_text("100% of its recent calls")
 
 
-def test__queue__shows_its_waiting_calls__also_without_a_member(browser: Browser, tmp_path: Path) -> None:
+def test__queue__shows_its_waiting_and_lost_calls__and_the_return_of_its_members(
+    browser: Browser, tmp_path: Path
+) -> None:
     services = "services: {Cart: {queue: true}}"
     with (
         running_shop(tmp_path, failing_agent("Cart", tmp_path), balancer=services) as shop,
         opened(browser, shop.url) as page,
     ):
-        expect(page.locator("#queues")).to_have_text("Queue of Cart: 0 waiting")
+        summary = page.locator("#services .service-head")
+        expect(summary).to_contain_text("slots in use, 0 waiting")
+        expect(page.locator("#services thead th")).to_have_text(
+            ["Member", "State", "Requests/s", "Running", "Errors", "Address"]
+        )
         host = shop.hosts[0]
         assert host.run("stop", "Cart").returncode == 0
         with (
@@ -47,6 +53,14 @@ def test__queue__shows_its_waiting_calls__also_without_a_member(browser: Browser
             balanced_channel("Cart", balancers) as channel,
         ):
             _waiting = channel.unary_unary("/Cart/Call").future(b"")
-            expect(page.locator("#queues")).to_have_text(
-                re.compile(r"Queue of Cart: 1 waiting, the oldest for [\d.]+ s")
+            expect(summary).to_contain_text(re.compile(r"0 of 0 slots in use, 1 waiting, the oldest for [\d.]+ s"))
+            for _ in range(3):
+                channel.unary_unary("/Cart/Call").future(b"", timeout=0.2).exception()
+            expect(page.locator("#verdict")).to_have_text("Cart fails its callers")
+            expect(page.locator("#problems")).to_contain_text("service Cart has no member")
+            expect(page.locator("#services figcaption .muted")).to_have_text(
+                ["Calls a minute", "Wait, s", "Work, s", "Busy members"]
             )
+            expect(page.locator("#services .key")).to_contain_text("3 expired waiting")
+            assert host.run("start", "Cart").returncode == 0
+            expect(page.locator("#services .chart .restart")).to_have_count(4)

@@ -118,8 +118,8 @@ def test__page__fits_and_has_no_barriers(browser: Browser, tmp_path: Path, membe
 
 
 def wait_for_figures(page: Page) -> None:
-    """Wait until each offered location has its requests a second, which takes two measurements."""
-    expect(page.locator("#services .total .rate").first).to_have_text(re.compile(r"\d"))
+    """Wait for the charts, and until each offered location has its requests a second, which takes two measurements."""
+    expect(page.locator("#services .charts")).to_have_count(min(6, page.locator(".service-card").count()) or 1)
     expect(page.locator("#services tbody tr", has_text="offered").locator(".rate", has_not_text=".")).to_have_count(0)
 
 
@@ -135,7 +135,7 @@ def look_at_healthy(views: Views) -> None:
         assert len({each for each in headers if "/" in each}) == views.members + len(views.shop.hosts)
         page.evaluate(COUNT_SHIFTS)
         for _ in range(2):
-            rate = page.locator("#services .total .rate").first
+            rate = page.locator("#services .service-head p").first
             expect(rate).not_to_have_text(rate.inner_text())
         assert page.evaluate("shifts") == []
 

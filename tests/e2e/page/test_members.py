@@ -167,14 +167,14 @@ def test__service__shows_requests_load_and_weight_and_keeps_a_drained_member(pag
     press(open_member(page, "Search/2"), "Drain")
     confirm(page, "Drain")
     press(page, "Close")
-    expect(page.locator("#services .total")).to_contain_text("1 of 2")
+    expect(page.locator("#services .service-head")).to_contain_text("1 member offered")
     expect(page.locator("#services tr", has_text="Search/2")).to_contain_text("drained")
     expect(location.nth(6)).to_have_text("100.0%")
     press(open_member(page, "Search/2"), "Start")
     press(page, "Close")
-    expect(page.locator("#services .total")).to_contain_text("2 of 2")
+    expect(page.locator("#services .service-head")).to_contain_text("2 members offered")
     press(page.locator("#services"), "Search")
-    expect(page.locator("#services tbody tr")).to_have_count(1)
+    expect(page.locator("#services tbody tr")).to_have_count(0)
 
 
 def test__group__shows_its_next_leader(page: Page, shop: Shop) -> None:

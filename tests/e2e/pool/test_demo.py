@@ -21,7 +21,7 @@ from testbed.waiting import PATIENCE_S, wait_until
 pytestmark = pytest.mark.long
 
 PAGE_PORT = 5180
-ACCOUNT = r"calls: (\d+) done, ([\d?]+) waiting, (\d+) lost"
+ACCOUNT = r"calls: (\d+) done, (\w+) waiting, (\d+) lost"
 
 
 @pytest.fixture

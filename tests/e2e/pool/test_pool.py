@@ -70,10 +70,11 @@ class Pool:
             what="a further call at each member",
         )
 
-    def finish(self):
+    def finish(self, *, may_miss=0):
         """Stop clients and workers, so that the logs are complete. Return the runs, and the errors by their tiles."""
         for place in list(self.clients):
             self.stop_client(place)
+        (service,) = self.cluster.status()["services"]
         assert self.cluster.stop() == 0
         runs, errors = read_runs(self.cluster), {}
         for place in PLACES:
@@ -81,6 +82,9 @@ class Pool:
             assert results.keys() == {f"{place}/{number}" for number in range(len(results))}, "a call has no result"
             errors |= {tile: error for tile, error in results.items() if error}
             assert results.keys() - errors.keys() <= {run.tile for run in runs if run.has_ended}
+        calls, made = service["calls"], sum(len(self.read_results(place)) for place in PLACES)
+        assert sum(calls.values()) - calls["answered"] == len(errors)
+        assert made - may_miss <= sum(calls.values()) <= made
         return runs, errors
 
 
@@ -149,7 +153,8 @@ def test__killed_balancers__lose_no_call__and_both_clients_return_to_one_queue(b
         busy.wait_for_calls(THREADS)
         busy.expect_all_at_work()
     assert busy.list_pids() == pids
-    runs, errors = busy.finish()
+    # Those that end just as a balancer is killed.
+    runs, errors = busy.finish(may_miss=2 * len(MEMBERS))
     assert (errors, list_repeated(runs)) == ({}, set())
     assert [run for run in runs if run.beside] == []
 

@@ -160,7 +160,7 @@ def test__what_is_too_large__is_not_repeated__and_is_the_fault_of_its_sender(ope
         return bytes(5_000_000) if request == b"large" else context.abort(grpc.StatusCode.UNAVAILABLE, "x" * 20_000)
 
     causes, end = [], Router.end
-    monkeypatch.setattr(Router, "end", lambda *arguments: (causes.append(arguments[-1].cause), end(*arguments)))
+    monkeypatch.setattr(Router, "end", lambda *given, **named: (causes.append(given[-1].cause), end(*given, **named)))
     with pytest.raises(grpc.RpcError, match="RESOURCE_EXHAUSTED"):
         open_channel(answer, answer).unary_unary("/Test/One")(**call, timeout=TIMEOUT_S)
     assert causes == [cause]

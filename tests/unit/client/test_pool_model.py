@@ -3,6 +3,7 @@
 import math
 import random
 import statistics
+from collections import Counter
 from functools import partial
 from itertools import permutations
 
@@ -265,6 +266,14 @@ class Story:
                 expected = "INTERNAL" if call.fails or call.has_met_broken else "OK"
                 assert code.name in {"CANCELLED", expected}, f"{call} is lost"
 
+    def check_counts(self):
+        """A balancer that hangs, or that drops a client, may count a call that goes on elsewhere."""
+        if self.faults & {"block", "pause", "hang_balancer", "partition", "kill_balancer"}:
+            return
+        counted = Counter(each.result.partition("_")[0] for each in self.world.counted)
+        words = {"OK": "answered", "CANCELLED": "cancelled", "DEADLINE_EXCEEDED": "expired"}
+        assert counted == Counter(words.get(call.ends[0][1].name, "failed") for call in self.world.calls)
+
     def check_second_round(self):
         world, rounds, work_s = self.world, 4, 0.2
         for member in world.members:
@@ -289,6 +298,7 @@ def judge(shape, steps):
         story.check_capacity()
         story.check_order()
         story.check_ends()
+        story.check_counts()
         story.check_second_round()
 
 
@@ -456,3 +466,16 @@ def test__balancer_that_is_cut_off__is_left_only_for_a_better_one__until_it_is_b
             first.add(member)
         assert find_queue() == [first]
         assert [each for each in world.calls if each.ends and each.ends[0][1].name != "OK"] == []
+
+
+@pytest.mark.parametrize("balancers", [1, 2])
+def test__balancer_is_killed_and_returns__each_call_counts_once__with_its_wait_and_work(balancers):
+    with World(**{**SMALL, "members": 2, "balancers": balancers}).running() as world:
+        world.at(world.now + 3.03, partial(world.kill_balancer, "b:0", for_s=2))
+        send_steadily(world.clients[0], rate=5, seconds=12, work_s=0.35)
+        world.run(20)
+        assert [each.result for each in world.counted] == ["answered"] * len(world.calls)
+        worked = sorted(each.work_s for each in world.counted)
+        assert worked == pytest.approx(sorted(each.work_s for each in world.calls), abs=0.01)
+        waited_s = sum(each.starts[0] - each.began_at for each in world.calls)
+        assert sum(each.wait_s for each in world.counted) == pytest.approx(waited_s, abs=0.2)

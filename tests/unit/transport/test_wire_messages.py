@@ -120,7 +120,7 @@ def parts(kind: type[Any], found: dict[type[Any], None] | None = None) -> dict[t
     found = {} if found is None else found
     if kind not in found:
         found[kind] = None
-        for hint in hints(kind).values() if dataclasses.is_dataclass(kind) else ():
+        for hint in hints(kind).values() if dataclasses.is_dataclass(kind) or typing.is_typeddict(kind) else ():
             for each in named(hint):
                 parts(each, found)
     return found
@@ -148,7 +148,7 @@ def example(hint: Any) -> Any:
         return tuple(example(one) for one in ([each] if rest == [...] else [each, *rest]))
     kinds = [each for each in typing.get_args(hint) or (hint,) if each is not type(None)]
     kind = kinds[0]
-    if dataclasses.is_dataclass(kind):
+    if dataclasses.is_dataclass(kind) or typing.is_typeddict(kind):
         return kind(**{name: example(each) for name, each in hints(kind).items()})
     if isinstance(kind, type) and issubclass(kind, Enum):
         return travelling(kind)[-1]
@@ -195,7 +195,7 @@ def places_in(recorded: bytes) -> set[str]:
 
 
 def test__classes_between_hosts__all_travel_by_name() -> None:
-    plain = (str, int, float, bool, bytes, ActorAddress)
+    plain = (str, int, float, bool, bytes, dict, ActorAddress)
     assert [each for each in ALL if not issubclass(each, (*plain, Enum, WireMessage))] == []
 
 

@@ -61,14 +61,20 @@ def test__error__is_quoted(watched: Logs, member: AppendingProcess) -> None:
     member.says("Error: no more cheese")
     member.says("")
     output = watched.take_last_output(NAME)
-    assert (error_of(output), output.read_last_line(str)) == ("Error: no more cheese", "Error: no more cheese")
+    assert (error_of(output), output.read_last_line("exited with code 1", str)) == (
+        "Error: no more cheese",
+        "Error: no more cheese",
+    )
 
 
 def test__next_process_writes_already__the_former_one_is_quoted(watched: Logs, member: AppendingProcess) -> None:
     member.says("Error: no more cheese")
     output = watched.take_last_output(NAME)
     member.says("Error: of the next process")
-    assert (error_of(output), output.read_last_line(str)) == ("Error: no more cheese", "Error: no more cheese")
+    assert (error_of(output), output.read_last_line("exited with code 1", str)) == (
+        "Error: no more cheese",
+        "Error: no more cheese",
+    )
 
 
 def test__next_process_writes_already__the_silence_of_the_former_one_counts(
@@ -78,7 +84,7 @@ def test__next_process_writes_already__the_silence_of_the_former_one_counts(
     outputs.track(NAME, member.id)
     output = outputs.take_last_output(NAME)
     member.says("Error: of the next process")
-    assert (error_of(output), output.read_last_line(str)) == ("", "")
+    assert (error_of(output), output.read_last_line("exited with code 1", str)) == ("", "")
 
 
 def test__silent_end__quotes_no_error_of_an_earlier_process(watched: Logs) -> None:
@@ -90,7 +96,7 @@ def test__error_long_before_the_end__is_not_why(watched: Logs, member: Appending
     ago = time.time() - MAX_ERROR_AGE_S - 1
     os.utime(tmp_path / "Worker-1.log", (ago, ago))
     output = watched.take_last_output(NAME)
-    assert (error_of(output), output.read_last_line(str)) == ("", "Error: no more cheese")
+    assert (error_of(output), output.read_last_line("exited with code 1", str)) == ("", "Error: no more cheese")
 
 
 @pytest.mark.parametrize(
@@ -103,10 +109,10 @@ def test__ended_from_outside__no_error_is_why(watched: Logs, member: AppendingPr
 
 def test__taken_over_and_silent__the_last_line_is_from_this_process(outputs: Logs, member: AppendingProcess) -> None:
     outputs.track(NAME, member.id)
-    assert outputs.take_last_output(NAME).read_last_line(str) == "its last words"
+    assert outputs.take_last_output(NAME).read_last_line("exited with code 1", str) == "its last words"
     outputs.prepare(NAME)
     outputs.track(NAME, member.id)
-    assert outputs.take_last_output(NAME).read_last_line(str) == ""
+    assert outputs.take_last_output(NAME).read_last_line("exited with code 1", str) == ""
 
 
 @pytest.mark.parametrize("earlier", [None, "", "of an earlier process\n"], ids=["no log", "empty log", "used log"])
@@ -128,3 +134,26 @@ def test__lines_that_come_before_the_start_returns__have_times(
         member.end()
     found = read_lines_in_order(log, LogLineQuery(includes_times=True))
     assert [line for at, lines in found for line in lines if at is not None][-2:] == [b"first", b"second"]
+
+
+@pytest.mark.parametrize(
+    ("own", "reason", "quoted"),
+    [
+        ("KeyError: 'model'", "exited with code 1", "KeyError: 'model'"),
+        ("", "exited with code 1", ""),
+        ("loading", "killed by SIGKILL", ""),
+    ],
+)
+def test__successor__is_not_given_the_lines_of_the_old_process__also_the_second_time(
+    outputs, member, own, reason, quoted
+):
+    outputs.prepare(NAME)
+    outputs.track(NAME, member.id)
+    for _ in range(2):
+        member.says("ValueError: request 1 is empty")
+        outputs.prepare(successor := f"{NAME}+")
+        outputs.track(successor, member.id)
+        member.says(own)
+        member.says("ValueError: request 2 is empty")
+        output = outputs.take_last_output(successor)
+        assert (error_of(output, reason), output.read_last_line(reason, str)) == (quoted, quoted)

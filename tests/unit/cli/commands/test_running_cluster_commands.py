@@ -146,7 +146,8 @@ def test__watch__off_a_terminal_appends_with_the_time(cluster: Cluster) -> None:
     text = output.read_text()
     assert "\x1b" not in text
     assert text[:4].isdigit()
-    assert text.splitlines()[1].startswith("cluster test: 2/2 members serving")
+    assert text.splitlines()[1].startswith("service ")
+    assert text.splitlines()[2].startswith("cluster test: 2/2 members serving")
 
 
 def test__watch__as_json_is_a_line_for_each_look(cluster: Cluster) -> None:

@@ -13,6 +13,7 @@ from support.profiles import examples
 
 from quaestor_actors.core.agent import failing_calls
 from quaestor_actors.core.agent.failing_calls import (
+    MAX_SUSPECT_WAIT_S,
     MORE_CALLS_WAIT_S,
     POLL_INTERVAL_S,
     CallMonitor,
@@ -59,6 +60,7 @@ class Balancers:
                 ejected_for=(5, 5) if address in ejected else None,
                 is_from_server=self._is_from_server,
                 has_affinity=self.has_affinity,
+                is_offered=True,
             )
             for source in self.sources
             for address in ("old:1", "new:1")
@@ -195,7 +197,7 @@ def test__shared_port__the_errors_and_the_ejection_of_the_old_process_do_not_cou
 
 
 @pytest.mark.parametrize("ejected", [("new:1",), ("new:1", "old:1")], ids=["the new one", "both"])
-def test__ejected_process_without_further_calls__fails_unless_the_old_version_is_ejected_too(
+def test__ejected_process_without_further_calls__fails_soon_unless_the_old_version_is_ejected_too(
     ejected: tuple[str, ...],
 ) -> None:
     """Both are ejected if another agent of the service does not fail."""
@@ -204,6 +206,24 @@ def test__ejected_process_without_further_calls__fails_unless_the_old_version_is
     for _ in range(12):
         balancers.look(ejected=ejected)
     assert bool(balancers.failure) == (len(ejected) == 1)
+
+
+def test__ejected_process__holds_the_change_up__and_fails_it_even_without_an_old_version_to_blame() -> None:
+    balancers = Balancers()
+    for _ in range(round(MAX_SUSPECT_WAIT_S / POLL_INTERVAL_S)):
+        balancers.look(ejected=("new:1", "old:1"))
+        assert (balancers.has_doubt, balancers.failure) == (True, "")
+    balancers.look(ejected=("new:1", "old:1"))
+    assert balancers.failure == "its new process failed 5 of 5 calls of Web, and is ejected"
+
+
+@pytest.mark.parametrize(
+    ("calls", "remarks"), [(19, ["Web: the trial saw too few calls to judge: 19, and it takes 20"]), (20, [])]
+)
+def test__few_calls__are_remarked_on(calls, remarks) -> None:
+    balancers = Balancers()
+    balancers.run(1, new=CallCounts(calls, 0))
+    assert list(balancers.watch.list_remarks()) == remarks
 
 
 def test__two_processes_on_one_port__are_of_neither_version() -> None:

@@ -13,6 +13,7 @@ from quaestor_actors.core.balancing.calls import Call, Client, Outcome
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.pool import (
     CLIENT_SILENCE_S,
+    MIN_TIMED_CALLS,
     TICK_S,
     AskForPing,
     Disconnect,
@@ -410,10 +411,10 @@ def test__lot_of_a_reduced_share__is_drawn_among_busy_members_too(chance, addres
 
 def test__free_members__take_turns__unless_one_is_clearly_slower():
     queue, addresses = queue_of(a=1, b=1, slow=1), []
-    for now in range(0, 700, 100):
+    for now in range(0, 2400, 100):
         addresses.append((call := enter(queue, now)).address)
         leave(queue, call, now + (20 if call.address == "slow" else 1))
-    assert addresses == ["a", "b", "slow", "a", "b", "a", "b"]
+    assert addresses == ["a", "b", "slow"] * MIN_TIMED_CALLS + ["a", "b"] * 3
 
 
 def simulate(*, load, timeout_s, is_constant):
@@ -464,3 +465,45 @@ def test__one_pause__is_no_overload():
     paused = enter(queue, 20, deadline=23)
     first, _ = (enter(queue, at, deadline=at + 3) for at in (26.5, 27.9))
     assert leave(queue, paused, 28) == [first]
+
+
+@pytest.mark.parametrize(
+    ("is_waiting", "outcome", "now", "result"),
+    [
+        (False, Outcome.ANSWERED, 2, "answered"),
+        (False, Outcome.FAILED, 2, "failed"),
+        (False, Outcome.REFUSED, 2, "refused"),
+        (False, Outcome.ABANDONED, 2, "cancelled"),
+        (False, Outcome.ABANDONED, 5, "expired_running"),
+        (True, Outcome.UNUSED, 2, "cancelled"),
+        (True, Outcome.UNUSED, 5, "expired_waiting"),
+    ],
+)
+def test__call_whose_client_names_no_result__counts_by_its_outcome_and_deadline(is_waiting, outcome, now, result):
+    queue = queue_of(a=0 if is_waiting else 1)
+    leave(queue, enter(queue, 1, began_at=0, deadline=5), now, outcome)
+    assert queue.collect_ended() == [(result, now, 0, False) if is_waiting else (result, 1, now - 1, False)]
+
+
+@pytest.mark.parametrize(("may_resume", "results"), [(False, ["cancelled"] * 2), (True, [])])
+def test__client_that_leaves__has_its_calls_cancelled__unless_it_goes_on_elsewhere(may_resume, results):
+    client = connect(queue := queue_of(a=1))
+    enter(queue, client=client), enter(queue, client=client)
+    queue.disconnect(client, may_resume=may_resume, now=1)
+    assert [each.result for each in queue.collect_ended()] == results
+
+
+def test__holders__are_the_calls_with_slots__and_those_that_only_a_member_reports():
+    queue = queue_of(a=1, b=1)
+    report(queue, "b", 1, 0, **COUNTING)
+    enter(queue, 1, client=Client(name="shop"), method="/S/Do")
+    assert list(queue.list_holders(3)) == [("a", "shop", "/S/Do", 2), ("b", "", "", None)]
+
+
+def test__full_pool__is_blocked_until_any_call_is_answered():
+    queue = queue_of(a=1)
+    report(queue, "a", 1, 0, **COUNTING)
+    tick(queue, 1)
+    assert (queue.describe(11).blocked_s, queue.needs_ticks) == (10, True)
+    report(queue, "a", 1, 11, answered_requests=1, **COUNTING)
+    assert (queue.describe(11).blocked_s, queue.needs_ticks) == (0, False)

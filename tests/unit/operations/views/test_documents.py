@@ -29,11 +29,24 @@ from quaestor_actors.operations.views.fields import Age, Count, Field, Filled, T
 @pytest.mark.parametrize(
     ("source", "document", "left_out"),
     [
-        (view.MemberView, member_documents.MemberDocument, {"crashed_at", "is_step", "is_excused", "will_restart"}),
+        (
+            view.MemberView,
+            member_documents.MemberDocument,
+            {"crashed_at", "is_step", "is_excused", "will_restart", "withheld_at", "withholding", "takes_grpc_calls"},
+        ),
         (
             view.AgentView,
             status_documents.AgentDocument,
-            {"is_one_off", "strategy", "restart", "depends_on", "dependencies_away"},
+            {
+                "is_one_off",
+                "strategy",
+                "restart",
+                "depends_on",
+                "dependencies_away",
+                "services",
+                "is_probed_by_grpc",
+                "trial_remarks",
+            },
         ),
         (view.ActorView, status_documents.ActorDocument, {"crashed_at", "last_failure"}),
         (view.RegistryView, status_documents.RegistryDocument, set()),

@@ -111,7 +111,7 @@ def test__compact__documents_can_be_concatenated() -> None:
     assert list(yaml.safe_load_all(two)) == [json.loads(render_listing(listing, OutputFormat.JSON))] * 2
 
 
-OF_THE_API = {"maintenance", "overview", "signal", "usage", "change", "logs"}
+OF_THE_API = {"maintenance", "overview", "signal", "usage", "calls", "change", "logs"}
 """Documents that no command prints."""
 
 

@@ -24,6 +24,8 @@ events:
 advice: []
 output: []
 output_path: null
+services: []
+slots: []
 locations:
 - 10.0.0.7:5161
 - 10.0.0.8:5161

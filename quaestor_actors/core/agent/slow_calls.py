@@ -1,0 +1,140 @@
+"""Detects that a newly deployed version is too slow for the present calls of a service with a queue.
+
+That takes both: its calls are clearly slower than those of the old version, and the pool would lack slots if all
+members were like it (`core/balancing/pace.py`). Hosts may differ in speed, so the old members of other hosts count only
+if this host's have had too few calls. While chance may explain the difference,
+the rollout waits for more calls.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import field
+from typing import NamedTuple
+
+from quaestor_actors.core.balancing.pace import Pace
+from quaestor_actors.core.duration import format_duration
+from quaestor_actors.core.offer_question import LocationCallCounts
+from quaestor_actors.util.drafts import draft, draftable, freeze
+
+MIN_TIMED_CALLS = 3
+ENOUGH_CALLS = 20
+"""With fewer, the verdict waits for the end of the settle time, because the process may still warm up."""
+MAX_CALLS = 200
+"""Larger counts are scaled down, so that they describe the present."""
+SLOWER = 1.25
+EVIDENCE = 3.0
+"""In standard errors."""
+EVIDENCE_AT_LAST = 2.0
+"""Enough when the rollout has waited for as long as it may."""
+WAITED_CALLS = 10
+WAIT_RANGE_S = 15.0, 120.0
+"""Within it, the rollout waits for as long as that many calls of the new version take."""
+
+
+class Growth(NamedTuple):
+    """The agent's members on this host, before and after the change. Other hosts are taken to grow alike."""
+
+    before: int
+    after: int
+
+
+@draftable
+class PaceComparison:
+    """The calls of one service."""
+
+    totals: Mapping[tuple[str, str], Pace] = field(default_factory=dict)
+    """At the last poll, by balancer and address."""
+    new: Pace = Pace()
+    old_here: Pace = Pace()
+    old_elsewhere: Pace = Pace()
+    slots: float = 0
+    """Those of the service after the change."""
+    began_at: float | None = None
+    """When a new process was first seen."""
+    suspected_since: float | None = None
+    is_in_doubt: bool = False
+    failure: str = ""
+
+    @property
+    def old(self) -> Pace:
+        return self.old_here if self.old_here.calls >= MIN_TIMED_CALLS else self.old_here.add(self.old_elsewhere)
+
+    def describe_times(self) -> str:
+        if min(self.new.calls, self.old.calls) < MIN_TIMED_CALLS:
+            return ""
+        new, old = (format_duration(each.mean_s, in_sentence=True) for each in (self.new, self.old))
+        return f"a call takes {new} with the new version, and {old} with the old one"
+
+    def is_slower(self, new: Pace) -> bool:
+        return new.calls > 0 and self.old.calls >= MIN_TIMED_CALLS and new.mean_s >= SLOWER * self.old.mean_s
+
+    def may_be_too_slow(self, new: Pace) -> bool:
+        return self.is_slower(new) and new.needed_slots > self.slots * new.calls > 0
+
+    def is_too_slow(self, evidence: float) -> bool:
+        """Return whether neither a few long calls nor a few more arrivals explain that."""
+        new, old = self.new, self.old
+        if new.calls < MIN_TIMED_CALLS or not self.may_be_too_slow(new) or new.measure_lag(old) < evidence:
+            return False
+        needed = new.needed_slots * min(1, (new.typical_s / old.typical_s) / (new.mean_s / old.mean_s))
+        return needed - (evidence - 1) * math.sqrt(needed) > self.slots * new.calls
+
+
+def compare_pace(
+    before: PaceComparison,
+    counts: Collection[LocationCallCounts],
+    *,
+    new: Collection[str],
+    shared: Collection[str],
+    growth: Growth,
+    settle_s: float,
+    now: float,
+) -> PaceComparison:
+    """Take a poll's counts of one service. Both versions have the `shared` addresses, so these say nothing."""
+    comparison = draft(before)
+    comparison.totals = {(each.source, each.address): Pace(*each.pace) for each in counts}
+    for each in counts:
+        total, known = Pace(*each.pace), before.totals.get((each.source, each.address))
+        # The earlier calls of an old process count, too, because it may have to stop first.
+        earlier = Pace() if each.address in new else total.limit(ENOUGH_CALLS)
+        added = earlier if known is None else total if total.calls < known.calls else total.subtract(known)
+        if each.address in new:
+            comparison.new = comparison.new.limit(MAX_CALLS).add(added)
+        elif each.is_elsewhere:
+            comparison.old_elsewhere = comparison.old_elsewhere.limit(MAX_CALLS).add(added)
+        elif each.address not in shared:
+            comparison.old_here = comparison.old_here.limit(MAX_CALLS).add(added)
+    if tried := [each for each in counts if each.address in new]:
+        comparison.began_at = now if before.began_at is None else before.began_at
+        comparison.slots = max(before.slots, *(_count_slots(each, counts, growth) for each in tried))
+        running = max((Pace(*each.running) for each in tried), key=lambda each: each.work_s)
+        _judge(comparison, running, is_settled=now >= comparison.began_at + settle_s, now=now)
+    else:
+        comparison.is_in_doubt, comparison.failure = False, ""
+    return freeze(comparison, before)
+
+
+def _count_slots(new: LocationCallCounts, counts: Iterable[LocationCallCounts], growth: Growth) -> float:
+    own, total = new.slots
+    others = total - sum(each.slots[0] for each in counts if each.source == new.source and not each.is_elsewhere)
+    return own and own * growth.after + others * max(1, growth.after / max(1, growth.before))
+
+
+def _judge(comparison: PaceComparison, running: Pace, *, is_settled: bool, now: float) -> None:
+    new, was_in_doubt = comparison.new, comparison.is_in_doubt
+    # A much slower version may not have ended any call yet.
+    so_far = new.add(running) if running.work_s * new.calls >= new.work_s else new
+    comparison.is_in_doubt = False
+    stays_suspect = was_in_doubt and new.calls < ENOUGH_CALLS and comparison.is_slower(so_far)
+    if stays_suspect or comparison.may_be_too_slow(so_far):
+        since = comparison.suspected_since = comparison.suspected_since or now
+        shortest_s, longest_s = WAIT_RANGE_S
+        comparison.is_in_doubt = now < since + min(max(shortest_s, WAITED_CALLS * so_far.mean_s), longest_s)
+    is_last_chance = was_in_doubt and not comparison.is_in_doubt
+    if comparison.is_too_slow(EVIDENCE_AT_LAST if is_last_chance else EVIDENCE):
+        comparison.is_in_doubt = True
+        if is_settled or is_last_chance or new.calls >= ENOUGH_CALLS:
+            needed = f"would need at least {new.needed_slots / new.calls:.1f} slots, and get {comparison.slots:.0f}"
+            comparison.failure = f"{comparison.describe_times()}; the present calls {needed}"

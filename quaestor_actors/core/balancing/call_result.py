@@ -1,0 +1,18 @@
+"""How a call has ended for its caller. Metrics, documents and `TakeSlots` use these words."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+
+class CallResult(StrEnum):
+    ANSWERED = "answered"
+    FAILED = "failed"
+    EXPIRED_WAITING = "expired_waiting"
+    EXPIRED_RUNNING = "expired_running"
+    REFUSED = "refused"
+    CANCELLED = "cancelled"
+
+
+REPEATED = "repeated"
+"""In the place of a result: only a try has ended, and the call goes on."""

@@ -1,0 +1,65 @@
+"""How long the calls at one member take, and how many slots the pool would need if all members were like it.
+
+To keep up, a pool needs as many slots as calls arrive during one call. A call that directly follows another of its
+client does not count: that client would send fewer to a slower pool. It suffers only if its calls miss their timeouts.
+"""
+
+from __future__ import annotations
+
+import math
+from operator import add, sub
+from typing import NamedTuple
+
+from quaestor_actors.core.balancing.calls import Call
+
+FOLLOW_UP_S = 0.01
+MAX_NEED = 10
+"""Times the pool's slots, for one call. A burst that arrives during it must not outweigh all others."""
+MIN_SPREAD = 0.1
+"""Of the logarithms. A few calls may be alike by chance."""
+
+
+class Pace(NamedTuple):
+    """Sums over calls. Hosts send them as a plain tuple."""
+
+    calls: float = 0
+    work_s: float = 0.0
+    logarithms: float = 0.0
+    """Of the durations, which a single long call moves little."""
+    squares: float = 0.0
+    """Of these logarithms."""
+    needed_slots: float = 0.0
+
+    @property
+    def mean_s(self) -> float:
+        return self.work_s / self.calls
+
+    @property
+    def typical_s(self) -> float:
+        """The geometric mean."""
+        return math.exp(self.logarithms / self.calls)
+
+    def add(self, other: Pace) -> Pace:
+        return Pace(*map(add, self, other))
+
+    def subtract(self, other: Pace) -> Pace:
+        return Pace(*map(sub, self, other))
+
+    def limit(self, calls: int) -> Pace:
+        """Return the same means with at most so many calls."""
+        return self if self.calls <= calls else Pace(*(each * calls / self.calls for each in self))
+
+    def measure_lag(self, other: Pace) -> float:
+        """Return by how many standard errors these calls are slower than the others."""
+        means = [each.logarithms / each.calls for each in (self, other)]
+        spreads = [each.squares / each.calls - mean**2 for each, mean in zip((self, other), means, strict=True)]
+        # The calls are of the same kinds, and a few of them show too little of their spread.
+        spread = max(*spreads, MIN_SPREAD**2)
+        return (means[0] - means[1]) / math.sqrt(spread / self.calls + spread / other.calls)
+
+
+def measure_call(call: Call, *, arrivals: int, slots: int, now: float) -> Pace:
+    """`arrivals` are those during the call."""
+    work_s = max(now - call.held_since, 1e-6)
+    for_timeouts = 0.0 if call.is_background else len(call.client.calls) * work_s / call.timeout_s
+    return Pace(1, work_s, math.log(work_s), math.log(work_s) ** 2, min(max(arrivals, for_timeouts), MAX_NEED * slots))

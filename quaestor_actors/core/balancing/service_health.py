@@ -1,0 +1,164 @@
+"""Judges whether a service fails its callers, from what one balancer has counted. `actors/problems.py` adds the others.
+
+Slow calls, a backlog and a short peak are no trouble. It takes calls that are lost for a while, or a pool that has
+answered nothing for much longer than any of its calls has taken.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from enum import StrEnum
+from itertools import islice, takewhile
+from typing import NamedTuple
+
+from quaestor_actors.core.balancing.call_result import CallResult
+from quaestor_actors.core.balancing.tally import RECENT_S, STEP_S, Row, Tally, add_rows
+from quaestor_actors.core.duration import format_duration
+
+LASTING_S = 20.0
+"""For so long, calls must have been lost again and again."""
+MIN_PERIODS = 3
+PERIOD_CALLS = 4
+"""A *period* is the steps that it takes to have so many calls. So slow services are judged over a longer time."""
+MAX_PERIODS = 60
+UNSERVED_SHARE = 0.05
+FAILED_SHARE = 0.25
+FAILURES_IN_A_ROW = 10
+"""These need not last, if every member has its part in them."""
+MIN_LOST_CALLS = 3
+STALL_S = 10.0
+"""Without an answer, while calls are lost. `PATIENT_STALL_S` is for calls that only wait."""
+PATIENT_STALL_S = 30.0
+FIRST_ANSWER_S = 600.0
+"""Takes the place of that until a call has shown how long they take."""
+
+_FAILURES = CallResult.FAILED, CallResult.EXPIRED_RUNNING
+
+
+class Cause(StrEnum):
+    NO_MEMBER = "no_member"
+    STALLED = "stalled"
+    OVERLOADED = "overloaded"
+    FAILING = "failing"
+    TOO_SLOW = "too_slow"
+    """Most of the calls that fail reach their deadline at a member."""
+
+
+class Trouble(NamedTuple):
+    cause: Cause
+    since: float
+    """In seconds since the epoch."""
+    reason: str
+
+
+class PoolState(NamedTuple):
+    slots: int
+    used_slots: int
+    members: int
+    busy_members: int
+    waiting: int
+    held: int
+    """The slots of calls whose clients still wait for them."""
+    blocked_s: float
+    """For how long no slot has been free, while no call has been answered."""
+    longest_s: float
+    """Of the calls that members have answered."""
+
+
+def find_trouble(tally: Tally, pool: PoolState | None, *, all_fail: bool, now: float) -> Trouble | None:
+    """`all_fail` says that the last calls have failed at every member."""
+    if pool is not None and (trouble := _find_stall(tally, pool, now) or _find_overload(tally, pool, now)):
+        return trouble
+    calls = _find_lasting(tally, _fail_often, pause_s=RECENT_S, now=now)
+    if calls is None and all_fail and tally.failures_in_a_row >= FAILURES_IN_A_ROW:
+        calls = _add_last_failures(tally, now)
+    if calls is None or not calls.ended:
+        return None
+    failed, expired = map(calls.count_calls, _FAILURES)
+    if expired > failed:
+        return Trouble(Cause.TOO_SLOW, calls.at, f"{expired} of {calls.ended} calls have expired while they ran")
+    return Trouble(Cause.FAILING, calls.at, f"{failed} of {calls.ended} calls have failed at its members")
+
+
+def _find_stall(tally: Tally, pool: PoolState, now: float) -> Trouble | None:
+    rows = list(takewhile(lambda each: not each.count_calls(CallResult.ANSWERED), tally.iter_rows(now, RECENT_S)))
+    has_lost = sum(map(_count_lost, rows)) >= MIN_LOST_CALLS
+    if has_lost and not pool.slots:
+        return _describe_stall(pool, min(each.at for each in rows if each.ended), now)
+    if pool.blocked_s < max(STALL_S, 2 * pool.longest_s):
+        return None
+    # Calls whose clients still wait may only be long, so the losses must go on.
+    is_losing = has_lost and (not pool.held or _has_just_lost(tally, now))
+    is_overdue = pool.waiting and pool.blocked_s >= (PATIENT_STALL_S if pool.longest_s else FIRST_ANSWER_S)
+    return _describe_stall(pool, now - pool.blocked_s, now) if is_losing or is_overdue else None
+
+
+def _describe_stall(pool: PoolState, since: float, now: float) -> Trouble:
+    if not pool.slots:
+        return Trouble(Cause.NO_MEMBER, since, "calls have come, and the balancer has no member for them")
+    silence = format_duration(now - since, in_sentence=True)
+    slots = f"{pool.used_slots} of {pool.slots} slots are in use"
+    return Trouble(Cause.STALLED, since, f"no call was answered for {silence}; {slots}")
+
+
+def _find_overload(tally: Tally, pool: PoolState, now: float) -> Trouble | None:
+    calls = _find_lasting(tally, _lack_slots, pause_s=STEP_S, now=now)
+    if calls is None or not (pool.waiting or _has_just_lost(tally, now)):
+        return None
+    if not calls.count_calls(CallResult.ANSWERED, CallResult.FAILED):
+        # With a free slot, that is over.
+        return _describe_stall(pool, calls.at, now) if pool.used_slots >= pool.slots else None
+    reason = f"{calls.unserved} of {calls.ended} calls have expired in the queue or were refused"
+    return Trouble(Cause.OVERLOADED, calls.at, reason)
+
+
+def _has_just_lost(tally: Tally, now: float) -> bool:
+    return any(map(_count_lost, tally.iter_rows(now, 3 * STEP_S)))
+
+
+def _count_lost(row: Row) -> int:
+    return row.unserved + row.count_calls(CallResult.EXPIRED_RUNNING)
+
+
+def _lack_slots(period: Row) -> bool:
+    return period.unserved >= UNSERVED_SHARE * period.ended
+
+
+def _fail_often(period: Row) -> bool:
+    return period.count_calls(*_FAILURES) >= max(1, FAILED_SHARE * period.count_calls(CallResult.ANSWERED, *_FAILURES))
+
+
+def _find_lasting(tally: Tally, is_bad: Callable[[Row], bool], *, pause_s: float, now: float) -> Row | None:
+    """Return the calls of a series of bad periods that lasts until now. One good period does not end it."""
+    series, bad, good_in_a_row = list[Row](), list[Row](), 0
+    for period in islice(_iter_periods(tally.iter_rows(now), pause_s), MAX_PERIODS):
+        good_in_a_row = 0 if is_bad(period) else good_in_a_row + 1
+        if good_in_a_row > 1:
+            break
+        series.append(period)
+        if not good_in_a_row:
+            bad.append(period)
+    if len(bad) < MIN_PERIODS or bad[0].at - bad[-1].at < LASTING_S:
+        return None
+    return add_rows(each for each in series if each.at >= bad[-1].at)
+
+
+def _iter_periods(rows: Iterable[Row], pause_s: float) -> Iterable[Row]:
+    """Yield periods from the newest on, until there has been a longer pause without calls or busy members."""
+    steps, calls, idle_s = list[Row](), 0, 0
+    for row in rows:
+        if (idle_s := idle_s + STEP_S if row.is_idle else 0) > pause_s:
+            return
+        steps.append(row)
+        if (calls := calls + row.ended) >= PERIOD_CALLS:
+            yield add_rows(steps)
+            steps, calls = [], 0
+
+
+def _add_last_failures(tally: Tally, now: float) -> Row:
+    rows, failures = [], 0
+    for row in tally.iter_rows(now, RECENT_S):
+        if row.ended and failures < tally.failures_in_a_row:
+            rows.append(row)
+            failures += row.count_calls(*_FAILURES)
+    return add_rows(rows)

@@ -1,0 +1,32 @@
+"""What one balancer tells about the calls of one service.
+
+It is plain data, because it travels in messages that hosts of 0.4.0 read, too. A later key must be optional.
+"""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+Holder = tuple[str, str, str, float | None]
+"""A member's address, and the client, method and seconds of a call there. None: only the member knows of the call."""
+
+
+class ServiceReport(TypedDict):
+    service: str
+    host: str
+    """That of the balancer. It is empty until the report reaches the actor for the hosts."""
+    is_shared: bool
+    """The servers count the calls, so all balancers know the same ones."""
+    members: int
+    """Those that it offers."""
+    slots: tuple[int, int] | None
+    """Those in use, and all. None without a queue."""
+    totals: tuple[float, ...]
+    """A row of `core.balancing.tally`, like the next."""
+    recent: tuple[float, ...]
+    trouble: tuple[str, float, str] | None
+    """A `Trouble` of `core.balancing.service_health`."""
+    holders: tuple[Holder, ...]
+    """Only on request, like the next."""
+    history: bytes
+    """Rows, by `pack_rows`."""

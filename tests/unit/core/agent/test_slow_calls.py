@@ -1,0 +1,163 @@
+"""Trials of slower versions, with a real pool under simulated calls."""
+
+import heapq
+import math
+from itertools import count
+from random import Random
+
+import pytest
+
+from quaestor_actors.core.agent.failing_calls import POLL_INTERVAL_S
+from quaestor_actors.core.agent.slow_calls import Growth, PaceComparison, compare_pace
+from quaestor_actors.core.balancing.calls import Call, Client, Outcome
+from quaestor_actors.core.balancing.pool import Grant, Offer, Pool
+from quaestor_actors.core.offer_question import LocationCallCounts
+
+SETTLE_S = 10
+DURATIONS = {
+    "equal": lambda _: 1.0,
+    "varied": lambda chance: chance.lognormvariate(-0.125, 0.5),
+    "widely varied": lambda chance: chance.expovariate(1),
+}
+"""Each has a mean of 1."""
+
+
+class Trial:
+    """Old members get calls for a minute. Then a new one joins, whose calls take `factor` times as long."""
+
+    def __init__(self, factor, *, members=2, work_s=0.2, kind="equal", seed=0, timeout_s=math.inf):
+        self.factor, self.members, self.work_s, self.timeout_s = factor, members, work_s, timeout_s
+        self.chance, self.draw = Random(seed), DURATIONS[kind]
+        self.pool, self.client = Pool({}, max_waiting=10**6), Client()
+        self.now, self.events, self.numbers, self.then = 1.0, [], count(1), {}
+        self.first_call_s = self.after = None
+        self.elsewhere = ()
+
+    def arrive(self, busy):
+        """Send calls at random times, so that this part of the old members is busy."""
+        self.call()
+        self.later(self.chance.expovariate(busy * self.members / self.work_s), lambda: self.arrive(busy))
+        return self
+
+    def loop(self, threads, think_s=0.001):
+        def go_on():
+            self.call(then=lambda: self.later(think_s, go_on))
+
+        for _ in range(threads):
+            go_on()
+        return self
+
+    def call(self, then=bool):
+        call = Call(
+            client=self.client, number=next(self.numbers), began_at=self.now, deadline=self.now + self.timeout_s
+        )
+        self.then[call] = then
+        self.pool.enter(call, now=self.now)
+
+    def later(self, seconds, function):
+        heapq.heappush(self.events, (self.now + seconds, next(self.numbers), function))
+
+    def run(self, seconds):
+        end = self.now + seconds
+        self._grant()
+        while self.events and self.events[0][0] <= end:
+            self.now, _, function = heapq.heappop(self.events)
+            function()
+            self._grant()
+        self.now = end
+
+    def _grant(self):
+        for grant in self.pool.grant(self.chance.random, now=self.now):
+            if isinstance(grant, Grant):
+                work_s = self.work_s * self.draw(self.chance) * (self.factor if grant.address == "new" else 1)
+                if grant.address == "new" and self.first_call_s:
+                    work_s, self.first_call_s = self.first_call_s, None
+                self.later(work_s, lambda call=grant.call: self._end(call))
+
+    def _end(self, call):
+        self.pool.end(call, Outcome.ANSWERED, now=self.now)
+        self.then.pop(call)()
+
+    def judge(self):
+        """Return the comparison when the change would go on, or has failed."""
+        addresses = [f"old{number}" for number in range(self.members)]
+        self.pool.set_members(dict.fromkeys(addresses, Offer(1)), now=self.now)
+        self.run(60)
+        self.pool.set_members(dict.fromkeys(addresses := [*addresses, "new"], Offer(1)), now=self.now)
+        comparison, self.began_at = PaceComparison(), self.now
+        here = self.members - len(self.elsewhere)
+        while not comparison.failure and (comparison.is_in_doubt or self.now <= self.began_at + SETTLE_S):
+            comparison = compare_pace(
+                comparison,
+                list(map(self._count, addresses)),
+                new=["new"],
+                shared=[],
+                growth=Growth(here, self.after or here),
+                settle_s=SETTLE_S,
+                now=self.now,
+            )
+            self.run(POLL_INTERVAL_S)
+        return comparison
+
+    def _count(self, address):
+        pace, running, slots = self.pool.measure_member(address, self.now)
+        return LocationCallCounts(
+            service="S",
+            address=address,
+            pace=pace,
+            running=running,
+            slots=(slots, self.members + 1),
+            is_elsewhere=address in self.elsewhere,
+        )
+
+
+def count_failures(factor, busy, **options):
+    return sum(bool(Trial(factor, seed=seed, **options).arrive(busy).judge().failure) for seed in range(20))
+
+
+@pytest.mark.parametrize("kind", DURATIONS)
+@pytest.mark.parametrize(("factor", "busy"), [(1, 0.9), (1.5, 0.4), (3, 0.2)])
+def test__version_that_carries_the_calls__passes(factor, busy, kind):
+    assert count_failures(factor, busy, kind=kind) == 0
+
+
+@pytest.mark.parametrize("kind", DURATIONS)
+@pytest.mark.parametrize("factor", [8, 20])
+def test__version_that_cannot_carry_them__fails(factor, kind):
+    assert count_failures(factor, 0.4, kind=kind) >= (17 if kind == "widely varied" else 20)
+
+
+def test__failure__names_both_times_and_the_slots():
+    failure = Trial(20).arrive(0.4).judge().failure
+    assert failure.startswith("a call takes 4.0 s with the new version, and 0.20 s with the old one; the present calls")
+    assert failure.endswith("slots, and get 2")
+
+
+def test__calls_that_outlast_the_settle_time__are_waited_for__but_not_for_ever():
+    assert Trial(15, work_s=1).arrive(0.4).judge().failure
+    trial = Trial(10_000).arrive(0.4)
+    assert (trial.judge().failure, round(trial.now - trial.began_at, -1)) == ("", 120)
+
+
+@pytest.mark.parametrize(("members", "threads", "think_s"), [(1, 1, 0.001), (1, 1, 0.1), (2, 2, 0.001), (2, 8, 0.001)])
+def test__callers_that_wait_for_their_answers__only_get_slower(members, threads, think_s):
+    comparison = Trial(3, members=members).loop(threads, think_s).judge()
+    assert comparison.describe_times() == "a call takes 0.60 s with the new version, and 0.20 s with the old one"
+    assert not comparison.failure
+
+
+def test__such_callers_would_miss_their_timeouts__fails():
+    assert Trial(10, timeout_s=5).loop(12).judge().failure
+
+
+def test__slow_first_call__fails_nothing():
+    trial = Trial(1).arrive(0.6)
+    trial.first_call_s = 20
+    assert not trial.judge().failure
+
+
+@pytest.mark.parametrize(("after", "fails"), [(2, True), (8, False)])
+def test__further_members_of_the_same_change__count__also_for_other_hosts(after, fails):
+    trial = Trial(6, members=4).arrive(0.4)
+    trial.elsewhere, trial.after = ("old0", "old1"), after
+    assert bool(trial.judge().failure) == fails
