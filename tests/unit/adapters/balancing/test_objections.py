@@ -17,7 +17,7 @@ from quaestor_actors.core.balancing.live_view import LiveLocation, LiveView, Loc
 from quaestor_actors.core.balancing.objections import PublishedLocations, find_objection
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery
+from quaestor_actors.core.offer_question import ADDRESS_KEY_FOR_OTHER_HOSTS, IsSuccessorOfferedQuery
 from quaestor_actors.core.spec import DnsSpec, XdsSpec
 from quaestor_actors.worker import shared_port
 
@@ -55,6 +55,16 @@ def test__new_location__is_objected_to_until_it_is_offered_like_the_old_one(runn
         capacity[0] = 1
         wait_until(lambda: running.top() and not ask(running, new, old))
         assert second.port in running.top()
+
+
+def test__calls_of_a_trial__are_also_those_at_the_members_of_other_hosts(running: RunningBalancer) -> None:
+    new, neighbour, far = (registration(free_port()) for _ in range(3))
+    far = replace(far, location=replace(far.location, host_name="127.0.0.2"))
+    running.register(new, neighbour, far)
+    places = [("Worker", new.location.address), ("Worker", ADDRESS_KEY_FOR_OTHER_HOSTS)]
+    wait_until(lambda: len(running.balancer.count_calls(places)) > 1)
+    counted = [(each.address, each.is_elsewhere) for each in running.balancer.count_calls(places)]
+    assert counted == [(new.location.address, False), (far.location.address, True)]
 
 
 def test__server_without_load_reports__replaces_only_its_like(running: RunningBalancer) -> None:

@@ -106,6 +106,20 @@ def test__load_request_fails__location_is_withheld_until_one_succeeds() -> None:
     assert story.all() == [1]
 
 
+def test__withholding__lasts_through_new_connections__but_a_busy_location_has_none() -> None:
+    one = registration(1)
+    story = Story(one)
+    silent = LoadRequestFailed(registration=one, reason="no load report within 2 s")
+    broken = HealthChanged(registration=one, health=Health.UNREACHABLE, detail="gone")
+    report = LoadReported(registration=one, report=IDLE)
+    times = []
+    for event in serving(one), silent, broken, serving(one), report, replace(silent, is_busy=True):
+        story.on(event)
+        times.append(story.view.find_entry(one).withheld_since)
+        story.now += 1
+    assert times == [None, 1, 1, 1, None, None]
+
+
 def test__reports_no_load__is_discovered_but_never_among_the_best() -> None:
     one, two = registration(1), registration(2)
     story = Story(one, two)
