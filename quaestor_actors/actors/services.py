@@ -66,7 +66,7 @@ def _merge(
     troubles = [Trouble(Cause(found[0]), *found[1:]) for each in reports if (found := each["trouble"]) is not None]
     holders = [holder for each in reports for holder in each["holders"]]
     # A balancer without the queue's clients knows only that the members have calls.
-    known = {address for address, *_, seconds in holders if seconds is not None}
+    known = {address for address, _, _, seconds, _ in holders if seconds is not None}
     unknown = dict.fromkeys(each for each in holders if each[0] not in known)
     return ServiceView(
         service=service,

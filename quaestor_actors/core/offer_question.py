@@ -67,7 +67,8 @@ class LocationCallCounts(WireMessage):
     is_elsewhere: bool = False
     """Whether it is there for `ADDRESS_KEY_FOR_OTHER_HOSTS`."""
     pace: tuple[float, ...] = ()
-    """With a queue, the `Pace` of the location's ended calls, and `running` that of a running one, or its first."""
+    """With a queue, this and the next two are those of its `MemberPace`."""
     running: tuple[float, ...] = ()
+    stuck_s: float = 0.0
     slots: tuple[int, int] = (0, 0)
     """With a queue: its own, and those of the whole service."""

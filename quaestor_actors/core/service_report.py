@@ -7,8 +7,11 @@ from __future__ import annotations
 
 from typing import TypedDict
 
-Holder = tuple[str, str, str, float | None]
-"""A member's address, and the client, method and seconds of a call there. None: only the member knows of the call."""
+Holder = tuple[str, str, str, float | None, bool]
+"""A member's address, the client, method and seconds of a call there, and whether it has been given up.
+
+The seconds are None if only the member knows of the call.
+"""
 
 
 class ServiceReport(TypedDict):

@@ -38,9 +38,12 @@ MEASURE_INTERVAL_S = 3.0
 """The seconds between two measurements of resource usage while there are subscribers."""
 BALANCER_LOADS_TIMEOUT_S = 0.5
 """The seconds that a measurement waits for the balancer's loads before it continues without them."""
+MAX_UNANSWERED_REQUESTS = 2
+"""Until then the balancer's last answer holds, so that a late one does not look like the end of a problem."""
 SUBSCRIBER_IDLE_TIMEOUT_S = 10.0
 """The seconds after the last update request for which the observer assumes it still has subscribers."""
 
+_NO_LOADS = LoadsReply(request_id="", loads=())
 _REQUEST_ID_FOR_ROOT_QUERIES = "observer"
 
 
@@ -61,6 +64,8 @@ class HostObserver:
         self._pending_long_poll_requests: list[tuple[ObservationRequest, ActorAddress]] = []
         self._subscribers_count_as_gone_at = -math.inf
         self._is_waiting_for_balancer_loads = False
+        self._loads = _NO_LOADS
+        self._unanswered_requests = 0
         self._usage_meter = UsageMeter()
         self._last_timed_host_usage: tuple[float, HostUsage] | None = None
         """The time and result of the last measurement of the machine's CPU and memory usage."""
@@ -81,7 +86,10 @@ class HostObserver:
                 self._root_tree = self._root_tree.apply(message.difference)
                 self._api_actor.send(self._api_actor.parent, self._root_tree.request_next())
             case LoadsReply() if message.request_id == _REQUEST_ID_FOR_ROOT_QUERIES:
-                self._finish_usage_measurement(message)
+                # It is incomplete also if only another host's balancer is silent.
+                if message.is_complete or message.loads or message.services:
+                    self._loads, self._unanswered_requests = message, 0
+                self._finish_usage_measurement()
             case HostFacts():
                 self._versioned_host_state.update_host_facts(message)
             case _:
@@ -92,7 +100,7 @@ class HostObserver:
     def _on_timer(self) -> None:
         """Start a measurement, or finish one for which the balancer's loads have not arrived in time."""
         if self._is_waiting_for_balancer_loads:
-            self._finish_usage_measurement(LoadsReply(request_id="", loads=()))
+            self._finish_usage_measurement()
             self._answer_subscribers()
         else:
             self._begin_usage_measurement()
@@ -133,15 +141,18 @@ class HostObserver:
 
     def _begin_usage_measurement(self) -> None:
         self._is_waiting_for_balancer_loads = True
+        self._unanswered_requests += 1
         self._api_actor.send(self._api_actor.parent, LoadsRequest(request_id=_REQUEST_ID_FOR_ROOT_QUERIES))
         self._api_actor.call_in(self._on_timer, BALANCER_LOADS_TIMEOUT_S)
         if self._has_recent_subscribers:
             self._start_collecting_host_facts()
 
-    def _finish_usage_measurement(self, reply: LoadsReply) -> None:
+    def _finish_usage_measurement(self) -> None:
         if not self._is_waiting_for_balancer_loads:
             return
         self._is_waiting_for_balancer_loads = False
+        is_silent = self._unanswered_requests > MAX_UNANSWERED_REQUESTS
+        reply = _NO_LOADS if is_silent else self._loads
         names = {each.pid: each.member for each in self._members if each.pid is not None}
         members = tuple(
             (names[pid], None if each.cpu_percent is None else round(each.cpu_percent, 1), each.memory_bytes)
@@ -156,6 +167,7 @@ class HostObserver:
             loads=reply.loads,
             queues=reply.queues,
             services=reply.services,
+            is_balancer_silent=is_silent,
             cpu_percent=None if busy is None else round(100 * min(busy, 1.0), 1),
             memory_percent=round(100 * (1 - machine.available_bytes / machine.memory_bytes), 1),
         )

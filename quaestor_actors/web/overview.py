@@ -46,6 +46,7 @@ from quaestor_actors.operations.views.problems import (
 from quaestor_actors.operations.views.services import build_service_document
 from quaestor_actors.operations.views.silences import build_silence_documents
 from quaestor_actors.operations.views.status import (
+    NO_LOADS_WARNING,
     build_member_row,
     build_queue_documents,
     choose_summary_state,
@@ -447,9 +448,8 @@ def _iter_problems(observation: HostStatusSnapshot, now: float) -> Iterator[Prob
     if not view.is_current or tree is None:
         yield _build_unresponsive_host_problem(view)
         return
-    members = add_error_rates(
-        sort_members(tree), () if observation.usage_measurement is None else observation.usage_measurement.loads
-    )
+    measurement = observation.usage_measurement
+    members = add_error_rates(sort_members(tree), () if measurement is None else measurement.loads)
     yield from map(_build_member_problem_entry, find_member_problems(members, tree.agents, tree.actors, host=view.name))
     failure = (
         tree.change.differs if tree.change is not None and tree.change.result in _CONFIG_OUTCOMES_TO_WARN_ABOUT else ""
@@ -460,6 +460,7 @@ def _iter_problems(observation: HostStatusSnapshot, now: float) -> Iterator[Prob
         *([failure] if failure else []),
         *list_tree_warnings(replace(tree, agents=(), actors=ended_actors), now),
         *facts.warnings,
+        *([NO_LOADS_WARNING] if measurement is not None and measurement.is_balancer_silent else []),
         *([view.reason] if view.reason else []),
     ]
     # The members of an agent that waits or gave up are a problem already.

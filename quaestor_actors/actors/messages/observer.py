@@ -27,6 +27,7 @@ class HostMeasurement(WireMessage):
     memory_percent: float
     queues: tuple[QueueLength, ...] = ()
     services: tuple[ServiceReport, ...] = ()
+    is_balancer_silent: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -35,7 +35,7 @@ from quaestor_actors.core.balancing.live_view import (
     list_usable,
 )
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.pace import Pace
+from quaestor_actors.core.balancing.pace import MemberPace
 from quaestor_actors.core.balancing.pool import (
     AskForPing,
     Disconnect,
@@ -185,13 +185,13 @@ class ServiceQueues:
         with self._lock:
             return tuple(islice(queue.pool.list_holders(time.monotonic()), MAX_HOLDERS))
 
-    def measure_member(self, location: Location) -> tuple[Pace, Pace, int, int] | None:
-        """Return what `Pool.measure_member` does, and the slots of the service. None if it has no queue."""
+    def measure_member(self, location: Location) -> tuple[MemberPace, int] | None:
+        """Return its pace, and the slots of the service. None if it has no queue."""
         if (queue := self._find_queue(get_service_key(location))) is None:
             return None
         with self._lock:
             now = time.monotonic()
-            return *queue.pool.measure_member(location.address, now), queue.pool.describe(now).slots
+            return queue.pool.measure_member(location.address, now), queue.pool.describe(now).slots
 
     def _judge(self, queue: _Queue) -> None:
         """Pass the calls that have ended to ejection. Its verdict comes by `update_members`, which takes the lock."""

@@ -43,6 +43,7 @@ from quaestor_actors.util.secret_file import ALLOW_ALL_FLAWS_RULES, load_secret
 
 _OPEN_FILES_ALARM_FRACTION = 0.9
 """The fraction of its file descriptor limit at which a process is reported as a finding."""
+_BALANCER_TRIES = 5
 
 
 def check_clusters(base: Path) -> Iterator[Finding]:
@@ -170,7 +171,7 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
         )
     cluster = RunningCluster(directory)
     try:
-        status = fetch_status_with_loads(cluster)
+        status = _fetch_status(cluster)
     except NotRunningError as error:
         yield Finding(
             check="answer",
@@ -203,6 +204,19 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
             yield from check_xds(cluster)
 
 
+def _fetch_status(cluster: RunningCluster) -> ClusterStatus:
+    """A balancer on a busy machine may miss a request."""
+    for _ in range(_BALANCER_TRIES):
+        if not _lacks_services(status := fetch_status_with_loads(cluster)):
+            break
+    return status
+
+
+def _lacks_services(status: ClusterStatus) -> bool:
+    """A host that does not answer has its own finding."""
+    return status.are_loads_missing and all(each.is_current for each in status.hosts)
+
+
 def _check_orphans(directory: Path, tree: TreeView) -> Iterator[Finding]:
     # The tree shows members of a removed agent until they have ended.
     known = {each.agent for each in tree.agents} | {each.agent for each in tree.members}
@@ -227,6 +241,14 @@ def _report_problems(status: ClusterStatus) -> Iterator[Finding]:
             where=cluster,
             remedy=f"{problem.remedy}; {explain} says more",
             is_advice=problem.first.is_harmless,
+        )
+    if _lacks_services(status):
+        yield Finding(
+            check="services",
+            severity=Severity.WARNING,
+            what=f"a balancer of {cluster} does not answer, so it is not known how the calls fare",
+            where=cluster,
+            remedy="if that lasts, kill its process, which `quaestor tree` shows; it is then replaced",
         )
     for name, line in find_release_differences(status.current_trees).items():
         what, _, remedy = line.rpartition("; ")

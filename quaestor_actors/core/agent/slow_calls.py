@@ -1,9 +1,8 @@
 """Detects that a newly deployed version is too slow for the present calls of a service with a queue.
 
 That takes both: its calls are clearly slower than those of the old version, and the pool would lack slots if all
-members were like it (`core/balancing/pace.py`). Hosts may differ in speed, so the old members of other hosts count only
-if this host's have had too few calls. While chance may explain the difference,
-the rollout waits for more calls.
+members were like it (`core/balancing/pace.py`). While chance may explain the difference, the rollout waits for more
+calls. A version that hangs ends too few calls for that, so a single one that lasts for minutes is enough.
 """
 
 from __future__ import annotations
@@ -31,6 +30,8 @@ EVIDENCE_AT_LAST = 2.0
 WAITED_CALLS = 10
 WAIT_RANGE_S = 15.0, 120.0
 """Within it, the rollout waits for as long as that many calls of the new version take."""
+STUCK = 4
+"""Times the old version's mean. The rollout waits for such a call, if it has been given up or is among the first."""
 
 
 class Growth(NamedTuple):
@@ -48,6 +49,8 @@ class PaceComparison:
     """At the last poll, by balancer and address."""
     new: Pace = Pace()
     old_here: Pace = Pace()
+    old_earlier: Pace = Pace()
+    """The calls of this host's old members before the trial, because these may have to stop first."""
     old_elsewhere: Pace = Pace()
     slots: float = 0
     """Those of the service after the change."""
@@ -59,7 +62,11 @@ class PaceComparison:
 
     @property
     def old(self) -> Pace:
-        return self.old_here if self.old_here.calls >= MIN_TIMED_CALLS else self.old_here.add(self.old_elsewhere)
+        """Earlier calls may have been of other kinds, and hosts differ in speed. So these only fill a lack."""
+        old = self.old_here
+        for more in self.old_earlier, self.old_elsewhere:
+            old = old.add(more) if old.calls < MIN_TIMED_CALLS else old
+        return old
 
     def describe_times(self) -> str:
         if min(self.new.calls, self.old.calls) < MIN_TIMED_CALLS:
@@ -97,20 +104,22 @@ def compare_pace(
     comparison.totals = {(each.source, each.address): Pace(*each.pace) for each in counts}
     for each in counts:
         total, known = Pace(*each.pace), before.totals.get((each.source, each.address))
-        # The earlier calls of an old process count, too, because it may have to stop first.
-        earlier = Pace() if each.address in new else total.limit(ENOUGH_CALLS)
-        added = earlier if known is None else total if total.calls < known.calls else total.subtract(known)
+        earlier = total.limit(ENOUGH_CALLS) if known is None else Pace()
+        added = Pace() if known is None else total if total.calls < known.calls else total.subtract(known)
         if each.address in new:
             comparison.new = comparison.new.limit(MAX_CALLS).add(added)
         elif each.is_elsewhere:
-            comparison.old_elsewhere = comparison.old_elsewhere.limit(MAX_CALLS).add(added)
+            comparison.old_elsewhere = comparison.old_elsewhere.limit(MAX_CALLS).add(earlier).add(added)
         elif each.address not in shared:
             comparison.old_here = comparison.old_here.limit(MAX_CALLS).add(added)
+            comparison.old_earlier = comparison.old_earlier.limit(MAX_CALLS).add(earlier)
     if tried := [each for each in counts if each.address in new]:
         comparison.began_at = now if before.began_at is None else before.began_at
         comparison.slots = max(before.slots, *(_count_slots(each, counts, growth) for each in tried))
         running = max((Pace(*each.running) for each in tried), key=lambda each: each.work_s)
         _judge(comparison, running, is_settled=now >= comparison.began_at + settle_s, now=now)
+        old_s = (max(each.stuck_s, Pace(*each.running).work_s) for each in counts if each.address not in new)
+        _judge_stuck_call(comparison, max(each.stuck_s for each in tried), longest_old_s=max(old_s, default=0.0))
     else:
         comparison.is_in_doubt, comparison.failure = False, ""
     return freeze(comparison, before)
@@ -138,3 +147,16 @@ def _judge(comparison: PaceComparison, running: Pace, *, is_settled: bool, now: 
         if is_settled or is_last_chance or new.calls >= ENOUGH_CALLS:
             needed = f"would need at least {new.needed_slots / new.calls:.1f} slots, and get {comparison.slots:.0f}"
             comparison.failure = f"{comparison.describe_times()}; the present calls {needed}"
+
+
+def _judge_stuck_call(comparison: PaceComparison, stuck_s: float, *, longest_old_s: float) -> None:
+    """The wait is long, because the first call may load a model."""
+    old, (_, longest_s) = comparison.old, WAIT_RANGE_S
+    if not stuck_s or old.calls < MIN_TIMED_CALLS or longest_old_s > max(STUCK * old.mean_s, stuck_s / 2):
+        return
+    limit_s = max(longest_s, WAITED_CALLS * old.mean_s)
+    awaits_first_calls = not comparison.new.calls and limit_s == longest_s
+    comparison.is_in_doubt |= awaits_first_calls or stuck_s > STUCK * old.mean_s
+    if stuck_s >= limit_s:
+        stuck, usual = (format_duration(each, in_sentence=True) for each in (stuck_s, old.mean_s))
+        comparison.failure = f"a call has not ended after {stuck}, and one takes {usual} with the old version"

@@ -12,7 +12,7 @@ from heapq import nsmallest
 
 from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.balancing.live_view import LiveLocation, LiveView, list_usable, select_tls_majority
-from quaestor_actors.core.balancing.pace import Pace
+from quaestor_actors.core.balancing.pace import MemberPace
 from quaestor_actors.core.balancing.traffic import TrafficTracker
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.offer_question import (
@@ -78,7 +78,7 @@ def count_calls(
     view: LiveView,
     places: Sequence[ServiceAddress],
     traffic: TrafficTracker,
-    measure: Callable[[Location], tuple[Pace, Pace, int, int] | None],
+    measure: Callable[[Location], tuple[MemberPace, int] | None],
 ) -> tuple[LocationCallCounts, ...]:
     """Answer one supervisor. `measure` returns what a queue knows of a location."""
     names = {name for name, _ in places}
@@ -92,7 +92,7 @@ def count_calls(
             return LocationCallCounts(service=name, address=address, total=(total.ended, total.failed_calls))
         errors = traffic.get_error_stats(location := entry.registration.location)
         cause = None if errors.ejection is None else errors.ejection.member_calls
-        pace, running, own_slots, all_slots = measure(location) or ((), (), 0, 0)
+        pace, all_slots = (measured := measure(location)) or (MemberPace(), 0)
         return LocationCallCounts(
             service=name,
             address=address,
@@ -102,9 +102,10 @@ def count_calls(
             has_affinity=traffic.has_affinity(("", name)),
             is_offered=entry.is_usable or entry.busy_candidate is not None,
             is_elsewhere=address.rpartition(":")[0] not in own_hosts,
-            pace=tuple(pace),
-            running=tuple(running),
-            slots=(own_slots, all_slots),
+            pace=tuple(pace.ended) if measured else (),
+            running=tuple(pace.running) if measured else (),
+            stuck_s=pace.stuck_s,
+            slots=(pace.slots, all_slots),
         )
 
     def expand(name: str, address: str) -> list[ServiceAddress]:

@@ -58,6 +58,15 @@ class Pace(NamedTuple):
         return (means[0] - means[1]) / math.sqrt(spread / self.calls + spread / other.calls)
 
 
+class MemberPace(NamedTuple):
+    ended: Pace = Pace()
+    running: Pace = Pace()
+    """Its longest call that is not part of `ended` yet."""
+    stuck_s: float = 0.0
+    """The age of its oldest running call that has been given up, or is one of its first two."""
+    slots: int = 0
+
+
 def measure_call(call: Call, *, arrivals: int, slots: int, now: float) -> Pace:
     """`arrivals` are those during the call."""
     work_s = max(now - call.held_since, 1e-6)

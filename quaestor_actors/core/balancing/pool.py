@@ -28,7 +28,7 @@ from quaestor_actors.core.balancing.call_result import REPEATED, CallResult
 from quaestor_actors.core.balancing.calls import Call, Client, Outcome
 from quaestor_actors.core.balancing.ejection import MIN_FAILURES_TO_EJECT, pick_member_by_share
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.pace import FOLLOW_UP_S, Pace, measure_call
+from quaestor_actors.core.balancing.pace import FOLLOW_UP_S, MemberPace, Pace, measure_call
 from quaestor_actors.core.balancing.service_health import PoolState
 from quaestor_actors.core.balancing.tally import EndedCall
 from quaestor_actors.core.balancing.timing import AVOID_S
@@ -118,6 +118,8 @@ class Load:
     counts_calls: bool = False
     """Whether it counts each call from its arrival to its end."""
     calls_without_slot: int = 0
+    given_up: list[Call] = field(default_factory=list)
+    """Those of them that had one. A report does not say which calls run, so the latest are kept."""
     fewer_since: float = math.inf
     """Since when the reports show fewer calls without a slot."""
     answered_at: float = -math.inf
@@ -132,6 +134,7 @@ class Load:
         kept = excess if now >= self.fewer_since + TICK_S / 2 else min(before, self.reported_calls)
         self.calls_without_slot = max(excess, kept)
         self.fewer_since = min(self.fewer_since, now) if kept > excess else math.inf
+        del self.given_up[: max(0, len(self.given_up) - self.calls_without_slot)]
 
     def find_unreported(self, at: float) -> set[Call]:
         """Return the calls that should have begun by a time, but are more than the last report has."""
@@ -368,6 +371,7 @@ class Pool:
         if member.load.reported_at is not None:
             # The last report may be older than the call. Only the next one tells whether the member works on it.
             member.load.calls_without_slot += 1
+            member.load.given_up.append(call)
             self._effects.append(PollLoad(member.address))
         if not call.client.sends_receipts and now < call.lapses_at:
             # Such a client has no other word for a slot that it cannot use.
@@ -566,16 +570,19 @@ class Pool:
 
     def list_holders(self, now: float) -> Iterator[Holder]:
         for address, member in self._members.items():
-            for call in member.held:
-                yield address, call.client.name, call.method, call.measure_work_s(now)
-            yield from ((address, "", "", None),) * member.load.calls_without_slot
+            load = member.load
+            for calls, is_given_up in (member.held, False), (load.given_up, True):
+                for call in calls:
+                    yield address, call.client.name, call.method, call.measure_work_s(now), is_given_up
+            yield from ((address, "", "", None, False),) * (load.calls_without_slot - len(load.given_up))
 
-    def measure_member(self, address: str, now: float) -> tuple[Pace, Pace, int]:
-        """Return its pace, that of its longest call which is not part of that yet, and its slots."""
+    def measure_member(self, address: str, now: float) -> MemberPace:
         if (member := self._members.get(address)) is None:
-            return Pace(), Pace(), 0
+            return MemberPace()
         others = Pace() if member.pace.calls else member.first_call, *(self._measure(at, now) for at in member.held[:1])
-        return member.pace, max(others, key=attrgetter("work_s")), member.slots
+        suspects = [*member.load.given_up, *(() if member.pace.calls else member.held)]
+        stuck_s = max((now - each.held_since for each in suspects), default=0.0)
+        return MemberPace(member.pace, max(others, key=attrgetter("work_s")), stuck_s, member.slots)
 
 
 def _must_speak(client: Client, now: float) -> bool:

@@ -108,7 +108,7 @@ def _find_overload(tally: Tally, pool: PoolState, now: float) -> Trouble | None:
     if not calls.count_calls(CallResult.ANSWERED, CallResult.FAILED):
         # With a free slot, that is over.
         return _describe_stall(pool, calls.at, now) if pool.used_slots >= pool.slots else None
-    reason = f"{calls.unserved} of {calls.ended} calls have expired in the queue or were refused"
+    reason = f"{calls.unserved} of {calls.ended} calls have waited too long or were refused"
     return Trouble(Cause.OVERLOADED, calls.at, reason)
 
 

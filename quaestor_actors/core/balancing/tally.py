@@ -19,13 +19,14 @@ from quaestor_actors.core.metrics.counter_files import CALL_DURATION_BUCKETS as 
 STEP_S = 5
 HISTORY_S = 3600
 RECENT_S = 60
+LONG_WAIT_S = 0.5
+"""A call that is cancelled after such a wait has probably met its caller's own timeout."""
 
 _STEPS = HISTORY_S // STEP_S
 _COLUMNS = {result: column for column, result in enumerate(CallResult, 1)}
 """Column 0 has the time at which the row's step begins."""
-_STARVED, _SAMPLES, _BUSY, _MEMBERS, _WAIT = range(len(_COLUMNS) + 1, len(_COLUMNS) + 6)
+_UNSERVED, _SAMPLES, _BUSY, _MEMBERS, _WAIT = range(len(_COLUMNS) + 1, len(_COLUMNS) + 6)
 _WORK = _WAIT + BUCKETS.counter_count
-_NOT_BEGUN = CallResult.EXPIRED_WAITING, CallResult.REFUSED
 
 
 class EndedCall(NamedTuple):
@@ -34,6 +35,13 @@ class EndedCall(NamedTuple):
     work_s: float
     """Over all its tries. 0 if no member has got it."""
     is_background: bool = False
+
+    @property
+    def is_unserved(self) -> bool:
+        """Whether it was lost for lack of a slot. Background calls may starve."""
+        if self.result is CallResult.CANCELLED:
+            return not self.is_background and self.wait_s >= max(LONG_WAIT_S, self.work_s)
+        return not self.is_background and self.result in {CallResult.EXPIRED_WAITING, CallResult.REFUSED}
 
 
 class Row(NamedTuple):
@@ -50,8 +58,7 @@ class Row(NamedTuple):
 
     @property
     def unserved(self) -> int:
-        """The calls that got no slot, without background calls, which may starve."""
-        return self.count_calls(*_NOT_BEGUN) - round(self._get(_STARVED))
+        return round(self._get(_UNSERVED))
 
     @property
     def is_idle(self) -> bool:
@@ -108,8 +115,8 @@ class Tally:
         amounts = [(_COLUMNS[call.result], 1.0), *_place(_WAIT, call.wait_s)]
         if call.work_s:
             amounts += _place(_WORK, call.work_s)
-        if call.is_background and call.result in _NOT_BEGUN:
-            amounts.append((_STARVED, 1.0))
+        if call.is_unserved:
+            amounts.append((_UNSERVED, 1.0))
         self._add(amounts, now)
         if call.result is CallResult.ANSWERED:
             self.failures_in_a_row = 0

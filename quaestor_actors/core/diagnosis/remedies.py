@@ -394,7 +394,7 @@ def suggest_etcd_remedy(reason: str) -> str:
 def suggest_remedy_for_withholding(reason: str) -> str:
     """Return what to do about a member that serves, and that a balancer gives no calls."""
     if "no load report within" in reason:
-        return "let the server run several streams on a connection: raise or remove its max_concurrent_streams"
+        return "open its port to all balancers in the firewall; if it is open, remove its max_concurrent_streams"
     if "request capacity is 0" in reason:
         return "have it report a capacity above 0; to take a member out of service, use `quaestor drain`"
     if "NOT_SERVING" in reason or "unknown to the server" in reason:

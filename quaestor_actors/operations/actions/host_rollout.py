@@ -136,7 +136,8 @@ def roll_out(rollout: HostRollout, begin: Callable[[str], RequestedChange]) -> I
         # A member that is broken in every release must not keep the other hosts from going back.
         yield ignore_untouched_members(changes[-1]) if rollout.entries else changes[-1]
     # A later host may be the coordinator, and have placed new floating members on an earlier one.
-    yield from changes if rollout.entries else changes[:-1]
+    for change in changes if rollout.entries else changes[:-1]:
+        yield replace(change, configuration=change.configuration and replace(change.configuration, has_remarks=False))
 
 
 def ignore_untouched_members(change: RequestedChange) -> RequestedChange:

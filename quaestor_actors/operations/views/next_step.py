@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable
 
 from quaestor_actors.actors.messages.view import AgentView, JobView, MemberView
-from quaestor_actors.actors.problems import find_obstacle
+from quaestor_actors.actors.problems import find_obstacle, is_withheld
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event
@@ -141,7 +141,7 @@ def list_troubleshooting_advice(
     name = append_host_to_member_name(member_view.member, host)
     reason = found[0].reason if found else extract_cause(member_view.last_failure)
     fix = found[0].remedy if found else suggest_remedy(member_view.last_failure, agent.agent)
-    if member_view.display_state == MemberState.SERVING:
+    if member_view.display_state == MemberState.SERVING and not is_withheld(member_view, agent):
         fix = f"it serves again. About its last failure: {fix}"
     lines = [describe_fatal_signal(member_view.member, reason, events) or fix]
     if member_view.incarnation:

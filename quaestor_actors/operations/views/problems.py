@@ -254,9 +254,9 @@ def _suggest_service_remedy(cause: Cause, agent: str) -> str:
     scale, rollback = f"`{format_advised_command('scale', agent, 'N')}`", f"`{format_advised_command('rollback')}`"
     return {
         Cause.NO_MEMBER: f"mend the problems of its members, if they have any; {start} starts stopped ones",
-        Cause.STALLED: f"see which calls hold its slots; if they are stuck, {restart} ends them",
-        Cause.OVERLOADED: f"add members with {scale}, or send fewer calls; mark bulk work as background",
-        Cause.FAILING: f"read the errors in {logs}, and check what all members depend on; after a deploy, {rollback}",
+        Cause.STALLED: f"if stuck calls hold its slots, {restart} ends them; otherwise it needs more members",
+        Cause.OVERLOADED: f"unless stuck calls hold slots, add members with {scale}, or mark bulk work as background",
+        Cause.FAILING: f"read {logs}, and check what all members depend on; try {restart}; after a deploy, {rollback}",
         Cause.TOO_SLOW: f"give the calls longer timeouts; if they used to be quick, read {logs}, and try {restart}",
     }[cause]
 

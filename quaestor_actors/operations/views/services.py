@@ -81,8 +81,9 @@ class ServiceCalls:
 def _describe_slot(slot: SlotDocument) -> str:
     where = slot["member"] or slot["address"]
     if slot["for_s"] is None:
-        return f"{where}: a call that its client has given up, or that has bypassed the queue"
-    return f"{where}: {slot['method'] or 'a call'} for {_format_seconds(slot['for_s'])}, from {slot['client']}"
+        return f"{where}: a call that only the member reports"
+    client = f"{slot['client']}, which has given it up" if slot["is_given_up"] else slot["client"]
+    return f"{where}: {slot['method'] or 'a call'} for {_format_seconds(slot['for_s'])}, from {client}"
 
 
 def build_slot_documents(services: Iterable[ServiceView], trees: Mapping[str, TreeView]) -> list[SlotDocument]:
@@ -101,9 +102,10 @@ def build_slot_documents(services: Iterable[ServiceView], trees: Mapping[str, Tr
             "client": client or None,
             "method": method or None,
             "for_s": _round(seconds),
+            "is_given_up": is_given_up,
         }
         for each in services
-        for address, client, method, seconds in each.holders
+        for address, client, method, seconds, is_given_up in each.holders
     ]
 
 

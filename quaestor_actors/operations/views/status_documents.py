@@ -270,9 +270,11 @@ class SlotDocument(TypedDict):
     member: str
     """Empty: the address is that of no member, or of a successor."""
     client: str | None
-    """Its program and address; null: it has given the call up, or bypasses the queue."""
+    """Its program and address; null: only the member reports the call, which may have bypassed the queue."""
     method: str | None
     for_s: float | None
+    is_given_up: bool
+    """The call has ended for its client, but the member still works on it."""
 
 
 class LocationErrorsDocument(TypedDict):

@@ -57,6 +57,8 @@ class AwaitedConfiguration:
 
     In that case more members may already run it than the canary allows.
     """
+    has_remarks: bool = True
+    """False once the user has been told what the calls of its trial have shown."""
     added_agent_names: frozenset[str] = frozenset()
     """The names of the agents that the configuration adds. Their members are unknown until they start."""
 
@@ -162,7 +164,7 @@ def _evaluate_config_change_on_host(
     is_reported = is_canary or not _has_new_agent_without_members(wanted, tree)
     is_done = is_reported and not _is_any_goal_in_state(states, GoalProgress.OPEN)
     prefix = f"{change.reconfigured_host}: " if change.reconfigured_host else ""
-    tried = (agent.trial_remarks for agent in tree.agents if wanted.must_pass_trial)
+    tried = (agent.trial_remarks for agent in tree.agents if wanted.must_pass_trial and wanted.has_remarks)
     remarks = dict.fromkeys(prefix + text for number, texts in tried if number == wanted.number for text in texts)
     return replace(outcome, progress=GoalProgress.REACHED, remarks=list(remarks)) if is_done else outcome
 

@@ -32,7 +32,7 @@ export function showProblems() {
   const hasNoProblem = !cluster.problems.length && !recentFailures.length;
   render(
     getElement("problems"),
-    hasNoProblem && h("p", { class: "empty" }, "None. No member has failed in the last hour."),
+    hasNoProblem && h("p", { class: "empty" }, "None."),
     cluster.problems.length > 0 && h("ul", { key: "now" }, cluster.problems.map(buildProblem)),
     cluster.silences.length > 0 && [
       h("h3", { key: "silenced" }, "Silenced alerts"),

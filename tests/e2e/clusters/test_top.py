@@ -18,7 +18,8 @@ from testbed.waiting import wait_until
 def test__one_page__off_a_terminal(shared: Cluster) -> None:
     answer = shared.run("top")
     assert (answer.returncode, answer.stderr) == (0, "")
-    head, machine, _, titles, *rows = answer.stdout.splitlines()
+    service, head, machine, _, titles, *rows = answer.stdout.splitlines()
+    assert service.startswith("service Worker: ")
     assert head.startswith("cluster test: 2/2 members serving")
     assert machine.startswith("this machine: load ")
     assert titles.split() == ["MEMBER", "STATE", "SINCE", "CPU%", "MEM", "LOAD", "PID", "RESTARTS", "WHY"]
@@ -37,9 +38,10 @@ def test__hanging_balancer__is_reported_and_the_rest_is_shown(shared: Cluster) -
     balancer = shared.actor_pid("balancer")
     os.kill(balancer, signal.SIGSTOP)
     try:
-        page = shared.run("top").stdout
+        page, doctor = shared.run("top").stdout, shared.run("doctor")
     finally:
         os.kill(balancer, signal.SIGCONT)
+    assert (doctor.returncode, "it is not known how the calls fare" in doctor.stdout) == (3, True)
     assert "balancer: does not answer, so loads and error rates may be missing" in page
     assert "Worker/2  serving" in page
 

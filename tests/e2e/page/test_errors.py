@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import re
+import signal
 from pathlib import Path
 
 import pytest
@@ -64,3 +66,9 @@ def test__queue__shows_its_waiting_and_lost_calls__and_the_return_of_its_members
             expect(page.locator("#services .key")).to_contain_text("3 expired waiting")
             assert host.run("start", "Cart").returncode == 0
             expect(page.locator("#services .chart .restart")).to_have_count(4)
+        balancer = host.actor_pid("balancer")
+        os.kill(balancer, signal.SIGSTOP)
+        try:
+            expect(page.locator("#problems")).to_contain_text("balancer: does not answer")
+        finally:
+            os.kill(balancer, signal.SIGCONT)

@@ -30,7 +30,7 @@ class Trial:
         self.chance, self.draw = Random(seed), DURATIONS[kind]
         self.pool, self.client = Pool({}, max_waiting=10**6), Client()
         self.now, self.events, self.numbers, self.then = 1.0, [], count(1), {}
-        self.first_call_s = self.after = None
+        self.first_call_s = self.after = self.later_work_s = None
         self.elsewhere = ()
 
     def arrive(self, busy):
@@ -83,6 +83,7 @@ class Trial:
         addresses = [f"old{number}" for number in range(self.members)]
         self.pool.set_members(dict.fromkeys(addresses, Offer(1)), now=self.now)
         self.run(60)
+        self.work_s = self.later_work_s or self.work_s
         self.pool.set_members(dict.fromkeys(addresses := [*addresses, "new"], Offer(1)), now=self.now)
         comparison, self.began_at = PaceComparison(), self.now
         here = self.members - len(self.elsewhere)
@@ -100,12 +101,13 @@ class Trial:
         return comparison
 
     def _count(self, address):
-        pace, running, slots = self.pool.measure_member(address, self.now)
+        pace, running, stuck_s, slots = self.pool.measure_member(address, self.now)
         return LocationCallCounts(
             service="S",
             address=address,
             pace=pace,
             running=running,
+            stuck_s=stuck_s,
             slots=(slots, self.members + 1),
             is_elsewhere=address in self.elsewhere,
         )
@@ -133,10 +135,27 @@ def test__failure__names_both_times_and_the_slots():
     assert failure.endswith("slots, and get 2")
 
 
-def test__calls_that_outlast_the_settle_time__are_waited_for__but_not_for_ever():
+def test__calls_that_outlast_the_settle_time__are_waited_for():
     assert Trial(15, work_s=1).arrive(0.4).judge().failure
-    trial = Trial(10_000).arrive(0.4)
-    assert (trial.judge().failure, round(trial.now - trial.began_at, -1)) == ("", 120)
+
+
+@pytest.mark.parametrize(("work_s", "busy"), [(0.2, 0.4), (0.2, 0.05), (5, 0.9)])
+def test__version_that_hangs__fails_after_two_minutes(work_s, busy):
+    failure = Trial(10_000, work_s=work_s).arrive(busy).judge().failure
+    assert failure.startswith("a call has not ended after 2 min")
+
+
+def test__calls_that_hang_in_both_versions__fail_nothing():
+    trial = Trial(1).loop(8, think_s=1)
+    trial.later_work_s = 10_000
+    assert not trial.judge().failure
+
+
+def test__calls_that_get_longer_with_the_deploy__are_compared_with_those_of_the_same_time():
+    trial = Trial(1, work_s=0.05).loop(8, think_s=1)
+    trial.later_work_s = 1
+    comparison = trial.judge()
+    assert not comparison.is_slower(comparison.new), comparison.describe_times()
 
 
 @pytest.mark.parametrize(("members", "threads", "think_s"), [(1, 1, 0.001), (1, 1, 0.1), (2, 2, 0.001), (2, 8, 0.001)])
@@ -152,7 +171,7 @@ def test__such_callers_would_miss_their_timeouts__fails():
 
 def test__slow_first_call__fails_nothing():
     trial = Trial(1).arrive(0.6)
-    trial.first_call_s = 20
+    trial.first_call_s = 100
     assert not trial.judge().failure
 
 

@@ -497,7 +497,20 @@ def test__holders__are_the_calls_with_slots__and_those_that_only_a_member_report
     queue = queue_of(a=1, b=1)
     report(queue, "b", 1, 0, **COUNTING)
     enter(queue, 1, client=Client(name="shop"), method="/S/Do")
-    assert list(queue.list_holders(3)) == [("a", "shop", "/S/Do", 2), ("b", "", "", None)]
+    assert list(queue.list_holders(3)) == [("a", "shop", "/S/Do", 2, False), ("b", "", "", None, False)]
+
+
+def test__call_that_is_given_up__stays_a_holder_and_is_stuck__while_its_member_reports_it():
+    queue = queue_of(a=1)
+    report(queue, "a", 0, 0, **COUNTING)
+    call = make_call(client=Client(name="shop"), method="/S/Do", began_at=1)
+    queue.enter(call, now=1)
+    assert grant(queue, 1) == [call]
+    queue.end(call, Outcome.ABANDONED, now=2)
+    report(queue, "a", 1, 3, **COUNTING)
+    assert (list(queue.list_holders(9)), queue.measure_member("a", 9).stuck_s) == ([("a", "shop", "/S/Do", 8, True)], 8)
+    report(queue, "a", 0, 10, **COUNTING)
+    assert (list(queue.list_holders(10)), queue.measure_member("a", 10).stuck_s) == ([], 0)
 
 
 def test__full_pool__is_blocked_until_any_call_is_answered():

@@ -12,6 +12,11 @@ START = 1_000_003
 FULL = PoolState(slots=2, used_slots=2, members=2, busy_members=2, waiting=5, held=2, blocked_s=0, longest_s=0.5)
 IDLE = FULL._replace(used_slots=0, busy_members=0, waiting=0, held=0)
 GOOD = {"answered": 10}
+ODD_CALLS = {
+    "starved": EndedCall(CallResult.EXPIRED_WAITING, 5, 0, is_background=True),
+    "given up": EndedCall(CallResult.CANCELLED, 3, 0),
+    "stopped": EndedCall(CallResult.CANCELLED, 1, 30),
+}
 
 
 def list_causes(*phases, all_fail=False):
@@ -22,8 +27,7 @@ def list_causes(*phases, all_fail=False):
             now += 1
             for name, rate in rates.items():
                 for _ in range(int(rate * (second + 1)) - int(rate * second)):
-                    result = CallResult(name.removeprefix("background_"))
-                    tally.count_call(EndedCall(result, 0.1, 0.1, name != result), now=now)
+                    tally.count_call(ODD_CALLS.get(name) or EndedCall(CallResult(name), 0.1, 0.1), now=now)
             tally.sample(busy=pool.busy_members, members=pool.members, now=now)
             is_answering = any(rates.get(each) for each in ("answered", "failed"))
             state = pool._replace(blocked_s=0 if is_answering or pool.used_slots < pool.slots else second)
@@ -38,13 +42,14 @@ HEALTHY = {
     "peaks with calls between": [PEAK, (20, GOOD, FULL)] * 4,
     "peaks with pauses between": [PEAK, (15, {}, IDLE)] * 4,
     "a backlog": [(200, GOOD, FULL._replace(waiting=10_000))],
-    "background calls that starve": [(100, {"answered": 10, "background_expired_waiting": 10}, FULL)],
+    "background calls that starve": [(100, {"answered": 10, "starved": 10}, FULL)],
     "calls that take minutes": [(200, {}, FULL._replace(longest_s=180)), (1, GOOD, FULL)] * 2,
     "long first calls": [(500, {}, FULL._replace(longest_s=0))],
     "long calls that nobody waits behind": [(5, GOOD, FULL), (300, {}, FULL._replace(waiting=0))],
     "one impatient caller": [(1, {"expired_waiting": 1}, FULL), (25, {}, FULL)],
-    "a bulk job that is cancelled": [(1, {"cancelled": 500}, FULL), (25, {}, FULL)],
+    "a bulk job that is cancelled": [(1, {"given up": 500}, FULL), (25, GOOD, FULL)],
     "callers that often cancel": [(100, {"answered": 2, "cancelled": 8}, FULL)],
+    "streams that their readers stop": [(100, {"answered": 2, "stopped": 8}, FULL)],
     "some bad requests": [(100, {"answered": 9, "failed": 1}, IDLE)],
     "a few late calls": [(100, {"answered": 50, "expired_waiting": 1, "expired_running": 1}, FULL)],
     "a member that restarts": [(5, GOOD, FULL), (25, {}, FULL._replace(slots=0, used_slots=0)), (5, GOOD, FULL)],
@@ -64,6 +69,7 @@ def test__odd_but_healthy_calls__are_no_trouble(name):
         ({"cancelled": 1}, FULL, "stalled", 30),
         ({"expired_waiting": 1}, FULL._replace(slots=0, used_slots=0), "no_member", 10),
         ({"answered": 10, "expired_waiting": 1}, FULL, "overloaded", 30),
+        ({"answered": 10, "given up": 10}, FULL, "overloaded", 25),
         ({"answered": 10, "refused": 10}, FULL, "overloaded", 25),
         ({"answered": 1 / 30, "expired_waiting": 1 / 30}, FULL._replace(longest_s=60), "overloaded", 250),
         ({"answered": 5, "failed": 5}, IDLE, "failing", 25),

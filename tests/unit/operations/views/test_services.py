@@ -67,12 +67,12 @@ def test__each_cause__has_its_own_symptom_and_remedy():
 
 
 def test__slot__is_shown_once__as_the_balancer_with_the_queue_knows_it():
-    unknown = [(address, "", "", None) for address in ("h:1", "h:2")]
-    reports = [report(holders=unknown), report(holders=[("h:1", "shop.py", "/S/Do", 75), unknown[1]])]
+    unknown = [(address, "", "", None, False) for address in ("h:1", "h:2")]
+    reports = [report(holders=unknown), report(holders=[("h:1", "shop.py", "/S/Do", 75, True), unknown[1]])]
     slots = build_slot_documents(merge_services(reports, [], []), {})
     assert [text for _, text in ServiceCalls(slots=slots).list_facts()] == [
-        "h:2: a call that its client has given up, or that has bypassed the queue",
-        "h:1: /S/Do for 1 min 15 s, from shop.py",
+        "h:2: a call that only the member reports",
+        "h:1: /S/Do for 1 min 15 s, from shop.py, which has given it up",
     ]
 
 
