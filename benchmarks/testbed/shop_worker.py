@@ -31,6 +31,7 @@ def work(loads: list[ServiceLoad], rate: float) -> None:
             for _ in range(begun):
                 load.start_request()
             for _ in range(ended):
+                load.add_answer()
                 load.end_request()
         running += begun - ended
         if time.monotonic() - written_at > LINE_EVERY_S:
@@ -44,6 +45,9 @@ def main() -> None:
     """Serve until SIGTERM."""
     services, port, rate, *groups = sys.argv[1:]
     loads = {name: ServiceLoad(request_capacity=CAPACITY) for name in services.split(",")}
+    for load in loads.values():
+        # As `CountRequests` does, so that the balancer learns of the answers.
+        load.reports_orca = True
     server = WorkerServer(port=int(port), host_name=os.environ["ADDRESS"], loads=loads)
     with ExitStack() as joined:
         for group in groups:

@@ -11,6 +11,7 @@ from e2e.api.described_api import DESCRIBED, OPERATIONS, check_described
 from testbed.api_cluster import ApiClient
 
 VALUES: dict[str, dict[str, Any]] = {
+    "/v1/calls": {"service": "Nobody"},
     "/v1/drain": {"select": "Sleeper/1"},
     "/v1/explain": {"select": "Sleeper"},
     "/v1/hosts/drain": {"host": "a1"},
@@ -27,8 +28,8 @@ VALUES: dict[str, dict[str, Any]] = {
 }
 """The values that an operation needs, by its path."""
 
-REFUSED = {"/v1/abort", "/v1/hosts/drain", "/v1/promote", "/v1/rollback", "/v1/run-now"}
-"""These need a configuration on trial, other hosts, a former one, or a job."""
+REFUSED = {"/v1/abort", "/v1/calls", "/v1/hosts/drain", "/v1/promote", "/v1/rollback", "/v1/run-now"}
+"""These need a configuration on trial, a service, other hosts, a former one, or a job."""
 
 
 def expect_described(api: ApiClient, method: str, path: str, values: dict[str, Any]) -> int:

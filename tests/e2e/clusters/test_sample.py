@@ -76,8 +76,9 @@ def test__report_load__of_a_worker() -> None:
 
 
 def test__status__as_text_and_json(sample: Cluster) -> None:
-    text = sample.run("status").stdout
-    assert text.startswith("cluster hello-world: 4/4 members serving, balancer on 127.0.0.1:5150")
+    service, cluster, *_ = sample.run("status").stdout.splitlines()
+    assert service.startswith("service Worker: ")
+    assert cluster.startswith("cluster hello-world: 4/4 members serving, balancer on 127.0.0.1:5150")
     members = sample.status()["members"]
     assert [(member["member"], member["state"], member["port"]) for member in members] == [
         (f"Worker/{number}", "serving", 5160 + number) for number in range(1, 5)

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import signal
 from pathlib import Path
 
+import jsonschema
 import pytest
 from e2e.page.browser import open_member, opened, row
 from playwright.sync_api import Browser, expect
 from support.failing_member import calling, failing_agent
+from testbed.cluster import ROOT
 from testbed.shop import running_shop
 
 from quaestor_actors.client import Balancers, balanced_channel
@@ -64,6 +67,8 @@ def test__queue__shows_its_waiting_and_lost_calls__and_the_return_of_its_members
                 ["Calls a minute", "Wait, s", "Work, s", "Busy members"]
             )
             expect(page.locator("#services .key")).to_contain_text("3 expired waiting")
+            history = shop.apis[0].get("/v1/calls?service=Cart").document
+            jsonschema.validate(history, json.loads((ROOT / "docs/reference/schemas/calls.json").read_text()))
             assert host.run("start", "Cart").returncode == 0
             expect(page.locator("#services .chart .restart")).to_have_count(4)
         balancer = host.actor_pid("balancer")

@@ -281,15 +281,15 @@ def test__charts__appear_with_their_points_and_answer_the_pointer(browser: Brows
     with opened(browser, shop.url) as page:
         page.route("**/v1/usage?*", lambda request: request.fulfill(json={"samples": []}), times=1)
         expect(open_member(page, "Exporter/1").locator("dl")).to_contain_text(re.compile(r"Usage[\d.]+ MiB"))
-        expect(page.locator(".chart")).to_have_count(0)
+        expect(page.locator("#member .chart")).to_have_count(0)
         # It reports no load.
         for minutes in (30, 29, 28):
             write_samples(
                 shop.directory / "log" / "shop", time.time() - 60 * minutes, {"Exporter/1": (1.0, 2**30, None)}
             )
         load(page)
-        expect(page.locator(".chart figcaption .muted")).to_have_text(["Memory, MiB", "CPU, %"])
-        memory = page.locator(".chart", has_text="Memory")
+        expect(page.locator("#member .chart figcaption .muted")).to_have_text(["Memory, MiB", "CPU, %"])
+        memory = page.locator("#member .chart", has_text="Memory")
         expect(memory.locator(".scale span")).to_have_text(["2,000", "1,000", "0"])
         memory.get_by_role("img", name=re.compile(r"Memory.* at .*peak 1,024")).hover(position={"x": 1, "y": 10})
         expect(memory.locator("b")).to_have_text("1,024.0")
@@ -340,7 +340,7 @@ def test__table__is_one_stop_of_tab_and_a_row_that_moves_keeps_the_focus(page: P
 
 def test__screen_reader__gets_regions_headers_and_a_verdict_that_speaks_only_when_it_changes(page: Page) -> None:
     tree = page.locator("body").aria_snapshot()
-    for part in ('region "Problems"', 'region "Hosts"', 'table "Members"', 'rowheader "Mailer/1"', 'table "Services"'):
+    for part in ('region "Problems"', 'region "Hosts"', 'table "Members"', 'rowheader "Mailer/1"', 'region "Services"'):
         assert part in tree
     expect(page.locator("#verdict[role=status]")).to_contain_text("All")
     page.evaluate("""() => {
