@@ -52,8 +52,14 @@ def merge_services(
     ]
 
 
+def group_by_members(reports: Sequence[ServiceReport]) -> list[Sequence[ServiceReport]]:
+    """Return a service's reports in groups that have the same members. Without etcd, each host has its own."""
+    together = [each for each in reports if not each["is_alone"]]
+    return [*([each] for each in reports if each["is_alone"]), *([together] if together else [])]
+
+
 def select_counting(reports: Sequence[ServiceReport]) -> Sequence[ServiceReport]:
-    """Return those of a service's reports whose calls add up to all calls."""
+    """Return those of such a group whose calls add up to all its calls."""
     if any(each["is_shared"] for each in reports):
         return [max(reports, key=lambda each: Row(each["totals"]).ended)]
     return reports
@@ -62,7 +68,9 @@ def select_counting(reports: Sequence[ServiceReport]) -> Sequence[ServiceReport]
 def _merge(
     service: str, reports: Sequence[ServiceReport], queues: Sequence[QueueLength], agents: tuple[str, ...]
 ) -> ServiceView:
-    slots = [each["slots"] for each in reports if each["slots"] is not None]
+    groups = group_by_members(reports)
+    counting = [each for group in groups for each in select_counting(group)]
+    slots = list(filter(None, ([each["slots"] for each in group if each["slots"] is not None] for group in groups)))
     troubles = [Trouble(Cause(found[0]), *found[1:]) for each in reports if (found := each["trouble"]) is not None]
     holders = [holder for each in reports for holder in each["holders"]]
     # A balancer without the queue's clients knows only that the members have calls.
@@ -71,13 +79,13 @@ def _merge(
     return ServiceView(
         service=service,
         agents=agents,
-        members=max((each["members"] for each in reports), default=0),
-        used_slots=max((used for used, _ in slots), default=None),
-        slots=max((total for _, total in slots), default=None),
+        members=sum(max(each["members"] for each in group) for group in groups),
+        used_slots=sum(max(used for used, _ in group) for group in slots) if slots else None,
+        slots=sum(max(total for _, total in group) for group in slots) if slots else None,
         waiting=sum(waiting for _, waiting, _ in queues) if queues else None,
         longest_wait_s=max((wait_s for _, _, wait_s in queues), default=None),
-        totals=add_rows(Row(each["totals"]) for each in select_counting(reports)),
-        recent=add_rows(Row(each["recent"]) for each in select_counting(reports)),
+        totals=add_rows(Row(each["totals"]) for each in counting),
+        recent=add_rows(Row(each["recent"]) for each in counting),
         trouble=min(troubles, key=lambda each: each.since, default=None),
         holders=[
             *unknown,

@@ -18,8 +18,10 @@ class ServiceReport(TypedDict):
     service: str
     host: str
     """That of the balancer. It is empty until the report reaches the actor for the hosts."""
+    is_alone: bool
+    """No other balancer has its members."""
     is_shared: bool
-    """The servers count the calls, so all balancers know the same ones."""
+    """The servers count the calls, so all their balancers know the same ones."""
     members: int
     """Those that it offers."""
     slots: tuple[int, int] | None

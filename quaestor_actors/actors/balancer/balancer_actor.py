@@ -53,6 +53,7 @@ class BalancerActor(ProcessActor):
         self._offer_requests: list[tuple[OffersRequest, ActorAddress]] = []
         self._address = ""
         self._is_first = True
+        self._is_alone = False
         self._queued: frozenset[str] = frozenset()
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
@@ -79,7 +80,7 @@ class BalancerActor(ProcessActor):
         self._watch_notices()
         self._raise_file_limit()
         sys.setswitchinterval(THREAD_SWITCH_INTERVAL_S)
-        self._is_first = message.frontend_number == 1
+        self._is_first, self._is_alone = message.frontend_number == 1, message.is_alone
         self._queued = frozenset(each.name for each in message.spec.services if each.has_queue)
         self._balancer = self.env.create_adapter(
             BalancerServer,
@@ -138,6 +139,8 @@ class BalancerActor(ProcessActor):
         services = []
         if request.needs_services:
             services = self._balancer.report_services(with_holders=request.needs_holders, history_of=request.history_of)
+        for each in services:
+            each["is_alone"] = self._is_alone
         return LoadsReply(
             request_id=request.request_id,
             loads=self._list_loads(request),

@@ -23,6 +23,8 @@ class StartBalancer:
     """From 1 to `spec.frontends`."""
     directory: Path
     """Where the frontends find each other."""
+    is_alone: bool = False
+    """There is no store, so no other balancer has its members."""
     queue_balancers: tuple[str, ...] = ()
     """Those of all hosts, in the order in which clients try them for a queue."""
 

@@ -73,6 +73,7 @@ class ServiceTallies:
             report = ServiceReport(
                 service=service,
                 host="",
+                is_alone=False,
                 is_shared=pool is None and any(map(self._traffic.counts_failures, usable)),
                 members=len(usable),
                 slots=pool and (pool.used_slots, pool.slots),

@@ -432,6 +432,7 @@ class ChildPlans:
             identity=identity,
             spec=self.spec.balancer,
             frontend_number=number,
+            is_alone=not self.spec.stores,
             queue_balancers=actor_settings.list_queue_balancers(self.spec),
             directory=self.start.state_directory,
         )

@@ -127,6 +127,7 @@ def look_at_healthy(views: Views) -> None:
     for page in views.each("healthy"):
         expect(page.locator("#verdict")).to_have_text(f"All {views.members} members are serving")
         expect(page.locator("#members tbody tr")).to_have_count(views.members + len(views.shop.hosts))
+        expect(page.locator("#services .service-head").first).to_contain_text(f"{3 * len(views.shop.hosts)} members")
         wait_for_figures(page)
     with opened(views.browser, views.shop.url) as page:
         # The browser's own tree for screen readers has the rows that it does not paint, too.

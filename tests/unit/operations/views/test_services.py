@@ -26,10 +26,12 @@ def report(*results, ago_s=10, **fields):
     tally = Tally(MetricCounterFile(None), has_queue=True)
     for result in results:
         tally.count_call(EndedCall(CallResult(result), 1, 2 * (result == "answered")), now=NOW - ago_s)
+    tally.sample(busy=1, members=2, now=NOW - ago_s)
     counts = {"totals": tally.totals.values, "recent": tally.totals.values, "history": pack_rows(tally.iter_rows(NOW))}
     usual = {
         "service": "S",
         "host": "",
+        "is_alone": False,
         "is_shared": False,
         "members": 2,
         "slots": (1, 2),
@@ -49,9 +51,12 @@ def test__line__adds_up_the_balancers_of_all_hosts():
     ]
 
 
-def test__calls_that_servers_tell_every_balancer__count_once():
-    (service,) = merge_services([report("answered", is_shared=True)] * 3, [], [])
-    assert service.recent.ended == 1
+@pytest.mark.parametrize(("is_alone", "times"), [(False, 1), (True, 3)], ids=["with etcd", "without etcd"])
+def test__members_and_the_calls_that_they_report__count_once(is_alone, times):
+    reports = [report("answered", is_shared=True, is_alone=is_alone)] * 3
+    (service,), sample = merge_services(reports, [], []), build_call_samples(reports, NOW)[0]
+    assert (service.recent.ended, sample["calls"]["answered"], service.used_slots) == (times,) * 3
+    assert (service.members, sample["members"], service.slots) == (2 * times,) * 3
 
 
 @pytest.mark.parametrize(("is_grpc", "count"), [(True, 1), (False, 0)])
