@@ -69,7 +69,9 @@ def test__member_that_fails__is_ejected_for_all_clients_and_comes_back(make_fiel
     picker = other.balancers.watches.get_or_create("Worker").picker
 
     def is_ejected_by_the_balancer():
-        channel.try_call()
+        # The channel avoids the member after a failure, so single calls would give the balancer too little evidence.
+        for _ in range(30):
+            channel.try_call()
         other.balancers.watches.get_or_create("Worker").keep_active(time.monotonic())
         return any(member.share == 0 for member in picker.members)
 
