@@ -14,5 +14,7 @@ class CallResult(StrEnum):
     CANCELLED = "cancelled"
 
 
+FAILURES = CallResult.FAILED, CallResult.EXPIRED_RUNNING
+"""The results that count against the members."""
 REPEATED = "repeated"
 """In the place of a result: only a try has ended, and the call goes on."""

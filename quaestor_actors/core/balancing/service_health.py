@@ -11,7 +11,7 @@ from enum import StrEnum
 from itertools import islice, takewhile
 from typing import NamedTuple
 
-from quaestor_actors.core.balancing.call_result import CallResult
+from quaestor_actors.core.balancing.call_result import FAILURES, CallResult
 from quaestor_actors.core.balancing.tally import RECENT_S, STEP_S, Row, Tally, add_rows
 from quaestor_actors.core.duration import format_duration
 
@@ -31,8 +31,6 @@ STALL_S = 10.0
 PATIENT_STALL_S = 30.0
 FIRST_ANSWER_S = 600.0
 """Takes the place of that until a call has shown how long they take."""
-
-_FAILURES = CallResult.FAILED, CallResult.EXPIRED_RUNNING
 
 
 class Cause(StrEnum):
@@ -74,7 +72,7 @@ def find_trouble(tally: Tally, pool: PoolState | None, *, all_fail: bool, now: f
         calls = _add_last_failures(tally, now)
     if calls is None or not calls.ended:
         return None
-    failed, expired = map(calls.count_calls, _FAILURES)
+    failed, expired = map(calls.count_calls, FAILURES)
     if expired > failed:
         return Trouble(Cause.TOO_SLOW, calls.at, f"{expired} of {calls.ended} calls have expired while they ran")
     return Trouble(Cause.FAILING, calls.at, f"{failed} of {calls.ended} calls have failed at its members")
@@ -125,7 +123,7 @@ def _lack_slots(period: Row) -> bool:
 
 
 def _fail_often(period: Row) -> bool:
-    return period.count_calls(*_FAILURES) >= max(1, FAILED_SHARE * period.count_calls(CallResult.ANSWERED, *_FAILURES))
+    return period.count_calls(*FAILURES) >= max(1, FAILED_SHARE * period.count_calls(CallResult.ANSWERED, *FAILURES))
 
 
 def _find_lasting(tally: Tally, is_bad: Callable[[Row], bool], *, pause_s: float, now: float) -> Row | None:
@@ -160,5 +158,5 @@ def _add_last_failures(tally: Tally, now: float) -> Row:
     for row in tally.iter_rows(now, RECENT_S):
         if row.ended and failures < tally.failures_in_a_row:
             rows.append(row)
-            failures += row.count_calls(*_FAILURES)
+            failures += row.count_calls(*FAILURES)
     return add_rows(rows)

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import zip_longest
 from typing import NamedTuple, Protocol
 
-from quaestor_actors.core.balancing.call_result import CallResult
+from quaestor_actors.core.balancing.call_result import FAILURES, CallResult
 from quaestor_actors.core.metrics.counter_files import CALL_DURATION_BUCKETS as BUCKETS
 
 STEP_S = 5
@@ -120,7 +120,7 @@ class Tally:
         self._add(amounts, now)
         if call.result is CallResult.ANSWERED:
             self.failures_in_a_row = 0
-        self.failures_in_a_row += call.result in {CallResult.FAILED, CallResult.EXPIRED_RUNNING}
+        self.failures_in_a_row += call.result in FAILURES
 
     def count_reported(self, ended: int, failed: int, *, now: float) -> None:
         """Count calls of a service without a queue, as servers or clients have reported them."""
