@@ -175,7 +175,8 @@ class Pool {
       Object.assign(call, { runsAt: address, sentAt: now() });
       if (slot.wantsReceipt) this.#describe(call);
       const deadline = Date.now() + this.#leftMs(call);
-      const [error, answer] = await new Promise((resolve) => send(stub, deadline, (...got) => resolve(got)));
+      const [got, answer] = await new Promise((resolve) => send(stub, deadline, (...both) => resolve(both)));
+      const error = got && call.overrun ? failure(status.DEADLINE_EXCEEDED, call.overrun) : got;
       end = nameEnd(error, stub);
       result = error && shouldRepeat(error, end) ? 'repeated' : nameResult(error, end);
       call.workedMs += now() - call.sentAt;
@@ -198,10 +199,13 @@ class Pool {
     for (;;) {
       if (this.#isClosed) throw failure(status.CANCELLED, 'the pool is closed');
       if (this.#leftMs(call) <= 0) {
-        const reason = this.#trouble || call.reason || this.#connectFailure || 'no member was free';
+        const reason = this.#trouble || this.#link?.obstacle || call.reason || this.#connectFailure || 'no member was free';
         throw failure(status.DEADLINE_EXCEEDED, `no slot: ${reason}`);
       }
-      if (call.slot?.refusal) throw failure(status.RESOURCE_EXHAUSTED, `no slot: ${call.slot.refusal}`);
+      if (call.slot?.refusal) {
+        const code = call.slot.refusal === this.#link?.obstacle ? status.UNAVAILABLE : status.RESOURCE_EXHAUSTED;
+        throw failure(code, `no slot: ${call.slot.refusal}`);
+      }
       if (call.slot && this.#validMs(call) > 0) return call.slot;
       // The slot has lapsed.
       if (call.slot) this.#describe(call);
@@ -312,14 +316,15 @@ class Pool {
     Object.assign(link, { quietTicks: 0, hasAnswered: true });
     this.#trouble = '';
     this.#unheard = [];
-    if (response.takesReceipts) link.isCutOff = response.isCutOff;
+    if (response.takesReceipts) Object.assign(link, { isCutOff: response.isCutOff, obstacle: response.obstacle });
     if (response.wantsPing) {
       // A slot has lapsed, perhaps because its call went into a dead path.
       for (const { runsAt } of this.#calls.values()) this.#dropMember(runsAt);
       this.#write({});
     }
     const call = this.#calls.get(response.call);
-    if (call && !call.runsAt) {
+    if (call && response.overrun) call.overrun = response.overrun;
+    else if (call && !call.runsAt) {
       call.slot = response;
       call.wake();
     }

@@ -71,10 +71,11 @@ class ChildActors:
     def get(self, name: str) -> ChildActor | None:
         return self.state.children.get(name)
 
-    def find_address(self, name: str) -> ActorAddress | CarriedActorAddress | None:
+    def find_address(self, name: str, *, or_stopping: bool = False) -> ActorAddress | CarriedActorAddress | None:
         """Return None unless the child is running."""
         child = self.state.children.get(name)
-        return self._addresses[name] if child is not None and child.state is ActorState.RUNNING else None
+        states = (ActorState.RUNNING, ActorState.STOPPING) if or_stopping else (ActorState.RUNNING,)
+        return self._addresses.get(name) if child is not None and child.state in states else None
 
     def list_addresses(self, names: Iterable[str]) -> list[ActorAddress | CarriedActorAddress]:
         return [address for name in names if (address := self.find_address(name)) is not None]

@@ -163,7 +163,7 @@ def _judge_member(  # noqa: C901, PLR0911 - a table
         case _ if one.failures or one.state == MemberState.BACKING_OFF:
             return ProblemKind.FAILING, since, cause
     is_wanted = one.will_restart or one.state in {MemberState.PENDING, MemberState.STARTING}
-    is_late = is_wanted and should_serve and not is_agent_serving
+    is_late = is_wanted and should_serve and not is_agent_serving and not one.is_spare
     return (ProblemKind.LATE, since, f"{one.state}: {one.check or one.reason}") if is_late else None
 
 

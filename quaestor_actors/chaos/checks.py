@@ -193,6 +193,8 @@ def _explain_unhealthy_members(spec: ClusterSpec, tree: TreeView, snapshot: Proc
         member, seen = found.get(name), snapshot.find_by_name(name)
         if member is None:
             return f"{name} is missing in the status"
+        if member.is_resting:
+            continue
         if member.state != MemberState.SERVING:
             return f"{name} is {member.state.replace('_', ' ')}: {member.reason}"
         if seen is None or seen.pid != member.pid or seen.is_stopped:

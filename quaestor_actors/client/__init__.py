@@ -12,6 +12,7 @@ from quaestor_actors.client.errors import (
     DiscoveryTimeoutError,
     NoLocationError,
     NotReadyError,
+    OverrunError,
     QueueError,
 )
 from quaestor_actors.client.routing import BACKGROUND
@@ -27,6 +28,7 @@ __all__ = [
     "DiscoveryTimeoutError",
     "NoLocationError",
     "NotReadyError",
+    "OverrunError",
     "QueueError",
     "ServiceDiscovery",
     "ServiceLocation",

@@ -280,6 +280,8 @@ class _UnaryMethod(_Method):
                 result = method.with_call(request, timeout=timeout_s, metadata=metadata, **options)
             except grpc.RpcError as error:
                 status = attempt.read_status(error)
+                if overrun := attempt.find_overrun():
+                    raise overrun from None
                 if not (is_repeated := tries.should_retry(status, attempt.connection.location)):
                     raise
             else:

@@ -160,6 +160,8 @@ class CallRunner:
             if should_retry:
                 self._call = None
                 self._changed.notify_all()
+            elif is_current and status.code is not grpc.StatusCode.OK:
+                self._call = attempt.find_overrun() or call
         self._router.end(attempt, status, is_repeated=should_retry)
         if should_retry:
             self.route_later()

@@ -113,11 +113,19 @@ class NoLocationError(ClientError):
 class QueueError(ClientError):
     """A call has left a service's queue without a slot.
 
-    The status code is RESOURCE_EXHAUSTED if the queue was full, and DEADLINE_EXCEEDED if the call's time was up.
+    The status code is RESOURCE_EXHAUSTED if the queue was full, DEADLINE_EXCEEDED if the call's time was up, and
+    UNAVAILABLE if all members on demand have been given up.
     """
 
     def __init__(self, code: grpc.StatusCode, service_name: str, reason: str) -> None:
         super().__init__(code, f"no slot in the queue of {service_name!r}: {reason}", code, service_name, reason)
+
+
+class OverrunError(ClientError):
+    """A call has exceeded `maxCallSeconds`, and its member was ended. The status code is DEADLINE_EXCEEDED."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(grpc.StatusCode.DEADLINE_EXCEEDED, reason, reason)
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,6 +31,7 @@ from quaestor_actors.client.errors import (
     ClientError,
     DiscoveryTimeoutError,
     NoLocationError,
+    OverrunError,
     QueueError,
 )
 from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, CallTries, RetryBudget
@@ -96,7 +97,13 @@ class Attempt(NamedTuple, Generic[ChannelT]):
     began_at: float
     ticket: Ticket | None = None
 
+    def find_overrun(self) -> OverrunError | None:
+        """Return the error that a failed try has in place of that of its connection."""
+        return OverrunError(self.ticket.overrun) if self.ticket is not None and self.ticket.overrun else None
+
     def read_status(self, ended: Any) -> Status:
+        if ended.code() is not grpc.StatusCode.OK:
+            ended = self.find_overrun() or ended
         return read_status(ended, self.connection, self.tries.metadata)
 
     def mark(self, metadata: Any) -> Any:
@@ -352,9 +359,13 @@ class Router(Generic[ChannelT]):
                     return ticket, member
                 yield Wait(tries.clamp(threading.TIMEOUT_MAX, now), partial(slots.call_when_answered, ticket))
             if now < tries.deadline:
-                raise QueueError(grpc.StatusCode.RESOURCE_EXHAUSTED, self.service, ticket.refusal)
+                is_full = ticket.refusal != slots.obstacle
+                code = grpc.StatusCode.RESOURCE_EXHAUSTED if is_full else grpc.StatusCode.UNAVAILABLE
+                raise QueueError(code, self.service, ticket.refusal)
             reason = f"{slots.explain_wait()} within {now - tries.began_at:.3g} s"
-            if failure := tries.wait_reason or self._connect_failure:
+            if slots.obstacle:
+                reason += f"; {slots.obstacle}"
+            elif failure := tries.wait_reason or self._connect_failure:
                 reason += f"; the last failure: {failure}"
             raise QueueError(grpc.StatusCode.DEADLINE_EXCEEDED, self.service, reason)
         finally:

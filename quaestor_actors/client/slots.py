@@ -79,6 +79,8 @@ class Ticket:
     member: Member | None = None
     """Where the call has its slot. The picker counts it from then on."""
     refusal: str = ""
+    overrun: str = ""
+    """Why its member is being ended, if that is because of this call."""
     lapses_at: float = math.inf
     wants_receipt: bool = False
     used_at: float | None = None
@@ -112,6 +114,7 @@ class _Link:
     """The ticks since a ping after which nothing has come. The first request is one, and falls between two ticks."""
     is_silent: bool = False
     is_cut_off: bool = False
+    obstacle: str = ""
 
 
 class Slots:
@@ -224,6 +227,11 @@ class Slots:
         """Whether the balancer learns from the stream how calls end. One of 0.4.0 does not."""
         return (link := self._link) is not None and link.takes_receipts
 
+    @property
+    def obstacle(self) -> str:
+        """Why the balancer expects no member."""
+        return "" if (link := self._link) is None else link.obstacle
+
     def explain_wait(self) -> str:
         if self._outage_since < math.inf:
             return "no balancer has answered, and no known member was free for it"
@@ -251,7 +259,7 @@ class Slots:
                 return
             link.unheard_s, link.unanswered_s = 0.0, None
             if response.takes_receipts:
-                link.takes_receipts, link.is_cut_off = True, response.is_cut_off
+                link.takes_receipts, link.is_cut_off, link.obstacle = True, response.is_cut_off, response.obstacle
             if link.is_silent or not link.has_answered:
                 link.has_answered, link.is_silent, self._outage_since = True, False, math.inf
                 self._retry_at.pop(link.connection.location, None)
@@ -260,15 +268,19 @@ class Slots:
                 self._post(self._ping)
             if response.ends_passing_on:
                 self._end_passing_on()
-            if (ticket := self.tickets.get(response.call)) is None or not ticket.is_waiting:
-                return
-            if response.address:
-                host, _, port = response.address.rpartition(":")
-                ticket.member = self._picker.start(ServiceLocation(self._service, host.strip("[]"), int(port)))
-                ticket.lapses_at = ticket.began_at + (response.use_by_ms / 1000 or math.inf)
-                ticket.wants_receipt, ticket.pass_on_s = response.wants_receipt, response.pass_on_ms / 1000
-            ticket.refusal = response.refusal
-            self._answer(ticket)
+            if (ticket := self.tickets.get(response.call)) is not None and response.overrun:
+                ticket.overrun = response.overrun
+            elif ticket is not None and ticket.is_waiting:
+                self._take_answer(ticket, response)
+
+    def _take_answer(self, ticket: Ticket, response: SlotResponse) -> None:
+        if response.address:
+            host, _, port = response.address.rpartition(":")
+            ticket.member = self._picker.start(ServiceLocation(self._service, host.strip("[]"), int(port)))
+            ticket.lapses_at = ticket.began_at + (response.use_by_ms / 1000 or math.inf)
+            ticket.wants_receipt, ticket.pass_on_s = response.wants_receipt, response.pass_on_ms / 1000
+        ticket.refusal = response.refusal
+        self._answer(ticket)
 
     def _on_end(self, link: _Link, code: grpc.StatusCode) -> None:
         with self._lock:

@@ -25,6 +25,7 @@ from quaestor_actors.config.checks.dependencies import check_dependencies
 from quaestor_actors.config.checks.job import check_job_count, check_job_keys, warn_of_unknown_local_zone
 from quaestor_actors.config.checks.member_values import check_member_placeholders
 from quaestor_actors.config.checks.open_etcd import warn_of_exposed_etcd
+from quaestor_actors.config.checks.pool import check_pool_keys
 from quaestor_actors.config.checks.ports import (
     PortClaim,
     check_member_port_range,
@@ -222,7 +223,8 @@ def load_cluster(
     check_port_conflicts(claims, report=report, is_same_interface=may_be_same_interface)
     check_member_port_range(claims, section, report)
     check_auto_shutdown(section, agents, report)
-    specs = _build_agent_specs(agents, etcd, context)
+    queued = () if balancer is None else balancer.balancer_spec.queued_services
+    specs = _build_agent_specs(agents, etcd, queued, context)
     stores = _build_etcd_store_specs(etcd, specs, balancer, context)
     here = [agent for agent in agents if agent.runs_on_this_host]
     warn_of_loopback_registration(
@@ -239,6 +241,7 @@ def load_cluster(
     spec = replace(
         _add_multi_host_settings(spec, section, context),
         tls_of_remote_services=tuple(_iter_tls_of_remote_services(agents, context)),
+        remote_queues=queued if spec.balancer is None else (),
         metrics=metrics,
         api=api,
         notify=notify,
@@ -450,7 +453,10 @@ def _list_cluster_port_claims(
 
 
 def _build_agent_specs(
-    agents: tuple[AgentSection, ...], etcd: EtcdAgentConfig | None, context: _ClusterLoadContext
+    agents: tuple[AgentSection, ...],
+    etcd: EtcdAgentConfig | None,
+    queued: tuple[str, ...],
+    context: _ClusterLoadContext,
 ) -> tuple[AgentSpec, ...]:
     depends_on = check_dependencies(agents, context.report, hosts=context.hosts.names)
     one_off = {name for targets in depends_on.values() for name, until in targets if until is Condition.COMPLETED}
@@ -460,6 +466,7 @@ def _build_agent_specs(
         if not agent.is_builtin_balancer:
             reject_misplaced_etcd_keys(agent, context.report, may_be_pinned=True)
             check_member_placeholders(agent, context.report)
+            check_pool_keys(agent, queued, context.report, is_one_off=agent.agent_type in one_off)
         if not agent.is_builtin_balancer and "schedule" not in agent.parsed_section.entries:
             check_restart_keys(agent, context.report)
             check_probe_keys(agent, context.report)

@@ -193,12 +193,12 @@ class RecyclingSpec:
     """The settings for when and how healthy members are replaced, such as by age or memory use."""
 
     interval_s: float = 0.0
-    """The age in seconds at which an idle member is replaced, or 0 for never.
+    """The age in seconds at which a member is replaced, or 0 for never.
 
     The actual age varies from this value by up to 10%.
     """
     memory_bytes: int = 0
-    """The resident memory in bytes above which an idle member is replaced, or 0 for no limit."""
+    """The resident memory in bytes above which a member is replaced, or 0 for no limit."""
     max_unavailable: int = 1
     """The number of members that may be down at once while they are recycled or reconfigured."""
     max_surge: int | None = None
@@ -410,6 +410,12 @@ class AgentSpec:
     """
     member_values: tuple[str, ...] = ()
     """The value of `{MemberValue}` for each member, in the order of their numbers; empty if they have none."""
+    min_process_count: int | None = None
+    """The members on each host that run even without calls, or None for all. The others start while calls wait."""
+    idle_s: float = 300.0
+    """The seconds without a call after which a member above `min_process_count` stops."""
+    max_call_s: float | None = None
+    """The seconds that a call may run at a member before that is replaced, or None for no limit."""
 
     @property
     def has_distinct_members(self) -> bool:
@@ -587,6 +593,11 @@ class BalancerSpec:
     """
     services: tuple[ServiceSpec, ...] = ()
     """The balancing settings of the services that do not use the defaults."""
+
+    @property
+    def queued_services(self) -> tuple[str, ...]:
+        """The names of the services that have a queue."""
+        return tuple(each.name for each in self.services if each.has_queue)
 
     def find_service(self, name: str) -> ServiceSpec:
         """Return the balancing settings of a service by its xDS name, or the defaults if it has none."""
@@ -799,6 +810,13 @@ class ClusterSpec:
     """The certificates with which this host's balancer reaches the services of agents that run only on other hosts."""
     release: str = field(default="", compare=False)
     """The release of `origin`, for the root, which does not get the files."""
+    remote_queues: tuple[str, ...] = ()
+    """The services with a queue, if the cluster's balancer runs only on other hosts."""
+
+    @property
+    def queued_services(self) -> tuple[str, ...]:
+        """The names of the services whose calls wait in a queue of this cluster."""
+        return self.remote_queues if self.balancer is None else self.balancer.queued_services
 
     @property
     def one_off_steps(self) -> frozenset[str]:

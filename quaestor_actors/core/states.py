@@ -114,6 +114,8 @@ class DisplayState(StrEnum):
     """The member serves, but gets few calls because it fails too many."""
     DONE = "done"
     """The member is stopped because it has completed its work."""
+    RESTING = "resting"
+    """The member is stopped until calls need it."""
 
 
 class JobDisplayState(StrEnum):

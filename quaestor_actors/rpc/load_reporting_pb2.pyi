@@ -59,6 +59,8 @@ class LoadReportResponse(google.protobuf.message.Message):
     ANSWERED_REQUESTS_FIELD_NUMBER: builtins.int
     BUSY_SECONDS_FIELD_NUMBER: builtins.int
     LOAD_ID_FIELD_NUMBER: builtins.int
+    OLDEST_SECONDS_FIELD_NUMBER: builtins.int
+    OLDEST_METHOD_FIELD_NUMBER: builtins.int
     timestamp_ticks: builtins.int
     """When the content last changed, in ticks of 100 ns since 0001-01-01 UTC; 0 means never."""
     known_load_rate: builtins.float
@@ -81,6 +83,11 @@ class LoadReportResponse(google.protobuf.message.Message):
     """
     load_id: builtins.int
     """The same in the reports of services that share their capacity at this server. Their queues do, too. 0: none."""
+    oldest_seconds: builtins.float
+    """For how long its oldest request has run, without a wait for its turn; 0 if none runs. That it grows is no change.
+    With it, `maxCallSeconds` also finds calls that no queue knows. Unset: not measured.
+    """
+    oldest_method: builtins.str
     @property
     def server_stats(self) -> Global___ServerStats: ...
     def __init__(
@@ -95,13 +102,17 @@ class LoadReportResponse(google.protobuf.message.Message):
         answered_requests: builtins.int = ...,
         busy_seconds: builtins.float | None = ...,
         load_id: builtins.int = ...,
+        oldest_seconds: builtins.float | None = ...,
+        oldest_method: builtins.str = ...,
     ) -> None: ...
-    def HasField(self, field_name: typing.Literal["_busy_seconds", b"_busy_seconds", "_failed_requests", b"_failed_requests", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "busy_seconds", b"busy_seconds", "failed_requests", b"failed_requests", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["_busy_seconds", b"_busy_seconds", "_failed_requests", b"_failed_requests", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "answered_requests", b"answered_requests", "busy_seconds", b"busy_seconds", "failed_requests", b"failed_requests", "known_load_rate", b"known_load_rate", "load_id", b"load_id", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests", "timestamp_ticks", b"timestamp_ticks"]) -> None: ...
+    def HasField(self, field_name: typing.Literal["_busy_seconds", b"_busy_seconds", "_failed_requests", b"_failed_requests", "_oldest_seconds", b"_oldest_seconds", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "busy_seconds", b"busy_seconds", "failed_requests", b"failed_requests", "oldest_seconds", b"oldest_seconds", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests"]) -> builtins.bool: ...
+    def ClearField(self, field_name: typing.Literal["_busy_seconds", b"_busy_seconds", "_failed_requests", b"_failed_requests", "_oldest_seconds", b"_oldest_seconds", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "answered_requests", b"answered_requests", "busy_seconds", b"busy_seconds", "failed_requests", b"failed_requests", "known_load_rate", b"known_load_rate", "load_id", b"load_id", "oldest_method", b"oldest_method", "oldest_seconds", b"oldest_seconds", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests", "timestamp_ticks", b"timestamp_ticks"]) -> None: ...
     @typing.overload
     def WhichOneof(self, oneof_group: typing.Literal["_busy_seconds", b"_busy_seconds"]) -> typing.Literal["busy_seconds"] | None: ...
     @typing.overload
     def WhichOneof(self, oneof_group: typing.Literal["_failed_requests", b"_failed_requests"]) -> typing.Literal["failed_requests"] | None: ...
+    @typing.overload
+    def WhichOneof(self, oneof_group: typing.Literal["_oldest_seconds", b"_oldest_seconds"]) -> typing.Literal["oldest_seconds"] | None: ...
     @typing.overload
     def WhichOneof(self, oneof_group: typing.Literal["_reports_orca", b"_reports_orca"]) -> typing.Literal["reports_orca"] | None: ...
     @typing.overload

@@ -447,11 +447,13 @@ class SlotResponse(google.protobuf.message.Message):
     PASS_ON_MS_FIELD_NUMBER: builtins.int
     ENDS_PASSING_ON_FIELD_NUMBER: builtins.int
     IS_CUT_OFF_FIELD_NUMBER: builtins.int
+    OBSTACLE_FIELD_NUMBER: builtins.int
+    OVERRUN_FIELD_NUMBER: builtins.int
     call: builtins.int
     address: builtins.str
     """The member at which the call has its slot, as `host:port`."""
     refusal: builtins.str
-    """Instead of an address: why it gets none. The timeout has passed, or else the queue is full."""
+    """Instead of an address: why it gets none. The timeout has passed, the queue is full, or `obstacle` is final."""
     use_by_ms: builtins.int
     """The slot lapses when the call is so old, counted like `waited_ms`. If the call has not been sent by then, the
     client must not use the address. It repeats its request instead, with the same number. 0: it never lapses.
@@ -473,6 +475,12 @@ class SlotResponse(google.protobuf.message.Message):
     """With `call` 0: none of the client's present slots may be passed on any more."""
     is_cut_off: builtins.bool
     """With `takes_receipts`: as in `PollServiceResponse`. When it changes, such a response comes without a ping."""
+    obstacle: builtins.str
+    """Likewise: why no member comes for the waiting calls, such as the error of one that cannot start."""
+    overrun: builtins.str
+    """For a call that runs: it has exceeded `maxCallSeconds`, so its member is about to be ended. If it then fails, give
+    its caller this text, and do not repeat it.
+    """
     def __init__(
         self,
         *,
@@ -486,7 +494,9 @@ class SlotResponse(google.protobuf.message.Message):
         pass_on_ms: builtins.int = ...,
         ends_passing_on: builtins.bool = ...,
         is_cut_off: builtins.bool = ...,
+        obstacle: builtins.str = ...,
+        overrun: builtins.str = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "is_cut_off", b"is_cut_off", "pass_on_ms", b"pass_on_ms", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "is_cut_off", b"is_cut_off", "obstacle", b"obstacle", "overrun", b"overrun", "pass_on_ms", b"pass_on_ms", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]) -> None: ...
 
 Global___SlotResponse: typing_extensions.TypeAlias = SlotResponse

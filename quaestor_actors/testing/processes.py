@@ -388,6 +388,10 @@ class FakeProcesses:
         """Return whether a live process is suspended and reacts only to SIGKILL and SIGCONT."""
         return self.start_ticks(pid) is not None and self._processes_by_pid[pid].hangs
 
+    def handles_signal(self, pid: int, number: int) -> bool:
+        """Return whether a live process survives a signal, because it is among those that it `ignores`."""
+        return self.start_ticks(pid) is not None and number in self._processes_by_pid[pid].ignores
+
     def listens_on(self, process: ProcessId, port: int) -> bool:
         """Return whether a live process listens on a port and does not belong to another user."""
         return any(each.id == process and each.port == port and not each.is_hidden for each in self.alive)

@@ -91,6 +91,7 @@ WIRE_CLASSES = {
     "Plan": ("core.changes.plan:ChangePlan", "core.plan"),
     "PlanReply": ("actors.messages.operator:PlanReply", "actors.root_messages"),
     "PlanRequest": ("actors.messages.operator:PlanRequest", "actors.root_messages"),
+    "PoolAnswer": ("core.pool_question:PoolAnswer", ""),
     "PortProbe": ("core.diagnosis.blocked_ports:PortProbe", ""),
     "PortProbesReply": ("actors.messages.ports:PortProbesReply", ""),
     "PortProbesRequest": ("actors.messages.ports:PortProbesRequest", ""),

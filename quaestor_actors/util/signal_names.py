@@ -13,6 +13,9 @@ SIGNAL_NUMBERS: Final = {
 }
 """This machine's number for each signal. Hosts exchange the names, because the numbers depend on the CPU."""
 
+STACKS_SIGNAL: Final = signal.SIGRTMIN + 9
+"""Has a server of the SDK write where its calls are. Programs seldom give this one a meaning of their own."""
+
 _NAMES_BY_SPELLING: Final = {
     **{str(number): name for name, number in SIGNAL_NUMBERS.items()},
     **{name.removeprefix("SIG"): name for name in SIGNAL_NUMBERS},

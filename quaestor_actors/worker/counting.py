@@ -91,7 +91,7 @@ class CountRequests(grpc.ServerInterceptor):
             self._load.add_failure()
             return None
         if (gate := get_gate(self._load)).queued_services or read_slot(handler_call_details):
-            handler = put_behind_gate(handler, gate)
+            handler = put_behind_gate(handler, gate, handler_call_details.method)
         serializer = CountingSerializer(handler, (bytes,))
         request = _CountedRequest(function_of(handler), self._load, self._trailer, serializer)
         function = request.stream if handler.response_streaming else request.answer
@@ -295,16 +295,16 @@ def read_slot(details: grpc.HandlerCallDetails) -> str:
     return ""
 
 
-def put_behind_gate(handler: Handler, gate: Gate) -> Handler:
+def put_behind_gate(handler: Handler, gate: Gate, method: str) -> Handler:
     """Return a handler whose method waits on its thread for its turn, and does not run if its client leaves."""
     function = function_of(handler)
 
     def answer(request: Any, context: Any) -> Any:
-        with _take_turn(gate, context) as should_run:
+        with _take_turn(gate, context, method) as should_run:
             return function(request, context) if should_run else context.abort(*_LEFT)
 
     def stream(request: Any, context: Any) -> Iterator[Any]:
-        with _take_turn(gate, context) as should_run:
+        with _take_turn(gate, context, method) as should_run:
             if should_run:
                 yield from function(request, context)
 
@@ -312,10 +312,10 @@ def put_behind_gate(handler: Handler, gate: Gate) -> Handler:
 
 
 @contextmanager
-def _take_turn(gate: Gate, context: Any) -> Iterator[bool]:
+def _take_turn(gate: Gate, context: Any, method: str) -> Iterator[bool]:
     """Block until a call may run or its client has left, and yield whether it should run."""
     woken = SimpleQueue[bool]()
-    is_admitted = gate.enter(wake := partial(woken.put, item=True))
+    is_admitted = gate.enter(wake := partial(woken.put, item=True), method)
     try:
         yield is_admitted or (context.add_callback(partial(woken.put, item=False)) and woken.get())
     finally:

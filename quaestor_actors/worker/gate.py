@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from operator import itemgetter
+from time import monotonic
 
 Wake = Callable[[], object]
 """Tells a call that it may run. It must not block."""
@@ -19,19 +21,20 @@ class Gate:
         self._get_capacity = get_capacity
         # Reentrant: a garbage-collected stream leaves, perhaps on the thread that holds the lock.
         self._lock = threading.RLock()
-        self._running = 0
-        self._waiting: dict[Wake, None] = {}
+        self._running: dict[Wake, tuple[str, float]] = {}
+        """Each with its method, and when it began."""
+        self._waiting: dict[Wake, str] = {}
         self.queued_services: set[str] = set()
         """While there is one, all counted calls pass the gate. A balancer says that whenever it asks for the load."""
         self.times_asked = 0
 
-    def enter(self, wake: Wake) -> bool:
+    def enter(self, wake: Wake, method: str = "") -> bool:
         """Return whether a call may run at once. Otherwise `wake` is called when it may. `leave` must follow."""
         with self._lock:
             if self._waiting or not self._has_room():
-                self._waiting[wake] = None
+                self._waiting[wake] = method
                 return False
-            self._running += 1
+            self._running[wake] = method, monotonic()
             return True
 
     def leave(self, wake: Wake) -> None:
@@ -39,17 +42,23 @@ class Gate:
             if wake in self._waiting:
                 del self._waiting[wake]
             else:
-                self._running -= 1
+                del self._running[wake]
             self.admit()
 
     def admit(self) -> None:
         """Let waiting calls run, as far as there is room."""
         with self._lock:
             while self._waiting and self._has_room():
-                del self._waiting[wake := next(iter(self._waiting))]
-                self._running += 1
+                wake = next(iter(self._waiting))
+                self._running[wake] = self._waiting.pop(wake), monotonic()
                 wake()
+
+    def find_oldest(self) -> tuple[str, float]:
+        """Return the method and the seconds of the call that has run longest, or 0 seconds."""
+        with self._lock:
+            method, began_at = min(list(self._running.values()), key=itemgetter(1), default=("", None))
+        return method, 0.0 if began_at is None else monotonic() - began_at
 
     def _has_room(self) -> bool:
         # With a capacity of 0, a call that was already on its way would never run.
-        return self._running < max(1, self._get_capacity())
+        return len(self._running) < max(1, self._get_capacity())

@@ -73,7 +73,8 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
 
     def ReportLoad(self, request: LoadReportRequest, context: grpc.ServicerContext) -> LoadReportResponse:  # noqa: N802 - the protocol's
         """Return the load of one service."""
-        return self._find(request, context).report()
+        load = self._find(request, context)
+        return add_oldest(load.report(), load)
 
     def WatchLoad(self, request: LoadReportRequest, context: grpc.ServicerContext) -> Iterator[LoadReportResponse]:  # noqa: N802
         """Send the load of one service now and at each change, until the watcher leaves."""
@@ -187,7 +188,7 @@ class Pacer:
         self._delay_s = REPORT_COALESCE_S if is_first else self._interval_s
         # Random, so that watches that began at the same time do not repeat their reports at the same time.
         self._repeat_at = now + self._keep_alive_s * random.uniform(1 - KEEP_ALIVE_JITTER, 1)  # noqa: S311 - no secret
-        return report
+        return add_oldest(report, self._load)
 
     def _may_skip(self, report: LoadReportResponse, now: float) -> bool:
         """A queue sees its calls come and go, so other totals are no news, unless a poll has told it another load."""
@@ -203,6 +204,16 @@ class Pacer:
             return max(0.0, self._reported_at + self._delay_s - monotonic())
         left_s = max(0.0, self._repeat_at - monotonic())
         return min(MIN_MACHINE_INTERVAL_S, left_s) if self._load.is_measured else left_s
+
+
+def add_oldest(report: LoadReportResponse, load: ServiceLoad) -> LoadReportResponse:
+    """Return a copy with the age of the oldest call, if that is measured. It would make each report differ."""
+    if not (gate := get_gate(load)).queued_services:
+        return report
+    method, seconds = gate.find_oldest()
+    full = LoadReportResponse(oldest_method=method, oldest_seconds=seconds)
+    full.MergeFrom(report)
+    return full
 
 
 def build_orca_report(loads: Collection[ServiceLoad]) -> bytes:

@@ -20,7 +20,7 @@ from grpc_reflection.v1alpha import reflection
 
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, process_admin_pb2, process_admin_pb2_grpc
 from quaestor_actors.util.server_errors import OVERLOAD_REFUSAL, SHUTDOWN_REFUSAL
-from quaestor_actors.worker import shared_port
+from quaestor_actors.worker import shared_port, stacks
 from quaestor_actors.worker.cancellation import CancellableRequests, CancelServicer
 from quaestor_actors.worker.counting import (
     Continuation,
@@ -160,6 +160,7 @@ class WorkerServer:
         signal.set_wakeup_fd(self._wakeup_write_fd, warn_on_full_buffer=False)
         signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=self.stop, name="drain").start())
         fork_guard.arm()
+        stacks.log_threads_on_request()
         self.grpc_server.start()
         # `atexit` is too late: Python first waits for the threads of watchers, which never end by themselves.
         at_exit = threading._register_atexit  # type: ignore[attr-defined] # noqa: SLF001 - there is no public way
@@ -288,7 +289,7 @@ class _Admission(grpc.ServerInterceptor):
         if handler is None:
             return None
         if self._uncounted and (load := self._uncounted.get(read_slot(details))) is not None:
-            handler = put_behind_gate(handler, get_gate(load))
+            handler = put_behind_gate(handler, get_gate(load), details.method)
         request.function = function_of(handler)
         return with_function(handler, request.stream if handler.response_streaming else request.answer)
 

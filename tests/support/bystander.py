@@ -33,6 +33,7 @@ class Bystander:
         """The reasons of crashed actors, for tests that expect none."""
         self.has_changed = False
         """Whether there was another configuration, for which a member may have a successor beside it."""
+        self._recycled_agents: set[str] = set()
         self.started: list[FakeProcess] = []
         """Every process that was ever started for a member."""
         self._registered: dict[tuple[str, str], set[Location]] = {}
@@ -52,7 +53,7 @@ class Bystander:
     def sees_start(self, process: FakeProcess) -> None:
         notes, member, number = process.tag.rsplit(" ", 3)[:3]
         others = sum(each.is_alive and member_of(each) == member for each in self.started)
-        if others > self.has_changed:
+        if others > (self.has_changed or member.rpartition("/")[0] in self._recycled_agents):
             self.objections.append(f"{member} has several processes")
         if int(number) <= self._last_numbers.get(notes, {}).get(member, 0):
             self.objections.append(f"{member} has the number of an earlier incarnation: {number}")
@@ -112,6 +113,9 @@ class Bystander:
     def knows_gates(self, agents: Iterable[AgentSpec]) -> None:
         """Remember the dependencies of each agent. After a reload pass none, as they cannot be checked from outside."""
         known = {each.agent_type: each for each in agents}
+        self._recycled_agents |= {
+            name for name, each in known.items() if each.recycling.interval_s or each.recycling.memory_bytes
+        }
         adopted = {member_of(each).rpartition("/")[0] for each in self.started if each.is_alive}
         self._gates = {
             name: [(known[other], condition) for other, condition in each.depends_on if other in known]

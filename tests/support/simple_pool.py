@@ -23,14 +23,14 @@ from quaestor_actors.client.connections import ChannelPool
 from quaestor_actors.core.balancing import live_view
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.load_schedule import DEFAULT_REPORT_INTERVAL_MS
-from quaestor_actors.core.balancing.pool import TICK_S
+from quaestor_actors.core.balancing.timing import TICK_S
 from quaestor_actors.core.balancing.traffic import SharesChanged, TrafficTracker
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.spec import BalancerSpec, ServiceSpec
 from quaestor_actors.rpc.load_reporting_pb2 import LoadReportRequest
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceResponse, SlotResponse
-from quaestor_actors.worker import ServiceLoad, reporter
+from quaestor_actors.worker import ServiceLoad, gate, reporter
 from quaestor_actors.worker.load import get_gate
 
 WAY_S = 0.001
@@ -127,7 +127,8 @@ class Member:
             self.gate.leave(visit.wake)
 
     def answer_poll(self, deliver):
-        deliver(reporter.find_load({"": self.load}, "", LoadReportRequest()).report())
+        load = reporter.find_load({"": self.load}, "", LoadReportRequest())
+        deliver(reporter.add_oldest(load.report(), load))
 
     def report_to(self, deliver):
         """Send reports at the SDK's pace."""
@@ -161,13 +162,14 @@ class Balancer:
             view=lambda: self.view,
             traffic=self.traffic,
             on_client=bool,
+            on_demand=world.on_demand,
             on_traffic=self._publish,
             on_ended=lambda _, calls: world.counted.extend(calls),
             poll_load=self._poll,
             post=self.lane.call_soon_threadsafe,
         )
         self._apply(live_view.LocationListReplaced(registrations=()))
-        for member in world.members:
+        for member in world.registered:
             self.add(member)
         self._tick()
 
@@ -227,6 +229,7 @@ class Balancer:
             failed_requests=response.failed_requests,
             answered_requests=response.answered_requests,
             load_id=response.load_id,
+            oldest_request=(response.oldest_method, response.oldest_seconds),
         )
         self.world.reports.call_later(WAY_S, self.lane.call_soon_threadsafe, self._record, registration, report)
 
@@ -343,7 +346,7 @@ class Client:
 
     def learn_members(self):
         answer = PollServiceResponse(has_queue=True)
-        for member in self.world.members:
+        for member in self.world.registered:
             answer.members.add(host_name="m", port=member.port, capacity=member.capacity)
         for router in self.routers.values():
             router.watch.state = service_watch.WatchState.CURRENT
@@ -359,7 +362,7 @@ class Call:
         self.is_background, self.has_met_broken, metadata = is_background, False, [BACKGROUND] * is_background
         self.tries = retries.CallTries(self.router.budget, max_tries=MAX_TRIES, timeout_s=timeout_s, metadata=metadata)
         self.began_at, self.deadline = self.tries.began_at, self.tries.deadline
-        self.starts, self.ends = [], []
+        self.starts, self.ends, self.error = [], [], ""
         self._attempt = self._turn = None
         self.world.calls.append(self)
         self._route()
@@ -390,6 +393,7 @@ class Call:
             self._send(stop.value)
         except ClientError as error:
             self.ends.append((self.world.now, error.code()))
+            self.error = error.details()
         else:
             self.client.loop.call_later(wait.seconds + 1e-9, self._advance, turn)
             if wait.until is not None:
@@ -420,11 +424,12 @@ class Call:
             if code is Code.OK:
                 del member.failures_in_a_row[self.service]
         status = attempt.read_status(SimpleNamespace(code=lambda: code, details=lambda: details))
+        self.error = status.details
         self.router.end(attempt, status, is_repeated=(is_repeated := self.tries.should_retry(status, location)))
         if is_repeated:
             self._route()
         else:
-            self.ends.append((self.world.now, code))
+            self.ends.append((self.world.now, status.code))
 
 
 class World:
@@ -444,7 +449,8 @@ class World:
         with pytest.MonkeyPatch.context() as patch:
             for module in (queues, retries, routing, slots):
                 patch.setattr(module, "time", SimpleNamespace(monotonic=lambda: self.now))
-            patch.setattr(reporter, "monotonic", lambda: self.now)
+            for module in (gate, reporter):
+                patch.setattr(module, "monotonic", lambda: self.now)
             patch.setattr(slots, "open_slot_stream", lambda *arguments: Wire(*arguments).client_end)
             patch.setattr(host_calls, "SHARED_MEMORY_DIRECTORY", Path("/dev/null"))
             self.members = [Member(self, next(self._ports), self.capacity) for _ in range(members)]
@@ -456,6 +462,13 @@ class World:
             finally:
                 for call in self.calls:
                     call.cancel()
+
+    @property
+    def registered(self):
+        return self.members
+
+    def on_demand(self, _service):
+        """These members have no supervisor."""
 
     def at(self, time, function, *arguments):
         heapq.heappush(self._events, (time, next(self._numbers), function, arguments))

@@ -26,11 +26,11 @@ from quaestor_actors.core.member.state import (
     HealthReported,
     Member,
     ProcessBecameIdle,
+    Slots,
     to_member_id,
 )
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind
-from quaestor_actors.core.states import MemberState
 
 PING_BEFORE_DEADLINE_S = 1.0
 PING_TIMEOUT_S = 0.5
@@ -110,7 +110,7 @@ class Probes:
         members = tuple(filter(None, map(self._build_request, processes)))
         self._send(WatchAgent(agent=agent.plan.spec.agent_type, supervisor=agent.identity.name, members=members))
         for member in processes:
-            if member.state is MemberState.DRAINING or member.idle_watched:
+            if member.awaits_calls and member.slots is not Slots.TAKEN:
                 self.watch_idle(member.member_id)
 
     def refresh(self) -> None:

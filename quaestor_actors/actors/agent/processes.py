@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import signal
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
@@ -34,6 +35,7 @@ from quaestor_actors.core.member.state import (
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import StopSpec
+from quaestor_actors.util.signal_names import STACKS_SIGNAL
 
 KILLED_GROUP_TIMEOUT_S = 10.0
 """How long a start waits for the killed children of its previous process to release its port."""
@@ -259,6 +261,14 @@ class Processes:
         if (number := signal.Signals[stop.signal]) is signal.SIGKILL:
             self._killed.add(main.process)
         self._system.send_stop_signal(main, number, stop.signal_target)
+
+    def request_stacks(self, member_id: str, process: ProcessId) -> None:
+        """The signal would end a process that does not handle it, such as a wrapper, and the others with it."""
+        for each in (process, *self._list_others(member_id)) if self.find(member_id, process) else ():
+            if self._system.handles_signal(each.pid, STACKS_SIGNAL) and (watched := self._system.watch(each)):
+                with suppress(PermissionError):
+                    self._system.kill(watched, STACKS_SIGNAL)
+                self._system.forget(watched)
 
     def kill(self, member_id: str, process: ProcessId) -> None:
         if (watched := self.find(member_id, process)) is not None:

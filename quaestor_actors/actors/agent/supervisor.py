@@ -23,6 +23,7 @@ from quaestor_actors.actors.agent.gate import Gate, StartLimiter
 from quaestor_actors.actors.agent.host_watch import AdoptionScan, HostWatch
 from quaestor_actors.actors.agent.notifications import Notifications
 from quaestor_actors.actors.agent.offer_requests import OfferRequests
+from quaestor_actors.actors.agent.pool_requests import PoolRequests
 from quaestor_actors.actors.agent.probes import Probes
 from quaestor_actors.actors.agent.processes import Processes
 from quaestor_actors.actors.agent.recorder import Recorder
@@ -38,7 +39,7 @@ from quaestor_actors.actors.messages.agent import (
     StartAgent,
     translate_command,
 )
-from quaestor_actors.actors.messages.offers import OffersReply
+from quaestor_actors.actors.messages.offers import AskPools, OffersReply
 from quaestor_actors.actors.messages.prober import HealthUpdate, ProberAvailable
 from quaestor_actors.actors.messages.signals import SignalMembers
 from quaestor_actors.actors.messages.supervision import StopActor
@@ -62,6 +63,7 @@ from quaestor_actors.core.member.state import (
     Effect,
     EndOrphans,
     KillProcess,
+    LogStacks,
     Member,
     ProcessSpawned,
     PromoteSuccessor,
@@ -138,6 +140,11 @@ class AgentSupervisor(AgentContext):
                 if self.job is not None:
                     self.job.take_stored(message)
                     self.apply_events(DeadlineCheckDue())
+            case AskPools():
+                self.pools.ask_soon()
+            case OffersReply() if answered := self.pools.read_reply(message):
+                may_start = any(each.wanted for each in answered.answers)
+                self.apply_events(*(self.gate.check() if may_start else ()), answered)
             case OffersReply():
                 self.apply_events(*self.offers.read_reply(message))
             case StopActor():
@@ -160,7 +167,7 @@ class AgentSupervisor(AgentContext):
         if has_memory_limit := self.rules.recycling_memory_bytes:
             self.apply_events(*self.processes.measure_memory())
         # Agents that measure at the same moment share one scan of the processes.
-        interval_s = min(MAX_UPKEEP_INTERVAL_S, self.plan.heartbeat_interval_s)
+        interval_s = min(MAX_UPKEEP_INTERVAL_S, self.plan.heartbeat_interval_s, self.rules.probe_interval_s)
         at = (self.env.clock() // interval_s + 1) * interval_s
         self.call_at(self._do_upkeep, at if has_memory_limit or self.recorder.has_unsaved_changes else None)
 
@@ -242,6 +249,8 @@ class AgentSupervisor(AgentContext):
                 # The registry is told first: clients must not find a member that ends.
                 self.flush_messages()
                 self.stops.terminate(effect)
+            case LogStacks():
+                self.processes.request_stacks(name, effect.process)
             case KillProcess():
                 self.flush_messages()
                 self.stops.kill(effect)
@@ -266,6 +275,7 @@ class AgentSupervisor(AgentContext):
         self.probes.refresh()
         self.registrations.refresh()
         self.offers.ask_if_due()
+        self.pools.ask_if_due()
         self.reporter.report(self.job)
         if self.job is not None:
             self.job.record_runs()
@@ -288,6 +298,7 @@ class AgentSupervisor(AgentContext):
         self.probes = Probes(self, self.notifications)
         self.registrations = Registrations(self)
         self.offers = OfferRequests(self)
+        self.pools = PoolRequests(self)
         self.reporter = Reporter(self, self.gate, self.starts, self.orphans)
         self._sync_job()
 
@@ -302,6 +313,7 @@ class AgentSupervisor(AgentContext):
         watch.follow_directory(self, self.state_path.parent, self._do_upkeep, file_name=self.state_path.name)
         self.report_ready()
         self.offers.enable()
+        self.pools.enable()
 
     def _adopt(self, settings: AgentSpecChanged) -> Sequence[Effect]:
         """Take over what the last supervisor has left running, and return the effects that it may have missed."""

@@ -15,12 +15,18 @@ from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.messages.balancer import BalancerChanged, ListXdsClients, StartBalancer
 from quaestor_actors.actors.messages.hosts import ForwardedRequest
 from quaestor_actors.actors.messages.loads import ALL_EJECTED_ADDRESSES, LoadsReply, LoadsRequest
-from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
+from quaestor_actors.actors.messages.offers import AskPools, OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import XdsClientsReply
 from quaestor_actors.actors.messages.registry import RegistryChanged
 from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.messages.view import LoadView, LocationUpdateView
-from quaestor_actors.adapters.balancing.balancer import BalancerBecameReady, BalancerServer, LocationStatus, Notice
+from quaestor_actors.adapters.balancing.balancer import (
+    BalancerBecameReady,
+    BalancerServer,
+    LocationStatus,
+    MembersWanted,
+    Notice,
+)
 from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.core.balancing.live_view import LocationOffered, LocationWithheld, OfferStatus
 from quaestor_actors.core.balancing.traffic import LocationEjected, LocationRestored
@@ -81,7 +87,7 @@ class BalancerActor(ProcessActor):
         self._raise_file_limit()
         sys.setswitchinterval(THREAD_SWITCH_INTERVAL_S)
         self._is_first, self._is_alone = message.frontend_number == 1, message.is_alone
-        self._queued = frozenset(each.name for each in message.spec.services if each.has_queue)
+        self._queued = frozenset(message.spec.queued_services)
         self._balancer = self.env.create_adapter(
             BalancerServer,
             message.spec,
@@ -126,12 +132,14 @@ class BalancerActor(ProcessActor):
         requests, self._offer_requests = self._offer_requests, []
         if not requests:
             return
-        objections = iter(self._balancer.find_objections([each for one, _ in requests for each in one.questions]))
+        questions = [each for one, _ in requests for each in one.questions]
+        objections = iter(self._balancer.find_objections(questions) if questions else ())
         for request, sender in requests:
             reply = OffersReply(
                 request_id=request.request_id,
                 objections=tuple(islice(objections, len(request.questions))),
                 counted=self._balancer.count_calls(request.watched),
+                pools=() if request.pool is None else self._balancer.ask_pools(request.pool),
             )
             self.send_batched(sender, reply)
 
@@ -206,7 +214,7 @@ class BalancerActor(ProcessActor):
     def _watch_notices(self) -> None:
         self.watch(self._notices.fd, self._report_notices)
 
-    def _report_notices(self) -> None:
+    def _report_notices(self) -> None:  # noqa: C901 - a table
         self.unwatch(self._notices.fd)
         self.call_in(self._watch_notices, MIN_REPORT_INTERVAL_S)
         updates: list[LocationUpdateView] = []
@@ -223,6 +231,8 @@ class BalancerActor(ProcessActor):
                     updates.append(_describe(registration, LocationEventState.EJECTED.value, notice.reason))
                 case LocationRestored(registration=registration):
                     updates.append(_describe(registration, "restored", "it has its full share of the calls again"))
+                case MembersWanted(service):
+                    self.send(self.parent, AskPools(service))
                 case BalancerBecameReady():
                     self.log.info("the first view is complete: serving on %s", self._address)
                 case _:

@@ -46,6 +46,7 @@ from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.hosts import finding, inquiry, membership
 from quaestor_actors.core.hosts.inquiry import MultiHostRequest
 from quaestor_actors.core.hosts.membership import HostMembership, KnownHost
+from quaestor_actors.core.pool_question import ANSWER_OF_EARLIER_VERSION, NO_ANSWER, PoolAnswer
 from quaestor_actors.core.spec import HostSpec
 from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.util import bounded
@@ -388,11 +389,13 @@ class HostsActor(ProcessActor):
         return FindActorReply(request_id=request.request_id, name=request.name, standing=status)
 
     def _merge_offer_replies(self, request: OffersRequest, answers: Mapping[str, OffersReply]) -> OffersReply:
-        count, found = len(request.questions), []
+        count, found, pools = len(request.questions), [], list[PoolAnswer]()
         for host in self._list_hosts_to_ask_for_offers():
             if (answer := answers.get(host.name)) is not None:
                 found.append((f"on {host.name}, ", answer.objections))
+                pools += (ANSWER_OF_EARLIER_VERSION,) if answer.pools is None else answer.pools
             else:
+                pools.append(NO_ANSWER)
                 silence = (
                     host.reason
                     if host.state is HostConnectionState.AWAITED
@@ -400,9 +403,8 @@ class HostsActor(ProcessActor):
                 )
                 found.append((f"host {host.name}: ", (silence,) * count))
         counted = tuple(each for name in sorted(answers) for each in answers[name].label_counts_with_source(name))
-        return OffersReply(
-            request_id=request.request_id, objections=merge_not_offered_reasons(count, found), counted=counted
-        )
+        objections = merge_not_offered_reasons(count, found)
+        return OffersReply(request_id=request.request_id, objections=objections, counted=counted, pools=tuple(pools))
 
     def _merge_loads(self, request: LoadsRequest, finished_inquiry: MultiHostRequest) -> LoadsReply:
         hosts = dict.fromkeys((self._own_host, *self._host_membership.hosts))

@@ -82,7 +82,9 @@ class ApplyClusterSpec:
     plan: ChangePlan | None = None
     """None to apply it all at once."""
     is_spec_already_running: bool = False
-    """Only the change has gone on: it is promoted, paused or committed."""
+    """No files were read: an agent is scaled, or the change is promoted, paused or committed."""
+    scaled_agent: str = ""
+    scaled_by: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -127,13 +129,3 @@ class Ping:
 @dataclass(frozen=True, slots=True)
 class Pong:
     pass
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AgentScaled:
-    plan: ChangePlan
-    agent: str
-    count: int
-    received_config_count: int
-    """Of `ApplyClusterSpec`, at the scaling. If the launcher has sent more, the newer configuration overrides it."""
-    scaled_by: str

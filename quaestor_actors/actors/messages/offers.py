@@ -1,7 +1,7 @@
 """The messages by which a supervisor asks whether the balancers offer its new processes to clients.
 
-They also carry the call counts of these processes, including failed calls. No request is saved: the supervisor repeats
-it until all processes are offered, so it does no harm if an actor dies with a request.
+They also carry the call counts of these processes, and what the queues say about its members. No request is saved: the
+supervisor repeats it, so it does no harm if an actor dies with a request.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery, LocationCallCounts, ServiceAddress
+from quaestor_actors.core.pool_question import PoolAnswer, PoolQuestion
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
@@ -25,6 +26,14 @@ class CheckAgentOffersRequest:
     watched_addresses: tuple[ServiceAddress, ...] = ()
     is_new: bool = False
     """The change adds this agent, so its error rate is compared with that of the members that the change removes."""
+    pool: PoolQuestion | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class AskPools:
+    """From a balancer through the root to the supervisors of a service: its calls wait for members at rest."""
+
+    service: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,6 +44,9 @@ class OffersRequest(WireMessage):
     questions: tuple[IsSuccessorOfferedQuery, ...]
     watched: tuple[ServiceAddress, ...] = ()
     """Those whose calls are to be counted."""
+    pool: PoolQuestion | None = None
+    short_of: str = ""
+    """The service of an `AskPools`, for another host. It travels here, because one of 0.4.0 lacks that message."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,6 +56,8 @@ class OffersReply(WireMessage):
     """For each question, why the location is not offered yet, or "" if it is."""
     counted: tuple[LocationCallCounts, ...] = ()
     """By one balancer on each host."""
+    pools: tuple[PoolAnswer, ...] | None = None
+    """None from the registry, and from a host of 0.4.0."""
 
     def label_counts_with_source(self, source: str) -> tuple[LocationCallCounts, ...]:
         return tuple(replace(each, source=f"{source} {each.source}") for each in self.counted)

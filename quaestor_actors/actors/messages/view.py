@@ -79,7 +79,7 @@ class MemberView(WireMessage):
     """Its supervisor acts if the member is still in this state then."""
     recycle_at: float | None = None
     due: str | None = None
-    """The reason why the current process will be replaced as soon as it is idle."""
+    """The reason why the current process will be replaced when it is its turn."""
     drained: str | None = None
     """Why, or None if it is not."""
     awaits_idle: bool = False
@@ -112,6 +112,12 @@ class MemberView(WireMessage):
     """This and the next two are those of its `LoadView`."""
     withholding: str = ""
     takes_grpc_calls: bool = False
+    is_spare: bool = False
+    """Whether the member rests, or is on its way to or from that. Nobody misses it."""
+
+    @property
+    def is_resting(self) -> bool:
+        return self.is_spare and self.state == MemberState.STOPPED
 
     @property
     def is_running_step(self) -> bool:
@@ -125,7 +131,9 @@ class MemberView(WireMessage):
 
     @property
     def display_state(self) -> str:
-        """Like `state`, or `ejected`. A one-off step is `running` or `done`; a job `running`, `idle` or `paused`."""
+        """Like `state`, `ejected` or `resting`. A step is `running` or `done`; a job `running`, `idle` or `paused`."""
+        if self.is_resting:
+            return DisplayState.RESTING.value
         if self.is_running_step:
             return JobDisplayState.RUNNING.value
         if self.is_step and self.completed:
@@ -456,6 +464,7 @@ def build_member_view(
         is_changed=is_changed,
         is_step=is_step,
         is_excused=member.is_excused,
+        is_spare=member.is_spare,
         will_restart=member.should_run and member.state in {MemberState.DRAINING, MemberState.STOPPING},
     )
 

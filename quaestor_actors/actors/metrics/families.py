@@ -122,6 +122,12 @@ def _build_member_metrics(tree: TreeView, read_counters: CounterFileReader) -> I
             for state in (*(each.value for each in MemberState), UNKNOWN_MEMBER_STATE)
         ],
     )
+    resting = Counter(member.agent for member in tree.members if member.is_resting)
+    yield gauge(
+        "quaestor_members_resting",
+        "Stopped members of an agent that start when calls wait.",
+        [((("agent", agent.agent),), resting[agent.agent]) for agent in tree.agents],
+    )
     members = sorted(tree.members, key=lambda member: (member.agent, MemberName.parse(member.member).number))
     yield gauge(
         "quaestor_member_serving",

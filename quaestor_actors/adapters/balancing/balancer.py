@@ -66,8 +66,8 @@ from quaestor_actors.core.balancing.live_view import (
 )
 from quaestor_actors.core.balancing.load import LoadReport, OrcaLoad
 from quaestor_actors.core.balancing.objections import PublishedLocations, count_calls, find_objection
-from quaestor_actors.core.balancing.pool import TICK_S
 from quaestor_actors.core.balancing.ranking import LeastLoaded, Ranking
+from quaestor_actors.core.balancing.timing import TICK_S
 from quaestor_actors.core.balancing.top_locations import TopLocations
 from quaestor_actors.core.balancing.traffic import (
     ClientReport,
@@ -81,6 +81,7 @@ from quaestor_actors.core.location import ClientTls, Location, QueueLength, Regi
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.metrics.counter_files import build_discovery_counter_file_name
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery, LocationCallCounts, ServiceAddress
+from quaestor_actors.core.pool_question import PoolAnswer, PoolQuestion
 from quaestor_actors.core.service_report import ServiceReport
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.core.xds.clients import XdsClient, XdsRejected
@@ -107,7 +108,15 @@ class BalancerBecameReady:
     """All locations are checked for the first time. The balancer serves as soon as `on_notice` returns."""
 
 
-Notice = LocationOffered | LocationWithheld | LocationEjected | LocationRestored | BalancerBecameReady | XdsRejected
+@dataclass(frozen=True, slots=True)
+class MembersWanted:
+    """Calls wait, and supervisors have members at rest. They should ask now."""
+
+    service: str
+
+
+_LocationNotice = LocationOffered | LocationWithheld | LocationEjected | LocationRestored
+Notice = _LocationNotice | BalancerBecameReady | MembersWanted | XdsRejected
 
 
 class BalancerServer:
@@ -198,6 +207,9 @@ class BalancerServer:
     def count_calls(self, places: Sequence[ServiceAddress]) -> tuple[LocationCallCounts, ...]:
         return count_calls(self._engine.view, places, self._engine.traffic, self._engine.queues.measure_member)
 
+    def ask_pools(self, question: PoolQuestion) -> tuple[PoolAnswer, ...]:
+        return self._engine.queues.answer(question)
+
     def list_xds_clients(self) -> tuple[XdsClient, ...]:
         return () if self._engine.xds is None else self._engine.xds.list_clients()
 
@@ -250,7 +262,7 @@ class _Engine:
         """Held while `_top` changes."""
         self.traffic = TrafficTracker(lambda service: spec.find_service(build_resource_name(*service)))
         self._share_timer: asyncio.TimerHandle | None = None
-        queued = (each.name for each in spec.services if each.has_queue)
+        queued = spec.queued_services
         self.tallies = ServiceTallies(tally_directory, queued=queued, view=lambda: self.view, traffic=self.traffic)
         self._sample_timer: asyncio.TimerHandle | None = None
         self._has_registrations = False
@@ -287,6 +299,7 @@ class _Engine:
             on_client=self._start_ticks,
             on_traffic=self._publish_shares,
             on_ended=self.tallies.count_calls,
+            on_demand=lambda service: on_notice(MembersWanted(service)),
             poll_load=self._load_watch.poll_now,
             post=loop.post,
         )

@@ -354,4 +354,7 @@ def _to_load_report(response: load_reporting_pb2.LoadReportResponse) -> LoadRepo
         answered_requests=response.answered_requests,
         busy_s=response.busy_seconds if response.HasField("busy_seconds") else None,
         load_id=response.load_id,
+        oldest_request=(response.oldest_method, response.oldest_seconds)
+        if response.HasField("oldest_seconds")
+        else None,
     )

@@ -11,7 +11,7 @@ import random
 import threading
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
 from typing import assert_never
@@ -44,15 +44,18 @@ from quaestor_actors.core.balancing.pool import (
     Judge,
     Load,
     Offer,
+    Overrun,
     PollLoad,
     Pool,
     Refuse,
     Result,
 )
 from quaestor_actors.core.balancing.service_health import PoolState
+from quaestor_actors.core.balancing.supervisors import Supervisors
 from quaestor_actors.core.balancing.tally import EndedCall
 from quaestor_actors.core.balancing.traffic import ClientReport, TrafficEffect, TrafficTracker, name_client
 from quaestor_actors.core.location import Location, QueueLength
+from quaestor_actors.core.pool_question import PoolAnswer, PoolQuestion
 from quaestor_actors.core.service_report import Holder
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.core.xds.names import build_resource_name
@@ -64,6 +67,8 @@ MAX_CALLS_PER_STREAM = 250_000
 MAX_NAME_CHARS = 200
 """Of a client or a method."""
 MAX_HOLDERS = 1_000
+RETURN_S = 1.5
+"""Within so long, the clients of an earlier balancer have told a new one of their calls."""
 
 _RESULTS = frozenset(CallResult)
 _OUTCOMES = {SlotRequest.End.Value(each.name): each for each in Outcome}
@@ -78,20 +83,23 @@ _Status = tuple[grpc.StatusCode, str]
 class _Queue:
     service: str
     pool: Pool
+    supervisors: Supervisors
     locations: dict[str, Location] = field(default_factory=dict)
     """Those that the service has, by address."""
     has_served: bool = False
     is_cut_off: bool = False
+    told_obstacle: str = ""
 
     @property
     def pong(self) -> bytes:
-        return SlotResponse(takes_receipts=True, is_cut_off=self.is_cut_off).SerializeToString()
+        response = SlotResponse(takes_receipts=True, is_cut_off=self.is_cut_off, obstacle=self.pool.obstacle)
+        return response.SerializeToString()
 
 
 class ServiceQueues:
     """The pools of the services that have a queue. The owner calls `tick` every `TICK_S` while `needs_ticks`."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - its ways to the owner
         self,
         spec: BalancerSpec,
         *,
@@ -100,6 +108,7 @@ class ServiceQueues:
         on_client: Callable[[], None],
         on_traffic: Callable[[Iterable[TrafficEffect]], None],
         on_ended: Callable[[str, Iterable[EndedCall]], None],
+        on_demand: Callable[[str], None],
         poll_load: Callable[[Location], None],
         post: Callable[[Callable[[], None]], None],
     ) -> None:
@@ -107,11 +116,14 @@ class ServiceQueues:
         self._view, self._traffic, self._post, self._on_ended = view, traffic, post, on_ended
         self._on_client, self._on_traffic, self._poll_load = on_client, on_traffic, poll_load
         loads = WeakValueDictionary[tuple[str, int], Load]()
-        self._queues = {
-            each.name: _Queue(each.name, Pool(loads, max_waiting=each.max_waiting_calls))
-            for each in spec.services
-            if each.has_queue
-        }
+        self._on_demand, self._is_bypassed = on_demand, spec.xds is not None or spec.dns is not None
+        self._started_at = time.monotonic()
+        self._queues: dict[str, _Queue] = {}
+        pools: list[Pool] = []
+        for service in (each for each in spec.services if each.has_queue):
+            pools.append(pool := Pool(loads, max_waiting=service.max_waiting_calls))
+            pool.neighbours = pools
+            self._queues[service.name] = _Queue(service.name, pool, Supervisors(pool, service.request_capacity or 1))
         self._lock = threading.Lock()
         self._streams: dict[Client, tuple[Stream, _Queue]] = {}
         self._is_closed = False
@@ -124,18 +136,22 @@ class ServiceQueues:
         for service in services:
             if (queue := self._find_queue(service)) is not None:
                 view, traffic, shares = self._view(), self._traffic, self._traffic.find_shares(service)
+                # One that is too busy to report may have a stuck call, so the pool must not forget it.
+                known = view.services.get(service, {})
+                busy = {at: 0.0 for at, each in known.items() if each.busy_candidate is not None}
+                usable = [each.registration.location for each in list_usable(view, service)]
+                shares = busy | {at: shares.get(at, 1.0) for at in usable}
                 offers = {
                     at.address: Offer(
-                        traffic.estimate_load(at).request_capacity, shares.get(at, 1.0), traffic.find_load_report(at)
+                        traffic.estimate_load(at).request_capacity, share, traffic.find_load_report(at), at in busy
                     )
-                    for at in (each.registration.location for each in list_usable(view, service))
+                    for at, share in shares.items()
                 }
                 with self._lock:
-                    queue.locations = {each.address: each for each in view.services.get(service, ())}
+                    queue.locations = {each.address: each for each in known}
                     if queue.is_cut_off != is_cut_off(view, service):
                         queue.is_cut_off = not queue.is_cut_off
-                        for client in queue.pool.clients:
-                            self._streams[client][0].send(queue.pong)
+                        self._tell_all(queue)
                     queue.pool.set_members(offers, now=time.monotonic())
                     self._grant(queue)
 
@@ -144,6 +160,17 @@ class ServiceQueues:
             with self._lock:
                 queue.pool.record_load(location.address, report, now=time.monotonic())
                 self._grant(queue)
+
+    def answer(self, question: PoolQuestion) -> tuple[PoolAnswer, ...]:
+        """Return the answer of each queue that the members of an agent serve."""
+        answers = []
+        for queue in filter(None, map(self._queues.get, question["services"])):
+            with self._lock:
+                answer = queue.supervisors.answer(question, now := time.monotonic())
+                self._grant(queue)
+            is_known = now >= self._started_at + RETURN_S and not self._is_closed
+            answers.append(replace(answer, is_known=is_known, is_bypassed=self._is_bypassed))
+        return tuple(answers)
 
     def has_served(self, service: ServiceKey) -> bool:
         """Return whether the clients of a service have come to this balancer for their slots."""
@@ -157,7 +184,10 @@ class ServiceQueues:
         for queue in self._queues.values():
             with self._lock:
                 queue.pool.tick(now=time.monotonic())
+                has_new_demand = queue.supervisors.tick(time.monotonic())
                 self._grant(queue)
+            if has_new_demand:
+                self._on_demand(queue.service)
             self._judge(queue)
 
     def close(self) -> None:
@@ -262,7 +292,14 @@ class ServiceQueues:
         queue.pool.disconnect(client, may_resume=may_resume, now=time.monotonic())
         self._grant(queue)
 
-    def _grant(self, queue: _Queue) -> None:  # noqa: C901 - a table
+    def _tell_all(self, queue: _Queue) -> None:
+        queue.told_obstacle = queue.pool.obstacle
+        for client in queue.pool.clients:
+            self._streams[client][0].send(queue.pong)
+
+    def _grant(self, queue: _Queue) -> None:  # noqa: C901, PLR0912 - a table
+        if queue.told_obstacle != queue.pool.obstacle:
+            self._tell_all(queue)
         for effect in queue.pool.grant(random.random, now=time.monotonic()):
             match effect:
                 case Grant(call):
@@ -272,6 +309,9 @@ class ServiceQueues:
                 case Refuse(call, reason):
                     refusal = SlotResponse(call=call.number, refusal=reason)
                     self._streams[call.client][0].send(refusal.SerializeToString())
+                case Overrun(call, reason):
+                    overrun = SlotResponse(call=call.number, overrun=reason)
+                    self._streams[call.client][0].send(overrun.SerializeToString())
                 case AskForPing(client):
                     self._streams[client][0].send(_PING_WANTED)
                 case Disconnect(client, reason):

@@ -224,6 +224,14 @@ def is_stopped(pid: int) -> bool:
     return (stat := read_stat(pid)) is not None and stat.state == "T"
 
 
+def handles_signal(pid: int, number: int) -> bool:
+    try:
+        status = Path(f"/proc/{pid}/status").read_bytes()
+    except OSError:
+        return False
+    return bool(int(status.rpartition(b"\nSigCgt:")[2].split()[0], 16) >> (number - 1) & 1)
+
+
 def read_activity(process: ProcessId) -> ProcessActivity | None:
     """Return None if the process has ended."""
     if (stat := read_stat(process.pid)) is None or stat.start_ticks != process.start_ticks:

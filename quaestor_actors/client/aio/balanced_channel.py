@@ -223,7 +223,7 @@ class _Caller:
             except grpc.aio.AioRpcError as error:
                 status = attempt.read_status(error)
                 if not (is_repeated := tries.should_retry(status, attempt.connection.location)):
-                    return call
+                    return FailedCall(overrun) if (overrun := attempt.find_overrun()) else call
             else:
                 status = SUCCEEDED
                 return call
@@ -241,12 +241,15 @@ class _Caller:
             is_repeated = False
             try:
                 # Without any metadata, it is not known yet whether a server has answered.
-                return call if await call.initial_metadata() else ReadAheadCall(call, [await call.read()])
+                messages = [] if await call.initial_metadata() else [await call.read()]
+                return ReadAheadCall(call, messages, attempt=attempt) if messages or attempt.ticket else call
             except grpc.aio.AioRpcError as error:
                 status = attempt.read_status(error)
                 if not (is_repeated := tries.should_retry(status, attempt.connection.location)):
                     # Not the call itself: after `read`, gRPC does not allow iteration.
-                    return ReadAheadCall(call, [], error)
+                    return (
+                        FailedCall(overrun) if (overrun := attempt.find_overrun()) else ReadAheadCall(call, [], error)
+                    )
                 self.router.end(attempt, status, is_repeated=True)
             except BaseException:
                 call.cancel()
@@ -363,8 +366,15 @@ class _StreamStream(_Interceptor, grpc.aio.StreamStreamClientInterceptor):
 class ReadAheadCall(grpc.aio.UnaryStreamCall[Any, Any]):
     """Wraps a streaming gRPC call whose first message or final error has already been read."""
 
-    def __init__(self, call: Any, messages: list[Any], error: grpc.aio.AioRpcError | None = None) -> None:
+    def __init__(
+        self,
+        call: Any,
+        messages: list[Any],
+        error: grpc.aio.AioRpcError | None = None,
+        attempt: Attempt[grpc.aio.Channel] | None = None,
+    ) -> None:
         self._call = call
+        self._attempt = attempt
         self._messages = messages
         self._error = error
         """An intercepted gRPC call raises it only once."""
@@ -372,7 +382,13 @@ class ReadAheadCall(grpc.aio.UnaryStreamCall[Any, Any]):
     async def read(self) -> Any:
         if self._error is not None:
             raise self._error
-        return self._messages.pop() if self._messages else await self._call.read()
+        try:
+            return self._messages.pop() if self._messages else await self._call.read()
+        except grpc.aio.AioRpcError:
+            if self._attempt is None or (overrun := self._attempt.find_overrun()) is None:
+                raise
+            self._call = FailedCall(overrun)
+            raise overrun from None
 
     async def __aiter__(self) -> AsyncIterator[Any]:
         while (message := await self.read()) is not grpc.aio.EOF:

@@ -101,7 +101,7 @@ def classify_restart(before: Member, after: Member) -> RestartKind | None:
     if before.state not in LIVE_STATES or not (will_restart or has_new_one):
         return None
     # Only a successor that takes over serves already.
-    if before.is_restart_planned or (has_new_one and after.state in HEALTHY_STATES):
+    if before.is_restart_planned or (has_new_one and after.state in HEALTHY_STATES and not before.is_ending_unhealthy):
         return RestartKind.REPLACED
     if before.state in {MemberState.SERVING, MemberState.DEGRADED}:
         return RestartKind.EXITED

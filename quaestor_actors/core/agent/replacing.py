@@ -1,8 +1,8 @@
 """Replaces an agent's members on purpose, a few at a time: for new settings, a rolling restart, or recycling.
 
 With `max_surge`, a member gets a successor, and the old process stops when that serves. Without it, the old process
-stops first, and at most `max_unavailable` members are down at once. Recycling always stops the old process first,
-because its memory may be needed.
+stops first, and at most `max_unavailable` members are down at once. Recycling falls back on that if a successor fails,
+because it may lack the old process's memory.
 """
 
 from __future__ import annotations
@@ -29,7 +29,6 @@ from quaestor_actors.core.member.state import (
     RulesChanged,
     StartRequested,
     StopRequested,
-    WatchIdle,
     to_member_id,
 )
 from quaestor_actors.core.states import AgentPhase, MemberState
@@ -45,7 +44,6 @@ class _Turn(NamedTuple):
 
     stop_first: dict[str, str]
     start_first: dict[str, str]
-    await_idle: list[str]
 
 
 def reconfigure(step: Transition, event: AgentSpecChanged) -> None:
@@ -108,10 +106,13 @@ def advance(step: Transition) -> None:
         state.rollout.abort(state.reason or "the agent stops")
     if state.phase is not AgentPhase.RUNNING or state.held:
         return
+    successors.stand_in(step)
     is_asked = state.trial.last_good is not None or state.rollout.left
     if is_asked or any(step.members.select_by_configuration(_is_outdated_or_due, state.configured)):
         successors.try_health_check(step)
         _replace_next(step, _set_goals(step))
+    elif not step.successors:
+        state.must_stop_first = False
 
 
 def schedule(step: Transition) -> None:
@@ -185,9 +186,6 @@ def _replace_next(step: Transition, goals: Mapping[str, str]) -> None:
         step.dispatch([name], ReplaceRequested(reason, is_by_operator=reason == by_hand))
     for name, reason in turn.start_first.items():
         successors.add(step, name, reason)
-    for name in turn.await_idle:
-        step.put(replace(step.members[name], idle_watched=True))
-        step.effects.append(WatchIdle(name, step.members[name].incarnation))
 
 
 def _abort_if_stuck(state: AgentState, limit: int) -> None:
@@ -215,23 +213,24 @@ def _choose_turn(step: Transition, goals: Mapping[str, str], max_surge: int) -> 
     stop_first = {name: reason for name, reason in reasons.items() if members[name].state in _STATES_WITHOUT_CALLS}
     start_first = {}
     for name, member in healthy.items():
-        if name in stop_first or name in step.successors or name in unoffered:
+        if name not in reasons or name in stop_first or name in unoffered:
             continue
         # A recent member holds up the others, but not itself.
         own = int(name in recent)
-        if max_surge and name in reasons:
+        # The successor of a member that is only recycled must not get a change before its turn.
+        is_early = member.due is not None and not is_outdated(member, goals) and successors.is_tried(step, name)
+        if max_surge and not is_early:
             if free_starts + own > 0:
                 start_first[name] = reasons[name]
                 free_starts -= 1
-        elif free_stops + own > 0 and (name in reasons or (member.due is not None and name in step.idle)):
-            stop_first[name] = reasons.get(name, f"recycled: {member.due}")
+        elif free_stops + own > 0:
+            stop_first[name] = reasons[name]
             free_stops -= 1
-    due = [name for name, each in healthy.items() if each.due and not each.idle_watched and name not in stop_first]
-    return _Turn(stop_first, start_first, due if free_stops > 0 else [])
+    return _Turn(stop_first, start_first)
 
 
 def _list_reasons(step: Transition, goals: Mapping[str, str]) -> dict[str, str]:
-    """Return the members that wait for their replacement, other than for recycling."""
+    """Return the members that wait for their replacement."""
     reasons, left = {}, set(step.state.rollout.left)
     for name, member in step.members.items():
         # One without a goal has to stop, which a new supervisor may not have begun yet.
@@ -240,6 +239,8 @@ def _list_reasons(step: Transition, goals: Mapping[str, str]) -> dict[str, str]:
                 reasons[name] = step.state.trial.replacement_reason
             elif name in left:
                 reasons[name] = step.state.rollout.reason
+            elif member.due is not None and member.state in HEALTHY_STATES:
+                reasons[name] = f"recycled: {member.due}"
     return reasons
 
 

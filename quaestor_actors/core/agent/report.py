@@ -84,11 +84,12 @@ def _has_yet_to_start(member: Member, configured: Mapping[str, str]) -> bool:
 
 
 def _has_yet_to_serve(member: Member, configured: Mapping[str, str]) -> bool:
-    return member.state is not MemberState.SERVING and member.member_id in configured
+    return member.state is not MemberState.SERVING and not member.is_spare and member.member_id in configured
 
 
 def _has_yet_to_complete(member: Member, configured: Mapping[str, str]) -> bool:
-    return not member.counts_as_completed and member.member_id in configured
+    """Nobody waits for a spare member."""
+    return not member.counts_as_completed and not member.is_spare and member.member_id in configured
 
 
 def _is_away(member: Member, configured: Mapping[str, str]) -> bool:
@@ -138,7 +139,7 @@ def _list_to_replace(state: AgentState, *, is_one_off: bool) -> tuple[str, ...]:
     trial, members = state.trial, state.members
     names = {*state.rollout.left, *state.rollout.under_way}
     if trial.max_members is None and (trial.is_in_progress or not is_one_off):
-        names |= {name for name in trial.list_pending() if name in members and not members[name].is_stopped_by_operator}
+        names |= {name for name in trial.list_pending() if name in members and not members[name].sits_out_changes}
     if not is_one_off:
         names.update(list_outdated(members, state.configured))
     return tuple(name for name in members if name in names) if names else ()

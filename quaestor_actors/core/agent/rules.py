@@ -29,6 +29,10 @@ def build_member_rules(agent: AgentSpec, cluster: ClusterSpec, *, cpu_count: int
     is_registered = bool(agent.service_names) and not agent.exclude_from_registry
     is_offered = is_registered and (cluster.balancer or cluster.stores)
     waits_for_clients = is_registered and stop.waits_without_load_report
+    has_queue = is_registered and not set(cluster.queued_services).isdisjoint(agent.service_names)
+    # Only gRPC services report how many requests they work on.
+    knows_calls = has_queue or (probe.kind is ProbeKind.GRPC and agent.service_names)
+    is_on_demand = has_queue and agent.min_process_count is not None and agent.min_process_count < agent.process_count
     shutdown_deadline_s = cluster.shutdown_deadline_s if stop.deadline_s is None else stop.deadline_s
     # A member that has sent STOPPING=1 has the time of any stop.
     default_timeout_s = shutdown_deadline_s if probe.kind is ProbeKind.NOTIFY else cluster.response_timeout_s
@@ -37,9 +41,12 @@ def build_member_rules(agent: AgentSpec, cluster: ClusterSpec, *, cpu_count: int
         startup_deadline_s=agent.startup_deadline_s,
         response_timeout_s=default_timeout_s if probe.timeout_s is None else probe.timeout_s,
         shutdown_deadline_s=shutdown_deadline_s,
-        # Only gRPC services report how many requests they work on.
-        drain_s=stop.drain_s if waits_for_clients or (probe.kind is ProbeKind.GRPC and agent.service_names) else 0.0,
+        drain_s=stop.drain_s if waits_for_clients or knows_calls else 0.0,
         waits_without_load_report=waits_for_clients,
+        has_queue=has_queue,
+        max_call_s=agent.max_call_s if has_queue else None,
+        min_members=agent.min_process_count if is_on_demand else None,
+        idle_s=agent.idle_s,
         startup_retries=cluster.startup_retries,
         needs_other_hosts=is_multi_host_etcd(agent),
         has_health_check=probe.kind is not ProbeKind.NONE,

@@ -18,6 +18,7 @@ from quaestor_actors.core.member.state import (
     RetryRequested,
     to_member_id,
 )
+from quaestor_actors.core.pool_question import PoolAnswer
 from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.drafts import draftable
@@ -150,7 +151,7 @@ class AgentState:
     trial_remarks: Annotated[tuple[int, tuple[str, ...]], NOT_STORED] = 0, ()
     """The number of the last change with a trial, and what its calls have shown. They outlast the commit."""
     must_stop_first: Annotated[bool, NOT_STORED] = False
-    """Members get no successors, because one has needed the port or the socket of the old process."""
+    """Members get no successors, because one has needed the port, the socket or the memory of the old process."""
     settles_at: Annotated[float | None, NOT_STORED] = None
     """When a new process will have served for the settle time, or a one-off step has run for too long."""
     delay_ends_at: Annotated[float | None, NOT_STORED] = None
@@ -329,11 +330,21 @@ class CallsCounted:
 
 
 @dataclass(frozen=True, slots=True)
+class PoolsAnswered:
+    addresses: Mapping[tuple[str, int], str]
+    """Of the processes in the question, by id and incarnation."""
+    draining: frozenset[tuple[str, int]]
+    """Those that waited for the end of their calls then."""
+    answers: tuple[PoolAnswer, ...]
+    """One for each balancer and service."""
+
+
+@dataclass(frozen=True, slots=True)
 class DeadlineCheckDue:
     """`AgentState.next_deadline` may have come."""
 
 
 _AgentRequest = AgentStartRequested | AgentStopRequested | AgentRestartRequested | RetryRequested | AgentSpecChanged
 _Permission = MemberStartsAllowed | MemberStartsBlocked | Dependencies | JobRunDue
-_Observation = OffersAnswered | CallsCounted | DeadlineCheckDue
+_Observation = OffersAnswered | CallsCounted | PoolsAnswered | DeadlineCheckDue
 Event = ToMember | RestartMember | RollingRestartRequested | _AgentRequest | _Permission | _Observation

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from quaestor_actors.core.agent import failing_calls, offers
+from quaestor_actors.core.agent.member_map import get_deadline
 from quaestor_actors.core.agent.slow_calls import Growth
 from quaestor_actors.core.agent.state import CallsCounted
 from quaestor_actors.core.agent.transition import Transition
@@ -19,6 +20,7 @@ from quaestor_actors.core.member.state import (
     LIVE_STATES,
     TERMINAL_STATES,
     DrainRequested,
+    Health,
     Member,
     MemberEvent,
     PortHeldByMember,
@@ -29,7 +31,9 @@ from quaestor_actors.core.member.state import (
     StopRequested,
     to_successor_id,
 )
+from quaestor_actors.core.restart import RestartType, Strategy
 from quaestor_actors.core.states import AgentPhase, MemberState
+from quaestor_actors.util.drafts import draft, freeze
 
 _IN_USE = re.compile(r"(?i)in use|EADDRINUSE|failed to bind|\block(?:ed|file)?\b|already running|another instance")
 """How common programs report a taken port or lock. It only decides whether the reason gets the hint."""
@@ -39,6 +43,31 @@ _IN_USE_HINT = " (if it needs a port or a lock of the old process, set neverRunT
 def add(step: Transition, name: str, reason: str) -> None:
     old, new_id = step.members[name], to_successor_id(name)
     step.put(Member(member_id=new_id, reason=reason, since=step.now, incarnation=old.incarnation, retired=old.retired))
+
+
+def stand_in(step: Transition) -> None:
+    """Give the unhealthy members of a pool their next processes, while the old ones finish their calls and stop.
+
+    That only begins a restart sooner that would follow at once. It is counted as usual, when the old process has ended.
+    """
+    state, rules = step.state, step.rules
+    is_usual = rules.restart is RestartType.PERMANENT and rules.strategy is Strategy.ONE_FOR_ONE
+    if not rules.has_queue or not is_usual or state.must_stop_first or state.trial.last_good is not None:
+        return
+    for member in list(step.members.select(_has_just_failed)):
+        if member.member_id not in step.successors and len(step.successors) < rules.max_surge:
+            step.put(replace(member, due=member.reason))
+            add(step, member.member_id, f"{member.reason}; restarted")
+
+
+def _has_just_failed(member: Member) -> bool:
+    """One that hangs is killed at once."""
+    is_first = not member.failures and not member.failed_starts and member.due is None
+    return is_first and member.is_ending_unhealthy and member.health is not Health.TIMEOUT
+
+
+def is_coming(step: Transition, name: str) -> bool:
+    return name in step.successors and step.successors[name].should_run
 
 
 def is_tried(step: Transition, name: str) -> bool:
@@ -78,8 +107,8 @@ def _explain_needless(step: Transition, name: str) -> str:
         return "the member is no longer configured"
     if not step.members[name].should_run:
         return "the member stops"
-    goal = find_fingerprint(step, name)
-    is_reached = step.members[name].fingerprint == goal and name not in step.state.rollout.under_way
+    member, goal = step.members[name], find_fingerprint(step, name)
+    is_reached = member.fingerprint == goal and member.due is None and name not in step.state.rollout.under_way
     return (
         "the configuration changed again" if is_reached or step.successors[name].fingerprint not in {"", goal} else ""
     )
@@ -89,11 +118,15 @@ def _judge(step: Transition, name: str) -> None:
     member, successor, trial = step.members[name], step.successors[name], step.state.trial
     is_on_trial, is_by_hand = is_tried(step, name), name in step.state.rollout.under_way
     failure, offer_error = find_failure(successor), step.offer_errors.get(successor.member_id, "")
-    # Without a trial or an operator, nothing could fail: the successor starts again, or both processes keep serving.
-    if (failure or offer_error) and (is_on_trial or is_by_hand):
+    # Otherwise nothing could fail: the successor starts again, or both processes keep serving.
+    if (failure or offer_error) and (is_on_trial or is_by_hand or member.due is not None):
         reason = failure + _IN_USE_HINT if _IN_USE.search(failure) else failure or offer_error
         if is_on_trial:
             step.fail_trial(name, reason)
+        elif not is_by_hand:
+            step.state.must_stop_first = True
+            _stop(step, name, f"{reason}; the previous process stops first")
+            return
         else:
             step.state.rollout.abort(f"{name}{'' if offer_error else ' did not serve after its restart'}: {reason}")
         _stop(step, name, f"{reason}; the previous process keeps running")
@@ -101,7 +134,8 @@ def _judge(step: Transition, name: str) -> None:
     # If the member starts at this moment, the answer would reach the wrong process.
     is_spawning = member.state in LIVE_STATES and not member.has_process
     has_passed = not is_on_trial or (trial.is_proven and trial.stage is TrialStage.REPLACE and not trial.is_in_doubt)
-    if successor.state not in HEALTHY_STATES or is_spawning or not has_passed:
+    awaits_failure = member.due is not None and member.is_ending_unhealthy
+    if successor.state not in HEALTHY_STATES or is_spawning or awaits_failure or not has_passed:
         return
     if offers.is_awaited(step, name):
         step.awaiting_offer.add(name)
@@ -113,6 +147,8 @@ def _promote(step: Transition, name: str) -> None:
     """Make a successor the member's process, and drain and stop the old one."""
     old, new = step.members[name], step.successors[name]
     step.put(replace(new, member_id=name))
+    if old.due is not None and old.failures and not old.has_process:
+        step.put(_inherit_failures(step.members[name], old, step))
     step.put(replace(old, member_id=new.member_id))
     if is_tried(step, name):
         step.state.trial.switched = {**step.state.trial.switched, name: step.now}
@@ -127,6 +163,14 @@ def _promote(step: Transition, name: str) -> None:
     elif new.port is not None:
         step.effects.append(RegisterMember(name, new.incarnation, new.port))
     _stop(step, name, "its successor serves")
+
+
+def _inherit_failures(new: Member, old: Member, step: Transition) -> Member:
+    member = draft(new)
+    member.failures, member.failing_since, member.cause = old.failures, old.failing_since, old.cause
+    member.failed_at, member.crashed_at, member.since = old.failed_at, old.crashed_at, step.now
+    member.deadline = min(get_deadline(new), step.now + step.rules.backoff.stable_s)
+    return freeze(member, new)
 
 
 def promote_early(step: Transition, names: Iterable[str]) -> None:
@@ -207,7 +251,7 @@ def try_health_check(step: Transition) -> None:
         )
         step.put(check)
         step.effects.append(StartProbe(check.member_id, check.incarnation))
-    elif not any(map(is_serving_or_starting, members)):
+    elif not any(is_serving_or_starting(each) or each.is_resting for each in members):
         # Nobody serves by the previous check, so the new one may be the remedy.
         step.state.trial.is_proven = True
 

@@ -10,7 +10,8 @@ This is OTP's supervisor, without its processes. An exit goes to the member's ow
 (`core/member/lifecycle.py`), which answers with a notice. `_on_restart` applies the intensity and the strategy to that,
 and `_start_pending` lets the member start again.
 
-Planned replacements are apart, in `replacing.py` and `successors.py`. All work on one `Transition`, called `step`.
+Planned replacements are apart, in `replacing.py` and `successors.py`, and what the queues say is in `demand.py`. All
+work on one `Transition`, called `step`.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import assert_never
 
-from quaestor_actors.core.agent import offers, one_off, replacing, successors
+from quaestor_actors.core.agent import demand, offers, one_off, replacing, successors
 from quaestor_actors.core.agent.member_map import get_deadline, index_members, is_gone, is_starting, is_waiting_to_start
 from quaestor_actors.core.agent.state import (
     ACTIVE_PHASES,
@@ -36,6 +37,7 @@ from quaestor_actors.core.agent.state import (
     MemberStartsAllowed,
     MemberStartsBlocked,
     OffersAnswered,
+    PoolsAnswered,
     RestartMember,
     RollingRestartRequested,
     ToMember,
@@ -55,7 +57,6 @@ from quaestor_actors.core.member.state import (
     MemberRestarts,
     MemberRules,
     Notice,
-    ProcessBecameIdle,
     ReplaceRequested,
     RetryRequested,
     StartAdmitted,
@@ -115,7 +116,8 @@ def _handle(step: Transition, event: Event) -> None:  # noqa: C901, PLR0912 - a 
             if _revive_for(step, event.member_id):
                 _restart(step, event.member_id, event.reason, is_by_operator=True)
         case RollingRestartRequested():
-            state.rollout.begin([name for name in event.members if _revive_for(step, name)], event.reason)
+            names = [name for name in event.members if _revive_for(step, name) and not step.members[name].is_resting]
+            state.rollout.begin(names, event.reason)
             state.must_stop_first = False
         case MemberStartsAllowed():
             state.can_start_members = True
@@ -136,6 +138,8 @@ def _handle(step: Transition, event: Event) -> None:  # noqa: C901, PLR0912 - a 
             replacing.reconfigure(step, event)
         case OffersAnswered():
             offers.note_answers(step, event)
+        case PoolsAnswered():
+            demand.follow_pools(step, event)
         case CallsCounted():
             successors.judge_calls(step, event)
         case _:
@@ -154,6 +158,7 @@ def _conclude(step: Transition, free_starts: int | None) -> Decision:
     else:
         successors.advance(step)
     replacing.advance(step)
+    demand.wake_needed(step)
     if step.state.phase is AgentPhase.RUNNING:
         _hold_job(step)
         _start_pending(step, free_starts)
@@ -269,7 +274,8 @@ def _start_pending(step: Transition, free: int | None) -> None:
         if (limit is not None and starting >= limit) or not (has_slot or has_urgent):
             return
         name = to_member_id(member.member_id)
-        if name in state.configured and name not in state.held and (has_slot or _is_urgent(member)):
+        is_held = name in state.held or (member.due is not None and successors.is_coming(step, name))
+        if name in state.configured and not is_held and (has_slot or _is_urgent(member)):
             _admit(step, member)
             starting += 1
             if free is not None:
@@ -316,8 +322,6 @@ def _pass_on(step: Transition, name: str, event: MemberEvent) -> None:
                 return
         case StopRequested():
             step.state.rollout.skip([name])
-        case ProcessBecameIdle() if event.incarnation == step.members[name].incarnation:
-            step.idle.add(name)
         case StartDeferred() if event.outdated_holder:
             step.dispatch([event.outdated_holder], ReplaceRequested(step.state.trial.replacement_reason))
     step.dispatch([name], event)
@@ -339,6 +343,7 @@ def _start(step: Transition, event: AgentStartRequested) -> None:
         down = [
             each for each in step.members.values() if each.state is MemberState.BACKING_OFF or not _takes_part(each)
         ]
+        down = [each for each in down if not each.is_resting]
         if was_killed:
             down = [each for each in down if not each.is_stopped_on_purpose]
         else:
@@ -363,7 +368,8 @@ def _restart_all(step: Transition, reason: str) -> None:
 
 
 def _restart(step: Transition, name: str, reason: str, *, is_by_operator: bool) -> None:
-    member = step.members[name]
+    if (member := step.members[name]).is_resting:
+        return
     if member.state not in LIVE_STATES or not member.should_run:
         step.dispatch([name], StartRequested(reason))
     if member.state in LIVE_STATES:

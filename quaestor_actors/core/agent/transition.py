@@ -22,7 +22,7 @@ from quaestor_actors.core.member.state import (
     to_member_id,
 )
 from quaestor_actors.core.spec import NEVER
-from quaestor_actors.core.states import AgentPhase
+from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.util.drafts import draft, freeze
 
 Decision = tuple[AgentState, tuple[Effect, ...]]
@@ -39,7 +39,6 @@ class Transition:
         state.successors = self.successors = dict(before.successors)
         self.effects: list[Effect] = []
         self.notices: list[Notice] = []
-        self.idle: set[str] = set()
         self.offered: set[str] = set()
         """The processes that all balancers have just confirmed."""
         self.offer_errors: dict[str, str] = {}
@@ -131,7 +130,10 @@ class Transition:
         last_good, retired = self.state.trial.last_good, self.state.retired.get(name, 0)
         is_added = self.members or (last_good is not None and name not in last_good)
         reason = event.added_reason if is_added else event.first_reason
-        return Member(member_id=name, reason=reason, since=self.now, incarnation=retired, retired=retired)
+        member = Member(member_id=name, reason=reason, since=self.now, incarnation=retired, retired=retired)
+        if self.rules.min_members is None:
+            return member
+        return replace(member, state=MemberState.STOPPED, reason="no call needs it", should_run=False, is_spare=True)
 
     def follow_trial(self) -> None:
         """Call this after `trial.switched` has changed."""

@@ -14,7 +14,7 @@ from enum import IntEnum
 from typing import Annotated
 
 from quaestor_actors.core.agent.member_map import index_members
-from quaestor_actors.core.member.state import ENDING_STATES, HEALTHY_STATES, LIVE_STATES, Member, to_member_id
+from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, Member, to_member_id
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.drafts import draft, draftable, freeze
 from quaestor_actors.util.records import NOT_STORED, Key
@@ -267,8 +267,7 @@ def find_failure(member: Member, since: float = 0.0) -> str:
     """Return why a process that was started after `since` has failed, if it has."""
     if member.failed_at is not None and member.failed_at >= since:
         return member.cause
-    is_unhealthy = member.state in ENDING_STATES and member.should_run and not member.is_restart_planned
-    return member.reason if is_unhealthy else ""
+    return member.reason if member.is_ending_unhealthy else ""
 
 
 def is_serving_or_starting(member: Member) -> bool:
@@ -278,8 +277,7 @@ def is_serving_or_starting(member: Member) -> bool:
 
 
 def _can_prove(member: Member | None) -> bool:
-    """One that an operator has stopped gets the new configuration at the commit."""
-    return member is None or not member.is_stopped_by_operator
+    return member is None or not member.sits_out_changes
 
 
 def _rank(member: Member | None) -> int:

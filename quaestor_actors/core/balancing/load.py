@@ -6,6 +6,7 @@ A `LoadReport` comes by `ReportLoad` or `WatchLoad`. A server without these may 
 from __future__ import annotations
 
 import math
+from dataclasses import field
 from typing import NamedTuple
 
 from quaestor_actors.util.data_classes import dataclass
@@ -47,6 +48,8 @@ class LoadReport:
     """The seconds that the server has worked on all requests since its start, or None if it does not measure them."""
     load_id: int = 0
     """The same for the services that share their capacity at this server, or 0 if it does not say."""
+    oldest_request: tuple[str, float] | None = field(default=None, compare=False)
+    """The method and the seconds of the request that has run longest, or None if the server does not say."""
 
     def __post_init__(self) -> None:
         if self.request_capacity < 0:
@@ -76,6 +79,7 @@ def parse_load_report(  # noqa: PLR0913 - the fields of the message
     answered_requests: int = 0,
     busy_s: float | None = None,
     load_id: int = 0,
+    oldest_request: tuple[str, float] | None = None,
 ) -> LoadReport:
     """Build a report from a server's answer, and clamp each number to its range.
 
@@ -96,6 +100,7 @@ def parse_load_report(  # noqa: PLR0913 - the fields of the message
         answered_requests=max(answered_requests, 0),
         busy_s=busy_s if busy_s is not None and 0.0 <= busy_s < math.inf else None,
         load_id=load_id,
+        oldest_request=oldest_request if oldest_request and 0.0 <= oldest_request[1] < math.inf else None,
     )
 
 

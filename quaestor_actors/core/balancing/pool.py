@@ -7,7 +7,8 @@ those of clients that do not use the queue, and those that their clients have gi
 Only `ejection.py` holds back a member that fails calls. The pool gathers the evidence: after each failure the member
 waits for the verdict, and a client whose calls keep failing there tries others, which shows who is at fault.
 
-Each call that ends for its caller goes to `collect_ended`, once. `pace.py` has what a trial learns from them.
+Each call that ends for its caller goes to `collect_ended`, once. `pace.py` has what a trial learns from them, and
+`supervisors.py` what the members' supervisors learn.
 
 A grant that is not used *lapses* at a `tick`. A member that counts its calls shows that by itself. For any other
 member, the client sends a receipt.
@@ -18,7 +19,7 @@ The state changes in place, because each call changes it three times. Times are 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, MutableMapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, MutableMapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from operator import attrgetter
@@ -31,13 +32,11 @@ from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.pace import FOLLOW_UP_S, MemberPace, Pace, measure_call
 from quaestor_actors.core.balancing.service_health import PoolState
 from quaestor_actors.core.balancing.tally import EndedCall
-from quaestor_actors.core.balancing.timing import AVOID_S
+from quaestor_actors.core.balancing.timing import AVOID_S, TICK_S
 from quaestor_actors.core.balancing.waiting import Line, Turn, WaitingCalls
 from quaestor_actors.core.service_report import Holder
 from quaestor_actors.util.recent_durations import RecentDurations
 
-TICK_S = 0.05
-"""Between two calls of `tick`. Within that time, a message has usually arrived."""
 GATHERING_S = 0.3
 """How long a pool gives no slot after its clients have begun to come from another balancer.
 
@@ -50,10 +49,14 @@ IDLE_SILENCE_S = 60.0
 YIELD_FACTOR = 10
 """A client that has left a slot unused lets others go first, until the pool has worked so many times as much."""
 MAX_YIELD_S = 3.0
+MIN_TIMED_CALLS = 6
+"""It takes so many to know that a member is slower than another."""
 CLEARLY_SLOWER = 4
 """A free member gets no call while another free one is so many times faster."""
-MIN_TIMED_CALLS = 6
-"""It takes so many to know that, and a trial needs them, too."""
+KEEP_S = 3.0
+"""How long a pool remembers the given-up calls of a member that has left, and what a supervisor has said."""
+
+_EXPIRED = "its timeout has passed in the queue"
 
 
 class Offer(NamedTuple):
@@ -61,6 +64,8 @@ class Offer(NamedTuple):
     share: float = 1.0
     report: LoadReport | None = None
     """The member's last one, of any age."""
+    is_silent: bool = False
+    """It is too busy to answer the balancer."""
 
 
 class Result(NamedTuple):
@@ -87,6 +92,13 @@ class Refuse(NamedTuple):
     reason: str
 
 
+class Overrun(NamedTuple):
+    """Tell a call's client that its member is about to be ended because of it."""
+
+    call: Call
+    reason: str
+
+
 class AskForPing(NamedTuple):
     client: Client
 
@@ -104,7 +116,7 @@ class Judge(NamedTuple):
     """Pass what `collect_results` returns to ejection at once, and then to `resume`."""
 
 
-Effect = Grant | EndPassingOn | Refuse | AskForPing | Disconnect | PollLoad | Judge
+Effect = Grant | EndPassingOn | Refuse | Overrun | AskForPing | Disconnect | PollLoad | Judge
 
 
 @dataclass(eq=False)
@@ -112,7 +124,7 @@ class Load:
     """What a process works on. The members of several services share this if they share a `ServiceLoad`."""
 
     id: int = 0
-    members: list[_Member] = field(default_factory=list)
+    members: list[Member] = field(default_factory=list)
     reported_at: float | None = None
     reported_calls: int = 0
     counts_calls: bool = False
@@ -125,6 +137,10 @@ class Load:
     answered_at: float = -math.inf
     answers: int = 0
     """As it has reported them."""
+    oldest: tuple[str, float] | None = None
+    """The method and the seconds of its oldest call at the last report, if it tells them."""
+    polled_at: float = math.inf
+    """Since when a report is awaited that shows whether that call still runs."""
 
     def count_calls_without_slot(self, now: float) -> None:
         """Take a new report. The end of a call may be in it before its client has told of that, or the other way."""
@@ -150,13 +166,19 @@ class Load:
 
 
 @dataclass(slots=True, eq=False)
-class _Member:
+class Member:
     address: str
     pool: Pool
     load: Load = field(default_factory=Load)
     share: float | None = None
     """None while it is not offered. It is known for as long as it has calls."""
+    capacity: int = 0
+    is_silent: bool = False
+    is_closed: bool = False
+    """By its supervisor, which is about to stop it."""
     slots: int = 0
+    kept_until: float = -math.inf
+    """After it has left, its supervisor may ask about calls that were given up."""
     held: list[Call] = field(default_factory=list)
     failures_in_a_row: int = 0
     """Unlike ejection's streak, this counts the calls that have run until their deadline."""
@@ -164,10 +186,23 @@ class _Member:
     full_until: float = -math.inf
     """It has refused a call. That lasts until another one ends there."""
     granted_at: float = -math.inf
+    used_at: float = -math.inf
+    """When it was first offered, or last had a call."""
+    first_left: Call | None = None
+    """The first call that was given up since its last answer. Without load reports, nothing shows if that has ended."""
+    timeouts: list[Call] = field(default_factory=list)
+    """The first and the latest of those that have run until their deadline."""
     durations: RecentDurations = field(default_factory=RecentDurations)
     pace: Pace = field(default_factory=Pace)
     first_call: Pace = field(default_factory=Pace)
     """It may warm the process up, so it is not part of `pace`."""
+
+    @property
+    def host(self) -> str:
+        return self.address.rpartition(":")[0]
+
+    def resize(self) -> None:
+        self.slots = 0 if self.is_closed else math.ceil(self.capacity * (self.share or 0))
 
     @property
     def taken(self) -> int:
@@ -187,7 +222,7 @@ class _Member:
 class _Bid(NamedTuple):
     turn: Turn
     call: Call
-    member: _Member
+    member: Member
 
 
 class Pool:
@@ -199,10 +234,20 @@ class Pool:
     def __init__(self, loads: MutableMapping[tuple[str, int], Load], *, max_waiting: int) -> None:
         self.clients: dict[Client, None] = {}
         self.waiting = WaitingCalls(max_waiting)
-        self._members: dict[str, _Member] = {}
+        self.members: dict[str, Member] = {}
         self._loads = loads
         self.sharing = [self]
         """The pools that have shared a load with this one."""
+        self.neighbours: Sequence[Pool] = [self]
+        """All pools of the balancer. Together they show how busy a host is."""
+        self.packs = False
+        """Calls go to the oldest free member, so that the others can rest."""
+        self.obstacle = ""
+        """Why no member comes for the waiting calls."""
+        self.rests_until = -math.inf
+        """Until then, it is no trouble to have no member: one starts on demand."""
+        self._closed: Collection[str] = ()
+        self._shared: Collection[str] = ()
         self._paused_until = -math.inf
         self._passing_on: Client | None = None
         self._missing: set[Call] = set()
@@ -213,7 +258,7 @@ class Pool:
         self._arrivals = 0
         """The calls that have come by themselves, as `pace.py` counts them."""
         self._blocked_since = math.inf
-        self._longest_s = 0.0
+        self.longest_s = 0.0
 
     # Calls
 
@@ -266,7 +311,7 @@ class Pool:
             self._record_result(call, member, outcome, now)
         if not had_slot:
             return
-        call.client.freed_at = now
+        call.client.freed_at = member.used_at = now
         # A call that has run until its deadline would have taken at least so long.
         if call.is_granted and (has_expired or outcome is Outcome.ANSWERED):
             self._record_duration(call, member, now)
@@ -274,8 +319,10 @@ class Pool:
             self._charge(call, now)
         elif outcome is Outcome.ABANDONED:
             self._abandon(call, member, now)
+            if has_expired:
+                member.timeouts = [*member.timeouts[:1], call]
         else:
-            member.load.answered_at = now
+            member.load.answered_at, member.first_left, member.timeouts = now, None, []
         if outcome is Outcome.REFUSED:
             member.full_until = math.inf if member.held else now + AVOID_S
 
@@ -284,13 +331,21 @@ class Pool:
         work_s = call.measure_work_s(now) if has_worked else call.worked_s
         self._ended.append(EndedCall(result, max(0.0, now - call.began_at - work_s), work_s, call.is_background))
         if result is CallResult.ANSWERED:
-            self._longest_s = max(self._longest_s, work_s)
+            self.longest_s = max(self.longest_s, work_s)
         if result in {CallResult.ANSWERED, CallResult.FAILED}:
             self._blocked_since = math.inf
 
+    def refuse_all(self, reason: str, *, now: float) -> None:
+        for call in [each for client in self.clients for each in client.calls.values() if each.address is None]:
+            self._effects.append(Refuse(call, reason))
+            self.end(call, Outcome.UNUSED, result=CallResult.REFUSED, now=now)
+
+    def add_effect(self, effect: Effect) -> None:
+        self._effects.append(effect)
+
     def avoid(self, client: Client, addresses: Iterable[str], *, now: float) -> None:
         """Keep all calls of a client from the members that it cannot reach. Otherwise each of them would try."""
-        client.unreached |= {each: now + AVOID_S for each in addresses if each in self._members}
+        client.unreached |= {each: now + AVOID_S for each in addresses if each in self.members}
 
     def grant(self, chance: Callable[[], float], *, now: float) -> list[Effect]:
         """Give the free slots to waiting calls, also of pools that share them. Return the effects of all changes."""
@@ -320,9 +375,9 @@ class Pool:
     def resume(self, judged: Iterable[Result]) -> None:
         for result in judged:
             if result.outcome is Outcome.FAILED:
-                self._members[result.address].unjudged_failures -= 1
+                self.members[result.address].unjudged_failures -= 1
 
-    def _seat(self, call: Call, member: _Member, now: float) -> None:
+    def _seat(self, call: Call, member: Member, now: float) -> None:
         member.held.append(call)
         if member.is_failing:
             # One call is enough to try it again.
@@ -334,13 +389,13 @@ class Pool:
         """Take a call from the queue or from its slot, and return whether it had one."""
         if call.address is None:
             self.waiting.remove(call)
-        elif (member := self._members.get(call.address)) is not None and call in member.held:
+        elif (member := self.members.get(call.address)) is not None and call in member.held:
             member.held.remove(call)
             member.full_until = -math.inf
             return True
         return False
 
-    def _record_duration(self, call: Call, member: _Member, now: float) -> None:
+    def _record_duration(self, call: Call, member: Member, now: float) -> None:
         if member.first_call.calls:
             member.pace = member.pace.add(self._measure(call, now))
         else:
@@ -351,7 +406,7 @@ class Pool:
     def _measure(self, call: Call, now: float) -> Pace:
         return measure_call(call, arrivals=self._arrivals - call.arrivals, slots=self._count_slots(), now=now)
 
-    def _record_result(self, call: Call, member: _Member, outcome: Outcome, now: float) -> None:
+    def _record_result(self, call: Call, member: Member, outcome: Outcome, now: float) -> None:
         client, is_evidence = call.client, True
         if outcome is Outcome.ANSWERED:
             member.failures_in_a_row = 0
@@ -367,7 +422,8 @@ class Pool:
             member.unjudged_failures += 1
             self._effects.append(Judge())
 
-    def _abandon(self, call: Call, member: _Member, now: float) -> None:
+    def _abandon(self, call: Call, member: Member, now: float) -> None:
+        member.first_left = member.first_left or call
         if member.load.reported_at is not None:
             # The last report may be older than the call. Only the next one tells whether the member works on it.
             member.load.calls_without_slot += 1
@@ -381,7 +437,7 @@ class Pool:
 
     def bid(self, chance: Callable[[], float], now: float) -> _Bid | None:
         """Return the next call, and the free member that it would get."""
-        free = [address for address, each in self._members.items() if each.is_free(now)]
+        free = [address for address, each in self.members.items() if each.is_free(now)]
         if not free or now < self._paused_until:
             return None
         filter_startable = partial(self._filter_startable, free, now)
@@ -389,7 +445,7 @@ class Pool:
             return None
         turn, call = found
         usable = call.drop_avoided(self._list_usable(call.client, now), now)
-        return _Bid(turn, call, self._choose_member([self._members[each] for each in free if each in usable], chance))
+        return _Bid(turn, call, self._choose_member([self.members[each] for each in free if each in usable], chance))
 
     def _filter_startable(self, free: list[str], now: float, line: Line) -> Iterable[Call]:
         """A line can be very long, so it is not searched if its client avoids all free members."""
@@ -400,26 +456,38 @@ class Pool:
 
     def _list_usable(self, client: Client, now: float) -> set[str]:
         """Return the members that a client does not avoid, or all if there is no such one."""
-        offered = {address for address, each in self._members.items() if each.slots}
-        return offered - client.list_avoided(lambda at: at in offered and self._members[at].is_failing, now) or offered
+        offered = {address for address, each in self.members.items() if each.slots}
+        return offered - client.list_avoided(lambda at: at in offered and self.members[at].is_failing, now) or offered
 
-    def _choose_member(self, free: list[_Member], chance: Callable[[], float]) -> _Member:
-        """Return the least loaded of some free members, and of equal ones the least recently used.
+    def _choose_member(self, free: list[Member], chance: Callable[[], float]) -> Member:
+        """Return a member of the least busy host: the least loaded, and of equal ones the least recently used.
 
         One with a reduced share gets the call only if a lot among all members falls on it, or if there is no other.
         """
         if len(free) == 1:
             return free[0]
-        shares = {each: each.share for each in self._members.values() if each.share is not None and each.share < 1}
+        shares = {each: each.share for each in self.members.values() if each.share is not None and each.share < 1}
         if shares:
-            others = sum(each.share == 1 for each in self._members.values())
+            others = sum(each.share == 1 for each in self.members.values())
             if (drawn := pick_member_by_share(shares, others=others, chance=chance())) is not None and drawn in free:
                 return drawn
         slow_s = CLEARLY_SLOWER * min(each.durations.mean_s or math.inf for each in free)
-        return min(
-            free,
-            key=lambda each: (each in shares, each.is_slower(slow_s), each.taken / each.slots, each.granted_at),
-        )
+        hosts = {each.host for each in free}
+        busy = self.measure_hosts() if len(hosts) > 1 else dict.fromkeys(hosts, 0.0)
+
+        def rank(member: Member) -> tuple[float, ...]:
+            turn = () if self.packs else (member.taken / member.slots, member.granted_at)
+            return member in shares, member.is_slower(slow_s), busy[member.host], *turn
+
+        return min(free, key=rank)
+
+    def measure_hosts(self) -> dict[str, float]:
+        """Return the share of each host's slots that is in use."""
+        counts: dict[str, tuple[int, int]] = {}
+        for member in (each for pool in self.neighbours for each in pool.members.values() if each.slots):
+            taken, slots = counts.get(member.host, (0, 0))
+            counts[member.host] = taken + member.taken, slots + member.slots
+        return {host: taken / slots for host, (taken, slots) in counts.items()}
 
     def _may_pass_on(self, client: Client, now: float) -> bool:
         """Return whether a client's next call would get any slot that it frees, so that it need not ask."""
@@ -427,10 +495,10 @@ class Pool:
             return False
         if self.waiting.is_overloaded(slots=self._count_slots(), now=now):
             return False
-        return all(each.taken <= each.slots for each in self._members.values())
+        return all(each.taken <= each.slots for each in self.members.values())
 
     def _count_slots(self) -> int:
-        return max(1, sum(each.slots for each in self._members.values()))
+        return max(1, sum(each.slots for each in self.members.values()))
 
     # Clients
 
@@ -461,17 +529,18 @@ class Pool:
                 self.disconnect(client, may_resume=True, now=now)
             for call in client.list_overdue(now):
                 if call.address is None:
-                    self._effects.append(Refuse(call, "its timeout has passed in the queue"))
+                    self._effects.append(Refuse(call, "; ".join(filter(None, (_EXPIRED, self.obstacle)))))
                 self.end(call, Outcome.ABANDONED, now=now)
         # The first time, a message may be on its way, or this balancer may have been paused.
         missed_before, self._missing = self._missing, set()
-        for member in list(self._members.values()):
+        for member in list(self.members.values()):
             self._check_slots(member, missed_before, now)
-            self._forget_if_gone(member)
-        is_full = all(each.taken >= each.slots for each in self._members.values()) and bool(self._members)
-        self._blocked_since = min(self._blocked_since, now) if is_full or self.waiting else math.inf
+            self._forget_if_gone(member, now)
+        is_full = all(each.taken >= each.slots for each in self.members.values()) and bool(self.members)
+        is_blocked = (is_full or self.waiting) and not self._is_resting(now)
+        self._blocked_since = min(self._blocked_since, now) if is_blocked else math.inf
 
-    def _check_slots(self, member: _Member, missed_before: Collection[Call], now: float) -> None:
+    def _check_slots(self, member: Member, missed_before: Collection[Call], now: float) -> None:
         load = member.load
         if load.fewer_since < math.inf:
             self._effects.append(PollLoad(member.address))
@@ -502,45 +571,65 @@ class Pool:
         """Replace the members, given by their addresses."""
         for address, offer in offers.items():
             member = self._get_member(address)
-            member.share, member.slots = offer.share, math.ceil(offer.capacity * offer.share)
+            if member.share is None:
+                # It may be another process.
+                member.used_at, member.first_left, member.timeouts = now, None, []
+            member.share, member.capacity, member.is_silent = offer.share, offer.capacity, offer.is_silent
             if offer.report is not None and member.load.reported_at is None:
                 self.record_load(address, offer.report, now=now)
             elif offer.report is None and member.load.reported_at is not None:
                 self._share_load(member, 0)
-        for member in [each for each in self._members.values() if each.address not in offers]:
-            member.share, member.slots = None, 0
-            self._forget_if_gone(member)
+            self._resize(member)
+        for member in [each for each in self.members.values() if each.address not in offers]:
+            if member.share is not None:
+                member.share, member.slots, member.kept_until = None, 0, now + KEEP_S
+            self._forget_if_gone(member, now)
+
+    def close(self, addresses: Collection[str], *, shared: Collection[str]) -> None:
+        """Give these members no slots, and all others theirs again. `PoolQuestion` explains `shared`."""
+        self._closed, self._shared = addresses, shared
+        for member in self.members.values():
+            self._resize(member)
+
+    def _resize(self, member: Member) -> None:
+        hands_over = member.address in self._shared and member.load.reported_at is not None
+        member.is_closed = member.address in self._closed and not hands_over
+        member.resize()
 
     def record_load(self, address: str, report: LoadReport, *, now: float) -> None:
         """Take from a member's load report how many of its calls hold no slot."""
-        if (member := self._members.get(address)) is None:
+        if (member := self.members.get(address)) is None:
             return
         if report.load_id != member.load.id:
             self._share_load(member, report.load_id)
         load, rate = member.load, report.known_load_rate
-        member.slots = math.ceil(report.request_capacity * (member.share or 0))
-        load.reported_at = now
+        member.capacity = report.request_capacity
+        member.resize()
+        load.reported_at, load.oldest, load.polled_at = now, report.oldest_request, math.inf
         load.reported_calls = report.current_requests if rate is None else int(min(rate, 1) * report.request_capacity)
         load.counts_calls = rate is None and report.failed_requests is not None
         load.count_calls_without_slot(now)
         # Calls that bypass the queue are answers, too.
         if report.answered_requests != load.answers:
-            load.answers, self._blocked_since = report.answered_requests, math.inf
+            load.answers, self._blocked_since, member.used_at = report.answered_requests, math.inf, now
+        if load.calls_without_slot:
+            member.used_at = now
 
-    def _get_member(self, address: str) -> _Member:
-        if (member := self._members.get(address)) is None:
-            member = self._members[address] = _Member(address, self)
+    def _get_member(self, address: str) -> Member:
+        if (member := self.members.get(address)) is None:
+            member = self.members[address] = Member(address, self)
             member.load.members.append(member)
         return member
 
-    def _forget_if_gone(self, member: _Member) -> None:
-        if member.share is None and not member.held and not member.unjudged_failures:
-            del self._members[member.address]
+    def _forget_if_gone(self, member: Member, now: float) -> None:
+        is_kept = member.held or member.unjudged_failures or (member.load.given_up and now < member.kept_until)
+        if member.share is None and not is_kept:
+            del self.members[member.address]
             for client in self.clients:
                 client.forget_member(member.address)
             member.load.members.remove(member)
 
-    def _share_load(self, member: _Member, load_id: int) -> None:
+    def _share_load(self, member: Member, load_id: int) -> None:
         member.load.members.remove(member)
         member.load = self._loads.setdefault((member.address, load_id), Load(load_id)) if load_id else Load()
         for other in member.load.members:
@@ -555,8 +644,11 @@ class Pool:
     def needs_ticks(self) -> bool:
         return bool(self.clients) or self._blocked_since < math.inf
 
+    def _is_resting(self, now: float) -> bool:
+        return now < self.rests_until and not any(each.slots for each in self.members.values())
+
     def describe(self, now: float) -> PoolState:
-        offered = [each for each in self._members.values() if each.slots]
+        offered = [each for each in self.members.values() if each.slots]
         return PoolState(
             slots=sum(each.slots for each in offered),
             used_slots=sum(min(each.taken, each.slots) for each in offered),
@@ -565,11 +657,12 @@ class Pool:
             waiting=len(self.waiting),
             held=sum(len(each.held) for each in offered),
             blocked_s=max(0.0, now - self._blocked_since),
-            longest_s=self._longest_s,
+            longest_s=self.longest_s,
+            is_resting=self._is_resting(now),
         )
 
     def list_holders(self, now: float) -> Iterator[Holder]:
-        for address, member in self._members.items():
+        for address, member in self.members.items():
             load = member.load
             for calls, is_given_up in (member.held, False), (load.given_up, True):
                 for call in calls:
@@ -577,7 +670,7 @@ class Pool:
             yield from ((address, "", "", None, False),) * (load.calls_without_slot - len(load.given_up))
 
     def measure_member(self, address: str, now: float) -> MemberPace:
-        if (member := self._members.get(address)) is None:
+        if (member := self.members.get(address)) is None:
             return MemberPace()
         others = Pace() if member.pace.calls else member.first_call, *(self._measure(at, now) for at in member.held[:1])
         suspects = [*member.load.given_up, *(() if member.pace.calls else member.held)]

@@ -61,6 +61,8 @@ class PoolState(NamedTuple):
     """For how long no slot has been free, while no call has been answered."""
     longest_s: float
     """Of the calls that members have answered."""
+    is_resting: bool = False
+    """It has no member, and one starts on demand."""
 
 
 def find_trouble(tally: Tally, pool: PoolState | None, *, all_fail: bool, now: float) -> Trouble | None:
@@ -81,7 +83,7 @@ def find_trouble(tally: Tally, pool: PoolState | None, *, all_fail: bool, now: f
 def _find_stall(tally: Tally, pool: PoolState, now: float) -> Trouble | None:
     rows = list(takewhile(lambda each: not each.count_calls(CallResult.ANSWERED), tally.iter_rows(now, RECENT_S)))
     has_lost = sum(map(_count_lost, rows)) >= MIN_LOST_CALLS
-    if has_lost and not pool.slots:
+    if has_lost and not pool.slots and not pool.is_resting:
         return _describe_stall(pool, min(each.at for each in rows if each.ended), now)
     if pool.blocked_s < max(STALL_S, 2 * pool.longest_s):
         return None

@@ -12,3 +12,6 @@ MAX_LONG_POLL_S = 3.0
 A longer wait saves requests, each of which costs a Python client as much as several calls. But it also delays the
 client's next report, which comes with its next poll.
 """
+
+TICK_S = 0.05
+"""Between two ticks of a pool. Within that time, a message has usually arrived."""

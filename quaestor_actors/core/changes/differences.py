@@ -157,6 +157,7 @@ FIELD_LABELS: Final[Mapping[tuple[type, str], _FieldLabel | None]] = {
         for place in key.fills.items()
     },
     (ClusterSpec, "host"): _FieldLabel("--host"),
+    (ClusterSpec, "remote_queues"): _FieldLabel("services with a queue"),
     (ClusterSpec, "balancer"): _FieldLabel("loadBalancerConfig"),
     (ClusterSpec, "agents"): _FieldLabel("", _index_agents_by_type),
     (ClusterSpec, "static_agents"): _FieldLabel("", _index_static_agents),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from quaestor_actors.core.changes.scaling import scale_agent_if_possible
 from quaestor_actors.core.etcd.agent import find_etcd_agent
 from quaestor_actors.core.spec import ClusterSpec, HostSpec
 
@@ -36,15 +35,6 @@ def list_hosts_during_change(old: ClusterSpec, new: ClusterSpec) -> tuple[HostSp
     names, places = {host.name for host in new.hosts}, {(host.address, host.admin_port) for host in new.hosts}
     removed = (host for host in old.hosts if host.name not in names and (host.address, host.admin_port) not in places)
     return (*new.hosts, *removed)
-
-
-def keep_scaling(current: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
-    """Return the new specification with the counts that operators have set by hand."""
-    scaled = dict(current.scaled)
-    for agent in current.agents:
-        if agent.agent_type in scaled:
-            new = scale_agent_if_possible(new, agent.agent_type, agent.process_count)
-    return new
 
 
 def with_new_etcd_hosts(current: ClusterSpec, new: ClusterSpec) -> ClusterSpec:

@@ -44,6 +44,7 @@ class RunningMember:
 
     is_stopped: bool = False
     """Whether an operator has stopped the member, or its agent has finished."""
+    is_resting: bool = False
     has_completed: bool = False
     is_changed: bool = False
     """Whether the member runs with the configuration that is on trial."""
@@ -433,6 +434,8 @@ class _ChangePlanner:
             return replace(action, verb=PlanActionKind.CHANGE.value, detail=later, step=self._commit_step_number)
         if member.has_completed:
             return action
+        if member.is_resting:
+            return replace(action, effect="it rests, and starts only for the trial or for calls")
         if not (
             why := self._explain_why_member_stops_first(action.subject)
             if name in self._old_agents

@@ -91,6 +91,7 @@ def extract_settings_for_all_agents(spec: ClusterSpec) -> ClusterSpec:
         hosts=(),
         allowed_networks=(),
         balancer=None if spec.balancer is None else BalancerSpec(),
+        remote_queues=spec.queued_services,
         metrics=None,
         api=None,
         notify=(),

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import NamedTuple
 
+from quaestor_actors.core.changes.plan import ChangePlan, build_plan
+from quaestor_actors.core.changes.verdict import ChangeStepKind, ConfigurationChange, apply_edit_to_last_good_spec
 from quaestor_actors.core.spec import KEY_VALUE_STORE, MAX_MEMBERS, AgentSpec, ClusterSpec
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
@@ -19,6 +22,37 @@ class Unscalable(WireMessage):
     reason: str
     is_unknown: bool = False
     """Whether scaling is refused because the agent does not exist."""
+
+
+class PlannedScaling(NamedTuple):
+    spec: ClusterSpec
+    change: ConfigurationChange | None
+    plan: ChangePlan
+
+
+def plan_scaling(
+    spec: ClusterSpec, change: ConfigurationChange | None, agent: str, count: int
+) -> PlannedScaling | Unscalable:
+    """During a change, both configurations get the number. So added members start with the last good one."""
+    last_good = None if change is None else change.previous_spec
+    before = next((each for each in last_good.agents if each.agent_type == agent), None) if last_good else None
+    scaled = scale_agent(spec, agent, count)
+    if isinstance(scaled, Unscalable):
+        is_leaving = scaled.is_unknown and before is not None
+        return (
+            Unscalable(reason=f"the configuration on trial removes {agent}; abort it first") if is_leaving else scaled
+        )
+    if change is not None and any(step.kind is ChangeStepKind.RUN and agent in step.agents for step in change.steps):
+        reason: str | None = f"{agent} keeps its members, because the change needs its result"
+    else:
+        reason = None if before is None else explain_scaling_refusal(before, count)
+    if reason:
+        return Unscalable(reason=f"until the change is in force, {reason}")
+    change = apply_edit_to_last_good_spec(change, lambda previous: scale_agent_if_possible(previous, agent, count))
+    old, new = last_good, None if change is None else change.previous_spec
+    if old is None or new is None or old == new:
+        old, new = spec, scaled
+    return PlannedScaling(scaled, change, build_plan(old, new))
 
 
 def scale_agent(spec: ClusterSpec, agent_type: str, count: int) -> ClusterSpec | Unscalable:
@@ -50,6 +84,15 @@ def scale_agent_if_possible(spec: ClusterSpec, agent_type: str, count: int) -> C
     """Return the specification with the agent scaled to `count`, or unchanged if that is not possible."""
     after = scale_agent(spec, agent_type, count)
     return spec if isinstance(after, Unscalable) else after
+
+
+def keep_scaling(current: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
+    """Return the new specification with the counts that operators have set by hand."""
+    scaled = dict(current.scaled)
+    for agent in current.agents:
+        if agent.agent_type in scaled:
+            new = scale_agent_if_possible(new, agent.agent_type, agent.process_count)
+    return new
 
 
 def explain_scaling_refusal(agent: AgentSpec, count: int) -> str | None:

@@ -131,6 +131,10 @@ _FAILED_CHECK_REMEDIES = (
 
 _CLUSTER_REMEDIES = (
     (
+        r"for longer than maxCallSeconds",
+        "see in the output of {agent} where the call was stuck; if it only takes so long, raise `maxCallSeconds`",
+    ),
+    (
         r"calls failed, and \d+ of \d+ on other members$",
         "other members of {agent} fail fewer calls: look for the errors in its output, and for what differs from them",
     ),

@@ -130,6 +130,20 @@ class AgentKeys(SectionKeys):
         fills={AgentSpec: "process_count"},
         only_for=AgentKind.SERVICE,
     )
+    min_process_count: ConfigKey[ProcessCount | None] = ConfigKey(
+        None,
+        "only so many members run all the time, and the others [on demand](supervision.md#members-on-demand)",
+        details="It may be 0. All services of the agent need a queue",
+        default_text="`processCount`",
+        fills={AgentSpec: "min_process_count"},
+        only_for=AgentKind.SERVICE,
+    )
+    idle_seconds: ConfigKey[PositiveSeconds] = ConfigKey(
+        300.0,
+        "a member above `minProcessCount` stops when it has had no call for so long",
+        fills={AgentSpec: "idle_s"},
+        only_for=AgentKind.SERVICE,
+    )
     floating: ConfigKey[NestedConfigSection | None] = ConfigKey(
         None,
         "makes the members [move between hosts](floating.md): `{count: 2, prefer: [a1]}`",
@@ -381,6 +395,15 @@ class AgentKeys(SectionKeys):
         only_for=AgentKind.SERVICE,
     )
 
+    max_call_seconds: ConfigKey[PositiveSeconds | None] = ConfigKey(
+        None,
+        "a member is replaced if [a call runs longer](health.md#stuck-calls) there",
+        details="The wait in the queue does not count. The call fails, and is not repeated. It needs a queue",
+        default_text="no limit",
+        fills={AgentSpec: "max_call_s"},
+        only_for=AgentKind.SERVICE,
+    )
+
     stop_signal: ConfigKey[SignalName] = ConfigKey(
         "SIGTERM", "the signal that asks a member to exit", fills={StopSpec: "signal"}
     )
@@ -400,9 +423,10 @@ class AgentKeys(SectionKeys):
     )
     drain_seconds: ConfigKey[Seconds] = ConfigKey(
         10.0,
-        "the longest wait for running requests before the stop signal. Without load reports, only if you set it",
-        details="If you set it, a member with `serviceNames` and no load reports stays for all of that time after it "
-        "has left discovery",
+        "the longest wait for running requests before the stop signal. Without a queue or load reports, only if you "
+        "set it",
+        details="If you set it, such a member with `serviceNames` stays for all of that time after it has left "
+        "discovery",
         fills={StopSpec: "drain_s"},
         only_for=AgentKind.SERVICE,
     )
@@ -415,14 +439,14 @@ class AgentKeys(SectionKeys):
 
     recycling_interval_hours: ConfigKey[Hours] = ConfigKey(
         0.0,
-        "the age at which an idle member is replaced, ±10 %. 0: never",
+        "the age at which a member is replaced, ±10 %. 0: never",
         fills={RecyclingSpec: "interval_s"},
         unit=SECONDS_PER_HOUR,
         only_for=AgentKind.SERVICE,
     )
     recycling_memory_megabytes: ConfigKey[Megabytes] = ConfigKey(
         0,
-        "the resident memory above which an idle member is replaced. 0: never",
+        "the resident memory above which a member is replaced. 0: never",
         fills={RecyclingSpec: "memory_bytes"},
         unit=BYTES_PER_MEGABYTE,
         only_for=AgentKind.SERVICE,
@@ -430,7 +454,7 @@ class AgentKeys(SectionKeys):
     max_unavailable: ConfigKey[PositiveProcessCount] = ConfigKey(
         1,
         "how many members may be down at once while they are replaced",
-        details="It applies to recycling, and to replacements without a successor. Failed members count. Members that"
+        details="It applies to replacements without a successor. Failed members count. Members that"
         " you stopped or drained do not",
         fills={RecyclingSpec: "max_unavailable"},
         only_for=AgentKind.SERVICE,

@@ -30,6 +30,7 @@ from quaestor_actors.core.member.state import (
     ENDING_STATES,
     HEALTHY_STATES,
     LIVE_STATES,
+    CallOverran,
     CompletedOnOtherHost,
     CpuWaitMeasured,
     DeadlinePassed,
@@ -44,6 +45,7 @@ from quaestor_actors.core.member.state import (
     HealthChecksMissed,
     HealthReported,
     KillProcess,
+    LogStacks,
     Measurement,
     Member,
     MemberDone,
@@ -60,9 +62,12 @@ from quaestor_actors.core.member.state import (
     ProcessSpawned,
     RegisterMember,
     ReplaceRequested,
+    RestRequested,
     RetryRequested,
     RulesChanged,
     SettingsAnnounced,
+    Slots,
+    SlotsChecked,
     SpawnFailed,
     SpawnProcess,
     SpawnResult,
@@ -86,6 +91,10 @@ KILL_RETRY_DELAY_S = 1.0
 """Nothing else can be done about a process that survives SIGKILL."""
 FIRST_CHECK_S = 5.0
 """The least time that a starting member gets to pass its health check after nobody has checked it."""
+STUCK_GRACE_S = 0.5
+"""From the stop signal to SIGKILL, for a process with a stuck call. It is the time to log where that is."""
+REST_CHECK_S = 2.0
+"""A member goes back to work if it has not proven idle within so long on its way to rest."""
 RECYCLING_JITTER = 0.1
 """A fraction of the interval. quaestor-mini-cluster varies it, too."""
 
@@ -137,7 +146,7 @@ class _Transition:
             return
         match event:
             case StartRequested():
-                self.start(event.reason)
+                self.start(event.reason, is_on_demand=event.is_on_demand)
             case StartAdmitted():
                 self.spawn(event.fingerprint)
             case ProcessSpawned():
@@ -150,6 +159,8 @@ class _Transition:
                 self.on_deadline()
             case StopRequested():
                 self.stop(event)
+            case RestRequested():
+                self.rest(event.reason)
             case ReplaceRequested():
                 self.replace(event)
             case RetryRequested():
@@ -158,6 +169,10 @@ class _Transition:
                 self.drain(event.reason)
             case UndrainRequested():
                 self.undrain(event.reason)
+            case SlotsChecked():
+                self.on_slots(event.slots)
+            case CallOverran():
+                self.on_overrun(event.reason)
             case ProcessBecameIdle():
                 self.on_idle(event)
             case SpawnFailed():
@@ -243,7 +258,7 @@ class _Transition:
     def restart_or_give_up(self, reason: str) -> Notice:
         """`core.agent.quick_restart` foresees the last case, and must change with it."""
         member, rules = self.member, self.rules
-        member.cause, member.failed_at = reason, self.now
+        member.cause, member.failed_at, member.is_spare = reason, self.now, False
         member.failures += 1
         if member.failing_since is None:
             member.failing_since = self.now
@@ -265,7 +280,7 @@ class _Transition:
     def stay_down(self, reason: str, *, is_normal: bool) -> None:
         member, restart = self.member, self.rules.restart
         self.enter(MemberState.STOPPED, f"{reason}; not restarted, because its restart type is {restart.value}")
-        member.should_run, member.completed = False, is_normal
+        member.should_run, member.completed, member.is_spare = False, is_normal, False
         if not is_normal:
             member.cause, member.failed_at, member.has_failed_run = reason, self.now, True
         elif self.rules.is_one_off:
@@ -285,7 +300,8 @@ class _Transition:
         member, reason = self.member, event.reason
         if was_asked := member.state in ENDING_STATES:
             reason = member.reason if reason == "killed by SIGTERM" else f"{member.reason}; {reason}"
-        if event.is_normal or member.is_restart_planned or not (member.should_run or self.rules.is_one_off):
+        is_explained = event.is_normal or member.is_restart_planned or member.is_stuck
+        if is_explained or not (member.should_run or self.rules.is_one_off):
             return reason
         if event.error and not was_asked:
             # The error comes first, because an operator needs that most.
@@ -317,8 +333,14 @@ class _Transition:
 
     # Starting
 
-    def start(self, reason: str) -> None:
+    def start(self, reason: str, *, is_on_demand: bool = False) -> None:
         member = self.member
+        if member.is_resting and member.state is MemberState.DRAINING:
+            self.resume_work(reason)
+            return
+        if member.is_resting:
+            member.retired = min(member.retired + 1, member.incarnation)
+        member.is_spare = is_on_demand
         if member.state not in LIVE_STATES:
             self.clear_history()
             member.should_run, member.completed = True, False
@@ -353,7 +375,7 @@ class _Transition:
         member.health = member.busy_since = None
         member.check, member.failed_checks, member.check_pending = "", 0, False
         member.recycle_at = member.due = None
-        member.idle_watched = member.load_unknown = False
+        member.idle_watched = member.load_unknown = member.is_stuck = False
         self.emit(SpawnProcess)
 
     def on_spawned(self, event: ProcessSpawned) -> None:
@@ -424,7 +446,7 @@ class _Transition:
         # Without a health check, nothing shows yet that this start has succeeded.
         if self.rules.has_health_check:
             member.failed_starts = 0
-        member.failed_checks, member.load_unknown = 0, False
+        member.failed_checks, member.load_unknown, member.is_spare = 0, False, False
         if member.recycle_at is None:
             member.recycle_at = self.draw_recycle_time(self.now)
         if member.drained is None:
@@ -438,6 +460,8 @@ class _Transition:
 
     def on_new_rules(self) -> None:
         member = self.member
+        if member.awaits_calls and not self.rules.has_queue:
+            self.on_slots(Slots.BYPASSED)
         has_lost_check = not self.rules.has_health_check and member.state in CHECKED_STATES
         if has_lost_check and member.foreign:
             self.end("its port is taken, and without a health check the process there cannot be used")
@@ -558,13 +582,18 @@ class _Transition:
         else:
             self.take_down(reason)
 
-    # Stopping: deregister, drain, signal, kill
+    def on_overrun(self, reason: str) -> None:
+        if self.member.state in CHECKED_STATES:
+            self.member.is_stuck = True
+            self.on_unhealthy(reason)
+
+    # Retiring: deregister, drain, signal, kill
 
     def stop(self, event: StopRequested) -> None:
         member = self.member
-        if member.has_failed_run:
+        if member.has_failed_run or member.is_resting:
             member.reason = event.reason
-        member.should_run = member.is_restart_planned = member.has_failed_run = False
+        member.should_run = member.is_restart_planned = member.has_failed_run = member.is_spare = False
         member.forced |= event.force
         member.afterwards = event.afterwards
         if member.state in CHECKED_STATES:
@@ -578,6 +607,21 @@ class _Transition:
             if member.state is not MemberState.STOPPED:
                 self.enter(event.afterwards, event.reason)
             self.end_orphans()
+
+    def rest(self, reason: str) -> None:
+        """A call may have got a slot meanwhile. It is never cut off, however short `drain_s` is."""
+        member = self.member
+        if member.state is MemberState.SERVING and not member.foreign:
+            member.should_run, member.is_spare = False, True
+            self.clear_history()
+            self.withdraw()
+            self.enter(MemberState.DRAINING, reason, self.now + REST_CHECK_S)
+            self.await_calls()
+
+    def resume_work(self, reason: str) -> None:
+        self.member.should_run = True
+        self.emit(StartProbe)
+        self.serve(reason)
 
     def replace(self, event: ReplaceRequested) -> None:
         member = self.member
@@ -610,13 +654,36 @@ class _Transition:
             self.kill()
         elif answers and left_at + self.rules.drain_s > self.now:
             self.enter(MemberState.DRAINING, reason, left_at + self.rules.drain_s)
-            self.emit(WatchIdle)
+            self.await_calls()
         else:
             self.terminate()
 
+    def await_calls(self) -> None:
+        """First ask the queues, which know their own calls at any server, and then the process, which knows others."""
+        self.member.slots = Slots.TAKEN if self.rules.has_queue else Slots.BYPASSED
+        if not self.rules.has_queue:
+            self.emit(WatchIdle)
+
+    def on_slots(self, slots: Slots) -> None:
+        member = self.member
+        if not member.awaits_calls or slots is member.slots:
+            return
+        member.slots = slots
+        if member.state is MemberState.DRAINED and slots is Slots.STUCK:
+            member.idle_watched, member.reason = False, f"{member.drained}; only stuck calls are left"
+        elif slots is Slots.STUCK or (member.is_stuck and slots is not Slots.TAKEN):
+            member.is_stuck = True
+            self.terminate()
+        elif slots is not Slots.TAKEN:
+            self.emit(WatchIdle)
+
     def terminate(self) -> None:
-        if self.rules.shutdown_deadline_s > 0:
-            self.signal(TerminateProcess, self.now + self.rules.shutdown_deadline_s)
+        member, limit_s = self.member, self.rules.shutdown_deadline_s
+        if member.is_stuck and member.process is not None:
+            self.effects.append(LogStacks(member.member_id, member.process))
+            limit_s = STUCK_GRACE_S
+        if limit_s > 0:
+            self.signal(TerminateProcess, self.now + limit_s)
         else:
             self.kill()
 
@@ -664,11 +731,14 @@ class _Transition:
         self.tell_registry(DeregisterMember)
         # So that the reason can tell the operator when its requests have finished.
         self.member.idle_watched = True
-        self.emit(WatchIdle)
+        self.await_calls()
 
     def on_idle(self, event: ProcessBecameIdle) -> None:
         member = self.member
-        must_wait = self.rules.waits_without_load_report and not event.is_observed
+        if member.slots is Slots.TAKEN or (member.slots is Slots.UNKNOWN and member.is_resting):
+            return
+        may_have_clients = member.slots is Slots.BYPASSED and self.rules.waits_without_load_report
+        must_wait = (may_have_clients or member.slots is Slots.UNKNOWN) and not (event.is_observed or member.is_resting)
         match member.state:
             case MemberState.DRAINING if must_wait:
                 member.load_unknown = True
@@ -679,7 +749,8 @@ class _Transition:
                 self.presume_idle_if_due()
                 self.schedule()
             case MemberState.DRAINED:
-                member.idle_watched, member.reason = False, f"{member.drained}; {event.detail}"
+                detail = "no call holds a slot" if member.slots is Slots.FREE else event.detail
+                member.idle_watched, member.reason = False, f"{member.drained}; {detail}"
             case _:
                 member.idle_watched = False
 
@@ -689,7 +760,7 @@ class _Transition:
             member.idle_watched = False
             member.reason = f"{member.drained}; it reports no load, and has been out of discovery for {drain_s:g} s"
 
-    # Recycling: the member only becomes due. Its agent replaces it, once it is idle
+    # Recycling: the member only becomes due. Its agent replaces it when it is its turn
 
     def draw_recycle_time(self, since: float) -> float | None:
         if self.rules.recycling_interval_s <= 0 or self.member.foreign:
@@ -725,6 +796,8 @@ class _Transition:
                 self.schedule()
             case MemberState.DEGRADED:
                 self.on_still_degraded()
+            case MemberState.DRAINING if member.is_resting:
+                self.resume_work("it stays, because it may have a call")
             case MemberState.DRAINING:
                 if not member.load_unknown:
                     member.reason += f"; requests still running after {self.rules.drain_s:g} s"
@@ -788,7 +861,7 @@ class _Transition:
     def resume_stop(self) -> None:
         self.withdraw()
         if self.member.state is MemberState.DRAINING:
-            self.emit(WatchIdle)
+            self.await_calls()
         else:
             is_polite = self.rules.shutdown_deadline_s > 0 and not self.member.forced
             self.signal(TerminateProcess if is_polite else KillProcess, self.member.deadline)
@@ -804,4 +877,4 @@ class _Transition:
             self.tell_registry(RegisterMember)
         elif member.state is MemberState.DRAINED:
             member.idle_watched = True
-            self.emit(WatchIdle)
+            self.await_calls()

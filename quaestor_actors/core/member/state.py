@@ -36,6 +36,20 @@ class Health(StrEnum):
     """The health check cannot connect to the server, which may be temporary while the process lives."""
 
 
+class Slots(StrEnum):
+    """What the queues say about the calls of a process that gets no further ones."""
+
+    TAKEN = "taken"
+    """A caller waits for one, or the queues have not been asked yet."""
+    FREE = "free"
+    STUCK = "stuck"
+    """The calls that are left have run for too long."""
+    UNKNOWN = "unknown"
+    """A balancer does not answer."""
+    BYPASSED = "bypassed"
+    """No caller of a queue waits, but there is no queue, or there may be other callers."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberRules:
     """What an agent's settings mean for the supervision of its members. `core/agent/rules.py` derives them."""
@@ -46,6 +60,11 @@ class MemberRules:
     drain_s: float = 0.0
     waits_without_load_report: bool = False
     """A member that reports no load stays for all of `drain_s`, so that its clients notice that it leaves."""
+    has_queue: bool = False
+    max_call_s: float | None = None
+    min_members: int | None = None
+    """None unless the other members run on demand."""
+    idle_s: float = 300.0
     startup_retries: int = 25
     needs_other_hosts: bool = False
     """A member serves only together with those of other hosts, so a late start does not count as failed."""
@@ -97,7 +116,8 @@ class Member:
     since: float = 0.0
     incarnation: int = 0
     retired: int = 0
-    """The incarnations that were no restarts: those of a removed member of this name, and of unused successors."""
+    """The incarnations that were no restarts: those of a removed member of this name, of unused successors, and
+    those that went to rest."""
     process: ProcessId | None = None
     port: int | None = None
     foreign: bool = False
@@ -138,9 +158,14 @@ class Member:
     """When `DeadlinePassed` is due. Every state that waits for time has one."""
     recycle_at: float | None = None
     due: str | None = None
-    """Why the process is to be recycled as soon as it is idle."""
+    """Why the process is to be replaced by one with the same settings."""
     idle_watched: bool = False
-    """A `WatchIdle` is still unanswered."""
+    """It is drained, and may still have calls."""
+    slots: Annotated[Slots, NOT_STORED] = Slots.BYPASSED
+    is_stuck: bool = False
+    """A call has run for too long, so the process is not expected to exit by itself."""
+    is_spare: bool = False
+    """It runs on demand, and nobody misses it: it rests, or starts from that and has not failed."""
     has_failed_run: bool = False
     """The member is stopped because its process has failed, and its restart type is `temporary`."""
     is_excused: Annotated[bool, NOT_STORED] = False
@@ -160,7 +185,13 @@ class Member:
         return not self.should_run and self.afterwards is MemberState.STOPPED
 
     @property
-    def is_stopped_by_operator(self) -> bool:
+    def is_resting(self) -> bool:
+        """Also while its process stops."""
+        return self.is_spare and not self.should_run
+
+    @property
+    def sits_out_changes(self) -> bool:
+        """An operator has stopped it, or it rests. It gets a new configuration at the commit."""
         return self.configured and self.is_stopped_on_purpose and not self.completed and not self.has_failed_run
 
     @property
@@ -171,6 +202,15 @@ class Member:
     def has_process(self) -> bool:
         """Also true of a foreign process that cannot be seen."""
         return self.process is not None or self.foreign
+
+    @property
+    def is_ending_unhealthy(self) -> bool:
+        return self.state in ENDING_STATES and self.should_run and not self.is_restart_planned
+
+    @property
+    def awaits_calls(self) -> bool:
+        """It gets no further calls, and those that it has may still run."""
+        return self.state is MemberState.DRAINING or (self.state is MemberState.DRAINED and self.idle_watched)
 
     @property
     def is_start_deferred(self) -> bool:
@@ -199,6 +239,7 @@ def to_member_id(process_id: str) -> str:
 @dataclass(frozen=True, slots=True)
 class StartRequested:
     reason: str = "start requested"
+    is_on_demand: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -220,6 +261,13 @@ class StopRequested:
     reason: str = "stop requested"
     force: bool = False
     afterwards: MemberState = MemberState.STOPPED
+
+
+@dataclass(frozen=True, slots=True)
+class RestRequested:
+    """Stop an idle member, until calls need it."""
+
+    reason: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -363,6 +411,20 @@ class ProcessBecameIdle:
 
 
 @dataclass(frozen=True, slots=True)
+class SlotsChecked:
+    incarnation: int
+    slots: Slots
+
+
+@dataclass(frozen=True, slots=True)
+class CallOverran:
+    """A call has run for longer than `max_call_s`."""
+
+    incarnation: int
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
 class MemoryMeasured:
     incarnation: int
     resident_bytes: int
@@ -387,11 +449,19 @@ class DeadlinePassed:
 
 
 Request = StartRequested | RetryRequested | StopRequested | ReplaceRequested | DrainRequested | UndrainRequested
-AgentNews = StartAdmitted | FailedRunAwaited | DependantFailed | RulesChanged | HealthChecksMissed | DeadlinePassed
+AgentNews = (
+    StartAdmitted
+    | RestRequested
+    | FailedRunAwaited
+    | DependantFailed
+    | RulesChanged
+    | HealthChecksMissed
+    | DeadlinePassed
+)
 SpawnResult = (
     ProcessSpawned | ForeignProcessFound | PortHeldByMember | StartDeferred | CompletedOnOtherHost | SpawnFailed
 )
-Measurement = HealthReported | ProcessBecameIdle | CpuWaitMeasured | MemoryMeasured
+Measurement = HealthReported | ProcessBecameIdle | SlotsChecked | CallOverran | CpuWaitMeasured | MemoryMeasured
 MemberEvent = Request | AgentNews | SpawnResult | Measurement | ProcessExited | SettingsAnnounced
 
 # Effects, which the supervisor performs
@@ -406,6 +476,14 @@ class SpawnProcess:
 @dataclass(frozen=True, slots=True)
 class TerminateProcess:
     """Ask a process to exit, by its stop signal or its stop command."""
+
+    member_id: str
+    process: ProcessId
+
+
+@dataclass(frozen=True, slots=True)
+class LogStacks:
+    """Ask the processes of a member that can do so to write where their threads are."""
 
     member_id: str
     process: ProcessId
@@ -472,7 +550,7 @@ class DeregisterMember:
     port: int
 
 
-ProcessEffect = SpawnProcess | TerminateProcess | KillProcess | EndOrphans | PromoteSuccessor
+ProcessEffect = SpawnProcess | TerminateProcess | LogStacks | KillProcess | EndOrphans | PromoteSuccessor
 Effect = ProcessEffect | StartProbe | StopProbe | WatchIdle | RegisterMember | DeregisterMember
 
 # Notices: a member tells its agent of an end that nobody has asked for

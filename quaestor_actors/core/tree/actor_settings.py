@@ -38,7 +38,7 @@ def list_queue_balancers(spec: ClusterSpec) -> tuple[str, ...]:
     """Return the balancers of all hosts in the order in which clients try them for a queue, if they share one."""
     balancer = spec.balancer
     # Without a store, each offers only its own host's members.
-    if balancer is None or not spec.stores or not any(each.has_queue for each in balancer.services):
+    if balancer is None or not spec.stores or not balancer.queued_services:
         return ()
     addresses = list_balancer_addresses(spec, balancer, balancer.port)
     return tuple(sorted(addresses)) if len(addresses) > 1 else ()

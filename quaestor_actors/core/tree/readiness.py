@@ -43,6 +43,7 @@ class ReadinessState:
     members: ChunkedMap[MemberState]
     """Those that are meant to serve."""
     completed: frozenset[str] = frozenset()
+    resting: frozenset[str] = frozenset()
     waiting: frozenset[str] = frozenset()
     """The agents that wait for their dependencies."""
     awaits_balancer: bool
@@ -61,7 +62,8 @@ class ReadinessState:
 class MemberStatesChanged:
     states: Mapping[str, MemberState]
     completed: frozenset[str] = frozenset()
-    """Among `states`."""
+    """Among `states`, like the next."""
+    resting: frozenset[str] = frozenset()
     gone: tuple[str, ...] = ()
 
 
@@ -165,6 +167,7 @@ class _Transition:
                 state.members = state.members.with_entries(known)
                 completed = event.completed.difference(event.gone)
                 state.completed = _update_names(state.completed, (*event.states, *event.gone), completed)
+                state.resting = _update_names(state.resting, (*event.states, *event.gone), event.resting)
             case WaitsChanged():
                 waiting = {name for name, is_waiting in event.is_waiting.items() if is_waiting}
                 state.waiting = _update_names(state.waiting, event.is_waiting, waiting)
@@ -229,7 +232,14 @@ def format_status(state: ReadinessState) -> str:
         return "balancer starting" if state.awaits_balancer else running
     serving, drained, failed, stopped = map(members.count, (_is_serving, _is_drained, _is_failed, _is_stopped))
     done = sum(members.get(name) is MemberState.STOPPED for name in state.completed)
-    others = {"drained": drained, "failed": failed, "stopped": stopped - done, "done": done}
+    resting = sum(name in members for name in state.resting)
+    others = {
+        "drained": drained,
+        "failed": failed,
+        "stopped": stopped - done - resting,
+        "resting": resting,
+        "done": done,
+    }
     parts = [f"{serving}/{len(members) - stopped} members serving"]
     parts += [f"{count} {label}" for label, count in others.items() if count]
     if blocked := _find_blocked(state):
@@ -260,7 +270,7 @@ def _find_blocked(state: ReadinessState) -> dict[str, str]:
 
 
 def _cannot_meet(state: ReadinessState, agent: AgentSpec, condition: Condition) -> bool:
-    ended = (name for name in agent.members if state.members.get(name) in TERMINAL_STATES)
+    ended = (name for name in agent.members if state.members.get(name) in TERMINAL_STATES and name not in state.resting)
     return any(condition is Condition.SERVING or name not in state.completed for name in ended)
 
 

@@ -19,14 +19,13 @@ from quaestor_actors.actors.messages.configuration import (
 )
 from quaestor_actors.actors.messages.hosts import ForwardedReply, ForwardedRequest
 from quaestor_actors.actors.messages.launcher import (
-    AgentScaled,
     ApplyClusterSpec,
     ConfigurationAction,
     ConfigurationTrialEnded,
     TreeChanged,
     UpdateConfigurationView,
 )
-from quaestor_actors.actors.messages.operator import ReloadRequest
+from quaestor_actors.actors.messages.operator import ReloadRequest, ScaleReply, ScaleRequest
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.adapters.members import processes
@@ -82,6 +81,8 @@ class DeployManagerCallbacks:
     `SpecReloaded`, or `on_reload_without_change`, ends the reload.
     """
     on_reload_without_change: Callable[[], None]
+    on_scaled: Callable[[str, plan.ChangePlan], None]
+    """It gets who has asked for that."""
 
 
 class DeployManager(EventSource):
@@ -121,10 +122,6 @@ class DeployManager(EventSource):
         self._process_operations: ProcessOperations = processes
         self._members: dict[str, MemberView] = {}
         self._completed_agents: set[str] = set()
-        self._reloads_sent = 0
-        """The number of `ApplyClusterSpec` messages sent to the current root."""
-        self._reloads_sent_until_last_new_spec = 0
-        """The number of the last of these messages that had another specification than the one before."""
         self._is_stopping = False
 
     def choose_start_spec(self, running_agents: Collection[str]) -> None:
@@ -143,10 +140,7 @@ class DeployManager(EventSource):
                 self.removed_agents = tuple(agent for agent in removed_agents if agent.agent_type in unknown)
 
     def edit_current_and_rollback_specs(self, transform: Callable[[ClusterSpec], ClusterSpec]) -> None:
-        """Apply a function, such as a scaling, to the current configuration and to the one for a rollback.
-
-        The launcher uses this to mirror an edit that the root has made, or to restore one before it starts a root.
-        """
+        """Restore an edit, such as a scaling, before a root starts."""
         self.changes.change = apply_edit_to_last_good_spec(self.changes.change, transform)
         self._set_spec(transform(self.spec))
 
@@ -157,8 +151,7 @@ class DeployManager(EventSource):
 
     def reset_for_new_root(self) -> None:
         """Forget the member and agent states that the previous root actor reported."""
-        self._members, self._completed_agents, self._reloads_sent = {}, set(), 0
-        self._reloads_sent_until_last_new_spec = 0
+        self._members, self._completed_agents = {}, set()
 
     def stop(self) -> None:
         """Cancel all reads of configurations, and refuse to start new ones."""
@@ -176,8 +169,8 @@ class DeployManager(EventSource):
                 self.handle_operator_request(message.request, partial(self._send_reply, message))
             case ConfigurationTrialEnded():
                 self._apply_trial_decision(lambda: self.changes.apply_verdict(message.verdict, self.spec))
-            case AgentScaled():
-                self._handle_agent_scaled(message)
+            case ForwardedRequest(request=ScaleRequest()):
+                self._send_reply(message, self._scale(message.request))
 
     def _track_members(self, changed: TreeChanged) -> None:
         self._members.update((member.member, member) for member in changed.members)
@@ -190,15 +183,6 @@ class DeployManager(EventSource):
                 self._completed_agents.discard(agent.agent)
         self._completed_agents.difference_update(changed.removed_agents)
 
-    def _handle_agent_scaled(self, message: AgentScaled) -> None:
-        # Otherwise another configuration is on its way to the root. It comes after this, and counts.
-        if message.received_config_count >= self._reloads_sent_until_last_new_spec:
-            self.edit_current_and_rollback_specs(
-                lambda spec: scaling.scale_agent_if_possible(spec, message.agent, message.count)
-            )
-            if message.received_config_count < self._reloads_sent:
-                self._send_spec_to_root(is_same=True)
-
     # Requests
 
     def request_change(self, request: ChangeRequest) -> None:
@@ -210,6 +194,21 @@ class DeployManager(EventSource):
             self.queue.submit(request, partial(self._finish_unattended_request, request))
         else:
             self._launcher.on_reload_without_change()
+
+    def _scale(self, request: ScaleRequest) -> ScaleReply:
+        reply, by = ScaleReply(request_id=request.request_id, plan=plan.ChangePlan()), request.by or "hand"
+        if self._is_stopping:
+            return replace(reply, refused=scaling.Unscalable(reason="the cluster is stopping"))
+        scaled = scaling.plan_scaling(self.spec, self.changes.change, request.agent, request.count)
+        if isinstance(scaled, scaling.Unscalable):
+            return replace(reply, refused=scaled)
+        if scaled.plan.actions:
+            self.changes.change = scaled.change
+            self._set_spec(scaled.spec)
+            message = ApplyClusterSpec(spec=self.spec, change=scaled.change, is_spec_already_running=True)
+            self._launcher.send_to_root(replace(message, plan=scaled.plan, scaled_agent=request.agent, scaled_by=by))
+            self._launcher.on_scaled(by, scaled.plan)
+        return replace(reply, plan=scaled.plan)
 
     def _finish_unattended_request(self, request: ChangeRequest, read: ReadResult) -> None:
         if read.spec is None:
@@ -316,14 +315,14 @@ class DeployManager(EventSource):
             self.changes.lack = lack
             self._send_configuration_view()
 
-    def _send_reply(self, message: ForwardedRequest, reply: ConfigurationReply) -> None:
+    def _send_reply(self, message: ForwardedRequest, reply: ConfigurationReply | ScaleReply) -> None:
         self._launcher.send_to_root(ForwardedReply(reply=reply, reply_to=message.reply_to))
 
     # The change
 
     @property
     def _is_any_member_serving(self) -> bool:
-        return any(member.state in HEALTHY_STATES for member in self._members.values())
+        return any(member.state in HEALTHY_STATES or member.is_spare for member in self._members.values())
 
     def _describe_members(self, spec: ClusterSpec) -> Mapping[str, RunningMember]:
         is_completed = self._completed_agents.__contains__
@@ -340,7 +339,7 @@ class DeployManager(EventSource):
         """Return the specification to run for one in which a command has edited the list of hosts, and its plan."""
         if self._is_stopping:
             raise OperationError("the cluster is stopping")
-        spec = plan.restore_env_variable_order(self.spec, host_list.keep_scaling(self.spec, spec))
+        spec = plan.restore_env_variable_order(self.spec, scaling.keep_scaling(self.spec, spec))
         members = self._describe_members(spec)
         change = self.changes.choose_rollback_target(is_any_serving=self._is_any_member_serving)
         return spec, plan_change(host_list.with_new_etcd_hosts(self.spec, spec), change, spec, members)
@@ -413,13 +412,10 @@ class DeployManager(EventSource):
         self._launcher.prepare_host_for_new_config()
 
     def _send_new_spec_to_root(self, spec: ClusterSpec, found: plan.ChangePlan) -> None:
-        if spec != self.spec:
-            self._reloads_sent_until_last_new_spec = self._reloads_sent + 1
         self._set_spec(spec)
         self._send_spec_to_root(found)
 
     def _send_spec_to_root(self, found: plan.ChangePlan | None = None, *, is_same: bool = False) -> None:
-        self._reloads_sent += 1
         self._launcher.send_to_root(
             ApplyClusterSpec(spec=self.spec, change=self.changes.change, plan=found, is_spec_already_running=is_same)
         )

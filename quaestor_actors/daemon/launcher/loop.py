@@ -16,7 +16,6 @@ from enum import StrEnum
 
 from quaestor_actors.actors.messages.hosts import ForwardedReply, ForwardedRequest, LauncherRequest, MaintenanceReply
 from quaestor_actors.actors.messages.launcher import (
-    AgentScaled,
     ApplyClusterSpec,
     ClusterEnding,
     Ping,
@@ -27,6 +26,7 @@ from quaestor_actors.actors.messages.launcher import (
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, MessageBatch
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, ConfigurationHistoryStore
+from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.tree.readiness import RootMessageReceived, TreeLost
@@ -104,6 +104,7 @@ class LauncherLoop:
             record_refusal=host.record_config_refusal,
             on_reload_begun=manager.notify_reloading,
             on_reload_without_change=lambda: manager.notify_reloaded(deploys.spec),
+            on_scaled=self._report_scaling,
         )
         deploys: DeployManager = DeployManager(spec, source or NO_SOURCE, changes, deploy_callbacks)
         self._deploys = deploys
@@ -192,6 +193,11 @@ class LauncherLoop:
         if self._deploys.running_spec.hosts:
             self._add_host_services()
 
+    def _report_scaling(self, by: str, plan: ChangePlan) -> None:
+        self._narrator.say(f"scaled by {by}")
+        self._narrator.reloaded(self._deploys.spec, plan)
+        self._service_manager.notify_reloaded(self._deploys.spec)
+
     def _add_host_services(self) -> None:
         if self._has_host_services:
             return
@@ -249,10 +255,6 @@ class LauncherLoop:
             case ClusterEnding():
                 self._stop_state.handle_cluster_ending(message)
             case SpecReloaded():
-                self._narrator.reloaded(self._deploys.spec, message.plan)
-                self._service_manager.notify_reloaded(self._deploys.spec)
-            case AgentScaled():
-                self._narrator.say(f"scaled by {message.scaled_by}")
                 self._narrator.reloaded(self._deploys.spec, message.plan)
                 self._service_manager.notify_reloaded(self._deploys.spec)
             case ForwardedRequest(request=LauncherRequest()):

@@ -26,6 +26,7 @@ from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import (
     ActorState,
     AgentPhase,
+    DisplayState,
     MemberState,
     StoreConnectionState,
 )
@@ -238,7 +239,8 @@ class Narrator:
     def _print_once_all_members_serve(self) -> None:
         counts, expected = self._expected_counts_by_state, len(self._expected_members)
         serving, done = counts[MemberState.SERVING], counts[AgentPhase.DONE]
-        complete = bool(expected) and serving + done == expected
+        resting = counts[DisplayState.RESTING]
+        complete = bool(expected) and serving + done + resting == expected
         if complete and not self._are_all_serving:
             base = runtime_directory.find_runtime_base_directory(os.environ)
             end = (
@@ -249,8 +251,9 @@ class Narrator:
             hint = f"; `{format_command('status', base, self._cluster_name)}` shows them, {end} them"
             hint = "" if self._has_printed_all_serving else hint
             self._has_printed_all_serving = True
-            all_of_them = f"{serving} of {expected} members serve, the work of the others is done"
-            self.say(f"{all_of_them if done else f'all {serving} members serve'}{hint}")
+            others = "the others rest or are done" if resting else "the work of the others is done"
+            some = f"{serving} of {expected} members serve, {others if done else 'the others start on demand'}"
+            self.say(f"{some if done or resting else f'all {serving} members serve'}{hint}")
         self._are_all_serving = complete
 
     def _print(self, kind: EventKind, who: str, state: str, text: str, **facts: object) -> None:

@@ -98,7 +98,10 @@ class ServiceManagerNotifier(EventSource):
         if change.members or change.gone:
             states = {each.member: _choose_state_for_readiness(each) for each in change.members}
             completed = frozenset(each.member for each in change.members if each.counts_as_completed)
-            self.handle_event(readiness.MemberStatesChanged(states=states, completed=completed, gone=change.gone))
+            resting = frozenset(each.member for each in change.members if each.is_resting)
+            self.handle_event(
+                readiness.MemberStatesChanged(states=states, completed=completed, resting=resting, gone=change.gone)
+            )
 
     def notify_reloading(self) -> None:
         """Notify systemd that the launcher is reloading the configuration."""

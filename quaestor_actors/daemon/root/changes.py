@@ -3,28 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping, Sequence
-from typing import NamedTuple
 
 from quaestor_actors.actors.messages.view import MemberView
-from quaestor_actors.core.changes import interim, late_runs, leaving, progress, scaling
-from quaestor_actors.core.changes.plan import ChangePlan, build_plan
+from quaestor_actors.core.changes import interim, late_runs, leaving, progress
 from quaestor_actors.core.changes.progress import ChangeProgress
 from quaestor_actors.core.changes.verdict import (
-    ChangeStepKind,
     ChangeVerdict,
     ConfigurationChange,
-    apply_edit_to_last_good_spec,
 )
 from quaestor_actors.core.member.state import TERMINAL_STATES
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents
-
-
-class PlannedScaling(NamedTuple):
-    desired: ClusterSpec
-    change: ConfigurationChange | None
-    plan: ChangePlan
 
 
 class Changes:
@@ -90,30 +80,6 @@ class Changes:
         if self.progress is None or self.progress.change.number != number:
             return None
         return self.progress.step_description
-
-    def plan_scaling(self, agent: str, count: int) -> PlannedScaling | scaling.Unscalable:
-        desired = scaling.scale_agent(self.desired, agent, count)
-        if isinstance(desired, scaling.Unscalable):
-            if desired.is_unknown and agent in self.last_good_agents:
-                return scaling.Unscalable(reason=f"the configuration on trial removes {agent}; abort it first")
-            return desired
-        if reason := self._explain_scaling_refusal(agent, count):
-            return scaling.Unscalable(reason=f"until the change is in force, {reason}")
-        # During a change both configurations have the number, so added members start with the last good one.
-        change = apply_edit_to_last_good_spec(
-            self.change, lambda previous: scaling.scale_agent_if_possible(previous, agent, count)
-        )
-        old, new = self.last_good, None if change is None else change.previous_spec
-        if old is None or new is None or old == new:
-            old, new = self.desired, desired
-        return PlannedScaling(desired, change, build_plan(old, new))
-
-    def _explain_scaling_refusal(self, agent: str, count: int) -> str | None:
-        steps = () if self.change is None else self.change.steps
-        if any(step.kind is ChangeStepKind.RUN and agent in step.agents for step in steps):
-            return f"{agent} keeps its members, because the change needs its result"
-        last_good = self.last_good_agents.get(agent)
-        return None if last_good is None else scaling.explain_scaling_refusal(last_good, count)
 
     def forget_finished_runs(self, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:
         """Forget the removed jobs and the late steps whose last runs have ended, and return whether any have."""

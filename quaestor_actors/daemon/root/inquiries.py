@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from itertools import count, islice
+from itertools import chain, count, islice
 from typing import Generic, TypeVar
 
 from thespian.actors import ActorAddress
@@ -12,6 +12,7 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.base import CallWith
 from quaestor_actors.actors.messages.hosts import HOST_REPLY_TIMEOUT_S, ForwardedRequest
 from quaestor_actors.actors.messages.offers import (
+    AskPools,
     CheckAgentOffersRequest,
     OffersReply,
     OffersRequest,
@@ -26,6 +27,7 @@ from quaestor_actors.actors.messages.signals import (
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member.signals import SignalOutcome, SignalResult
 from quaestor_actors.core.offer_question import MAX_OLD_ADDRESSES_PER_OFFER_QUERY
+from quaestor_actors.core.pool_question import NO_ANSWER, PoolQuestion
 from quaestor_actors.core.shared_agents import list_unshared_agents
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.daemon.root.child_plans import HOSTS, REGISTRY, find_supervisor_name
@@ -110,20 +112,38 @@ class OfferInquiries(_Inquiries[OffersReply]):
         self._leaving: Mapping[str, Sequence[str]] = {}
 
     def ask_for_host(self, request: OffersRequest, sender: ActorAddress) -> None:
-        self._ask(request, sender, self._root.plans.balancers, HOST_OFFERS_TIMEOUT_S)
+        if request.short_of:
+            self._wake_supervisors(AskPools(request.short_of))
+        self._ask(request, sender, self._list_balancers(request.pool), HOST_OFFERS_TIMEOUT_S)
+
+    def announce_demand(self, message: AskPools) -> None:
+        self._wake_supervisors(message)
+        if self._root.plans.spec.stores:
+            request = OffersRequest(request_id="", questions=(), short_of=message.service)
+            self._root.children.send(HOSTS, ForwardedRequest(request=request, reply_to=self._root.myAddress))
+
+    def _wake_supervisors(self, message: AskPools) -> None:
+        for name, agent in self._root.plans.agents.items():
+            if message.service in agent.service_names:
+                self._root.children.send(name, message)
+
+    def _list_balancers(self, question: PoolQuestion | None) -> list[str]:
+        """Those of a host that stops are the first to end, and no member should wait for them."""
+        return [] if question and self._root.children.state.is_stopping else self._root.plans.balancers
 
     def ask_for_agent(self, check: CheckAgentOffersRequest) -> None:
-        if (supervisor := self._root.children.find_address(check.agent)) is None:
+        if (supervisor := self._root.children.find_address(check.agent, or_stopping=True)) is None:
             return
-        spec, names = self._root.plans.spec, self._root.plans.balancers
+        spec, names = self._root.plans.spec, self._list_balancers(check.pool)
         if spec.stores:
             # Without a store, nobody else knows the locations of this host. Its outage explains their objections.
-            names = [*names, REGISTRY, *([HOSTS] if spec.has_other_hosts else [])]
+            names = [*names, *([] if check.pool else [REGISTRY]), *([HOSTS] if spec.has_other_hosts else [])]
         leaving = {each.service: self._list_leaving_addresses(each.service) for each in check.offer_queries}
         questions = tuple(replace(each, replaced=each.replaced + leaving[each.service]) for each in check.offer_queries)
         services = dict.fromkeys(service for service, _ in check.watched_addresses if check.is_new)
         old = tuple((service, address) for service in services for address in self._list_leaving_addresses(service))
-        request = OffersRequest(request_id=check.request_id, questions=questions, watched=check.watched_addresses + old)
+        watched = check.watched_addresses + old
+        request = OffersRequest(request_id=check.request_id, questions=questions, watched=watched, pool=check.pool)
         self._ask(request, supervisor, names, AGENT_OFFERS_TIMEOUT_S)
 
     def _ask(self, request: OffersRequest, sender: ActorAddress, names: list[str], timeout_s: float) -> None:
@@ -172,7 +192,9 @@ def _merge(request: OffersRequest, answers: Mapping[str, OffersReply], defaults:
     frontends = [name for name in defaults if name != HOSTS and name in answers and answers[name].counted]
     sources = [*frontends[:1], *answers.keys() & {HOSTS}]
     counted = tuple(each for name in sources for each in answers[name].label_counts_with_source(name))
-    return OffersReply(request_id=request.request_id, objections=objections, counted=counted)
+    by_child = (answers[name].pools or () if name in answers else (NO_ANSWER,) for name in defaults)
+    pools = tuple(chain.from_iterable(by_child)) if request.pool else ()
+    return OffersReply(request_id=request.request_id, objections=objections, counted=counted, pools=pools)
 
 
 def _list_leaving_members(old: Sequence[AgentSpec], new: Sequence[AgentSpec]) -> dict[str, list[str]]:

@@ -8,21 +8,19 @@ from itertools import chain
 from quaestor_actors.actors.messages.agent import MemberCommand, MemberCommandMessage
 from quaestor_actors.actors.messages.hosts import ConfigureHosts
 from quaestor_actors.actors.messages.launcher import (
-    AgentScaled,
     ApplyClusterSpec,
     ConfigurationTrialEnded,
     SpecReloaded,
 )
-from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest, ScaleReply, ScaleRequest
+from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest
 from quaestor_actors.actors.messages.registry import STATIC_REGISTRATIONS_OWNER, AnnounceRegistrations
 from quaestor_actors.actors.messages.spec_difference import ApplySpecDifference
 from quaestor_actors.actors.messages.supervision import SetLogLevel
 from quaestor_actors.actors.messages.view import ConfigurationView
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.alerts.links import list_page_addresses
-from quaestor_actors.core.changes.plan import ChangePlan, build_plan, with_members_killed_at_shutdown
+from quaestor_actors.core.changes.plan import build_plan, with_members_killed_at_shutdown
 from quaestor_actors.core.changes.planning import plan_change
-from quaestor_actors.core.changes.scaling import Unscalable
 from quaestor_actors.core.changes.verdict import ConfigurationChange, apply_edit_to_last_good_spec
 from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME, find_managed_etcd
@@ -71,7 +69,9 @@ class Reconfigurer:
                 agent_order.retry_awaited_steps(root)
                 if message.spec.release == root.changes.desired.release:
                     self._releases.confirm()
-        self._apply(message.spec, message.change)
+        elif message.scaled_agent and message.plan is not None:
+            root.events.record_scaling(message.scaled_agent, message.plan, by=message.scaled_by)
+        self._apply(message.spec, message.change, scaled_by=message.scaled_by)
 
     def reload_difference(self, message: ApplySpecDifference) -> None:
         if message.number != self._received + 1:
@@ -109,19 +109,6 @@ class Reconfigurer:
         members = describe_members(root.members, is_completed, request.spec, root.env.ports, root.env.processes)
         planned = plan_change(root.changes.desired, root.changes.change, request.spec, members)
         return PlanReply(request_id=request.request_id, plan=planned.plan)
-
-    def scale(self, request: ScaleRequest) -> ScaleReply:
-        root, agent, count, by = self._root, request.agent, request.count, request.by or "hand"
-        scaled = root.changes.plan_scaling(agent, count)
-        if isinstance(scaled, Unscalable):
-            return ScaleReply(request_id=request.request_id, plan=ChangePlan(), refused=scaled)
-        if (plan := scaled.plan).actions:
-            root.events.record_scaling(agent, plan, by=by)
-            root.launcher.send(
-                AgentScaled(plan=plan, agent=agent, count=count, received_config_count=self._received, scaled_by=by)
-            )
-            self._apply(scaled.desired, scaled.change, scaled_by=by)
-        return ScaleReply(request_id=request.request_id, plan=plan)
 
     def include_all_members_in_stop(self) -> None:
         change = apply_edit_to_last_good_spec(self._root.changes.change, with_members_killed_at_shutdown)

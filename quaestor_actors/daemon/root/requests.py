@@ -19,12 +19,21 @@ from quaestor_actors.actors.messages.hosts import (
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.member_settings import MemberSettings, MemberSettingsReply, MemberSettingsRequest
 from quaestor_actors.actors.messages.observer import ObservationReply, ObservationRequest, UsageReply, UsageRequest
-from quaestor_actors.actors.messages.operator import ReloadReply, ReloadRequest, XdsClientsReply, XdsClientsRequest
+from quaestor_actors.actors.messages.operator import (
+    ReloadReply,
+    ReloadRequest,
+    ScaleReply,
+    ScaleRequest,
+    XdsClientsReply,
+    XdsClientsRequest,
+)
 from quaestor_actors.actors.messages.records import EventsRequest, OutputRequest
 from quaestor_actors.actors.messages.user_actor import FindActor, FindActorOnOtherHosts, FindActorReply
 from quaestor_actors.adapters.machine.inheritance import read_rlimits, read_umask
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.core.agent.launch import add_xds_bootstrap
+from quaestor_actors.core.changes.plan import ChangePlan
+from quaestor_actors.core.changes.scaling import Unscalable
 from quaestor_actors.core.hosts.finding import ActorAvailability, ActorUnavailableReason, check_actor_availability
 from quaestor_actors.core.hosts.member_choice import choose_member
 from quaestor_actors.core.hosts.selector import append_host_to_member_name, split_selector
@@ -40,7 +49,9 @@ from quaestor_actors.util.directory_names import find_current_directory, find_re
 
 
 def forward_to_launcher(
-    root: RootContext, request: ReloadRequest | ConfigurationRequest | LauncherRequest, sender: ActorAddress
+    root: RootContext,
+    request: ReloadRequest | ConfigurationRequest | ScaleRequest | LauncherRequest,
+    sender: ActorAddress,
 ) -> None:
     if isinstance(request, ReloadRequest):
         # An earlier version sends fewer fields.
@@ -49,8 +60,12 @@ def forward_to_launcher(
         root.send(sender, ReloadReply(request_id=request.request_id))
     elif runtime_directory.find_launcher_pid(root.start.state_directory.parent) is None:
         refusal = "its launcher was killed, so no change can be applied; start the cluster there again"
-        reply_type = MaintenanceReply if isinstance(request, LauncherRequest) else ConfigurationReply
-        root.send(sender, reply_type(request_id=request.request_id, refusal=refusal))
+        if isinstance(request, ScaleRequest):
+            refused = Unscalable(reason=refusal)
+            root.send(sender, ScaleReply(request_id=request.request_id, plan=ChangePlan(), refused=refused))
+        else:
+            reply_type = MaintenanceReply if isinstance(request, LauncherRequest) else ConfigurationReply
+            root.send(sender, reply_type(request_id=request.request_id, refusal=refusal))
     else:
         root.launcher.send(ForwardedRequest(request=request, reply_to=sender))
 

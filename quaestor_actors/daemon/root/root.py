@@ -48,7 +48,7 @@ from quaestor_actors.actors.messages.launcher import (
 from quaestor_actors.actors.messages.loads import LoadsRequest
 from quaestor_actors.actors.messages.member_settings import MemberSettingsRequest
 from quaestor_actors.actors.messages.observer import ObservationRequest, UsageRequest
-from quaestor_actors.actors.messages.offers import CheckAgentOffersRequest, OffersReply, OffersRequest
+from quaestor_actors.actors.messages.offers import AskPools, CheckAgentOffersRequest, OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import (
     CommandRequest,
     EndReply,
@@ -169,8 +169,6 @@ class RootSupervisor(RootContext):
                 self._feed.add(message, sender)
             case PlanRequest():
                 self.send(sender, self._reconfigurer.plan(message))
-            case ScaleRequest():
-                self.send(sender, self._reconfigurer.scale(message))
             case EndRequest():
                 self._stop_on_request(message)
                 self.send(sender, EndReply(request_id=message.request_id))
@@ -180,7 +178,7 @@ class RootSupervisor(RootContext):
                 self._signals.ask(message, sender)
             case MemberSettingsRequest():
                 self.send(sender, requests.find_member_settings(self, message))
-            case ReloadRequest() | ConfigurationRequest() | LauncherRequest():
+            case ReloadRequest() | ConfigurationRequest() | ScaleRequest() | LauncherRequest():
                 requests.forward_to_launcher(self, message, sender)
             case RecordDeployRequest() if self.floating:
                 self.floating.record_deploy(message.deploy)
@@ -218,6 +216,8 @@ class RootSupervisor(RootContext):
                 self._signals.add_answer(message)
             case CheckAgentOffersRequest():
                 self._offers.ask_for_agent(message)
+            case AskPools():
+                self._offers.announce_demand(message)
             case OffersReply():
                 self._offers.add_answer(message)
             case FindActor():

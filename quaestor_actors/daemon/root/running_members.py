@@ -47,12 +47,14 @@ def describe_members(
         is_stopped = (
             member.state == MemberState.STOPPED
             and member.job is None
+            and not member.is_spare
             and (is_completed(member.agent) or not has_ended_itself)
         )
         files = () if member.pid is None else tuple(find_socket_files().get(member.pid, ()))
         texts = read_settings() if files else {}
         return RunningMember(
             is_stopped=is_stopped,
+            is_resting=member.is_resting,
             has_completed=member.counts_as_completed,
             is_changed=member.is_changed,
             port=None if member.pid is None else member.port,

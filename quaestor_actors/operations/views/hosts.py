@@ -120,7 +120,11 @@ def _describe_common_release(status: ClusterStatus) -> tuple[str, ...]:
 
 
 def _build_row(host: HostView, coordinator: str | None) -> HostRow:
-    states = None if host.tree is None else [each.state for each in host.tree.members if each.job is None]
+    states = (
+        None
+        if host.tree is None
+        else [each.state for each in host.tree.members if each.job is None and not each.is_resting]
+    )
     return HostRow(
         view=host,
         is_coordinator=None if coordinator is None else host.name == coordinator,

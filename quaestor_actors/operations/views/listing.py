@@ -186,7 +186,9 @@ _FAILED_STATES = frozenset(
     {MemberState.FAILED, DisplayState.EJECTED, ActorState.CRASHED, AgentPhase.GAVE_UP, HostConnectionState.LOST}
     | {HealthCheckStatus.NOT_SERVING, HealthCheckStatus.UNREACHABLE, "missed", "run_failed"}
 )
-_INACTIVE_STATES = frozenset({MemberState.STOPPED, DisplayState.DONE, JobDisplayState.IDLE, JobDisplayState.PAUSED})
+_INACTIVE_STATES = frozenset(
+    {MemberState.STOPPED, DisplayState.RESTING, DisplayState.DONE, JobDisplayState.IDLE, JobDisplayState.PAUSED}
+)
 
 
 def choose_state_colour(state: str) -> Colour | None:

@@ -82,13 +82,15 @@ class MemberDocument(TypedDict):
     recycle_at: NotRequired[Time | None]
     """ISO 8601: the time from which the process may be replaced because of its age."""
     due: NotRequired[str | None]
-    """The reason why the process is replaced as soon as it is idle."""
+    """The reason why the process is replaced when it is its turn."""
     drained: NotRequired[str | None]
     """The reason why clients do not get the member; null: it is not drained."""
     awaits_idle: NotRequired[bool]
     """Requests from before the drain may still be running."""
     completed: NotRequired[bool]
     """The last process ended normally by itself, and must not restart: the job is done."""
+    is_resting: NotRequired[bool]
+    """It is stopped until calls need it."""
     failed_at: NotRequired[Time | None]
     """ISO 8601: when a process of the member last ended unexpectedly, or could not be started; null: never, or not
     known.

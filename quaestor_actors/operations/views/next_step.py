@@ -180,6 +180,8 @@ def _describe_next_run(member: str, job: JobView, host: str, format_time: Callab
 
 def _describe_next_step_when_inactive(member_view: MemberView, host: str) -> str:
     start = format_advised_command("start", append_host_to_member_name(member_view.member, host))
+    if member_view.is_resting and member_view.drained is None:
+        return f"starts when calls wait; to start it now: {start}"
     if member_view.completed:
         return f"nothing, as its work is done; to run it again: {start}"
     if member_view.state != MemberState.DRAINED:
@@ -190,10 +192,10 @@ def _describe_next_step_when_inactive(member_view: MemberView, host: str) -> str
 
 def _describe_planned_recycling(member_view: MemberView, format_time: Callable[[float], str]) -> str:
     if member_view.due is not None:
-        return f"replaced as soon as it is idle: {member_view.due}"
+        return f"replaced when it is its turn: {member_view.due}"
     if member_view.recycle_at is None:
         return "nothing"
-    return f"replaced because of its age {format_time(member_view.recycle_at)}, as soon as it is idle"
+    return f"replaced because of its age {format_time(member_view.recycle_at)}"
 
 
 def _format_due_time(seconds: float) -> str:

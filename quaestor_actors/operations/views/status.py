@@ -471,7 +471,7 @@ def format_launcher_killed_warning(launch_command: str, launcher: str = "its lau
 def summarise_members(members: Iterable[MemberView], *, unknown: int = 0) -> str:
     """Summarise how many members are in each state: `3/5 members serving, 2 stopped`.
 
-    Jobs, running one-off steps and members that are done are not expected to serve, so the total leaves them out.
+    Jobs, running one-off steps and members that rest or are done need not serve, so the total leaves them out.
     `unknown` counts further members, whose hosts do not answer.
     """
     counts = Counter(_STEP if each.is_running_step else choose_summary_state(each) for each in members)
@@ -479,11 +479,13 @@ def summarise_members(members: Iterable[MemberView], *, unknown: int = 0) -> str
     steps = counts.pop(_STEP, 0)
     of_jobs = {state: counts.pop(state) for state in sorted(counts.keys() & {*JobDisplayState})}
     done = counts.pop(DisplayState.DONE, 0)
+    resting = counts.pop(DisplayState.RESTING, 0)
     total = counts.total()
     serving = counts.pop(MemberState.SERVING, 0)
     others = "".join(f", {count} {format_state(state)}" for state, count in sorted(counts.items()))
-    parts = [f"{serving}/{total} members serving{others}"] if total or not (of_jobs or done or steps) else []
+    parts = [f"{serving}/{total} members serving{others}"] if total or not (of_jobs or done or steps or resting) else []
     parts += [f"{steps} {_STEP}{'s' if steps > 1 else ''} running"] if steps else []
+    parts += [f"{resting} resting"] if resting else []
     parts += [f"{done} done"] if done else []
     parts += [f"{count} {'job' if count == 1 else 'jobs'} {state}" for state, count in of_jobs.items()]
     return ", ".join(parts)

@@ -42,7 +42,7 @@ _STATES_WORST_FIRST = (
     *(MemberState.FAILED, DisplayState.UNKNOWN, MemberState.BACKING_OFF, MemberState.DEGRADED, DisplayState.EJECTED),
     *(MemberState.STARTING, MemberState.PENDING, MemberState.DRAINING, MemberState.STOPPING, MemberState.DRAINED),
     *(MemberState.STOPPED, JobDisplayState.PAUSED, MemberState.SERVING, JobDisplayState.RUNNING, JobDisplayState.IDLE),
-    DisplayState.DONE,
+    *(DisplayState.RESTING, DisplayState.DONE),
 )
 _SIZE_UNITS = (("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10))
 _SHOW_DECIMAL_PLACE_BELOW = 10

@@ -166,7 +166,11 @@ def build_plan_goals(plan: ChangePlan, spec: ClusterSpec, tree: TreeView, *, hos
     for action in plan.actions:
         outcomes.update(_derive_wanted_states(action, configured, current))
     # A member that was stopped by hand is not replaced. The root of an earlier version plans that all the same.
-    stopped = {member.member for member in tree.members if member.state == MemberState.STOPPED and not member.completed}
+    stopped = {
+        each.member
+        for each in tree.members
+        if each.state == MemberState.STOPPED and not (each.completed or each.is_spare)
+    }
     wanted = (name for name, outcome in outcomes.items() if outcome is not WantedState.RESTARTED or name not in stopped)
     goals = build_goals(tree, wanted, WantedState.REPLACED, host=host)
     return tuple(replace(goal, outcome=outcomes[goal.member]) for goal in goals)
@@ -307,7 +311,9 @@ def _evaluate_missing_member(goal: MemberGoal, agent: AgentView | None) -> GoalC
     return GoalCheckResult(goal=goal, progress=GoalProgress.OPEN, state=DisplayState.NOT_THERE.value)
 
 
-def _compare_member_with_wanted_state(goal: MemberGoal, member: MemberView, agent: AgentView | None) -> GoalProgress:
+def _compare_member_with_wanted_state(  # noqa: C901 - a table
+    goal: MemberGoal, member: MemberView, agent: AgentView | None
+) -> GoalProgress:
     """Return whether a member has reached the goal's state, has failed to reach it, or may still reach it.
 
     A member that has completed its work counts as serving.
@@ -321,10 +327,14 @@ def _compare_member_with_wanted_state(goal: MemberGoal, member: MemberView, agen
             # It is no job any more.
             return GoalProgress.FAILED
         case WantedState.STOPPED:
-            return GoalProgress.REACHED if member.state in STOPPED_STATES else GoalProgress.OPEN
+            return GoalProgress.REACHED if member.state in STOPPED_STATES and not member.is_spare else GoalProgress.OPEN
         case WantedState.DRAINED:
             is_out = member.drained is not None and member.state != MemberState.SERVING and not member.awaits_idle
             return GoalProgress.REACHED if is_out else GoalProgress.OPEN
+        case _ if member.is_resting:
+            # Only `start` wakes it.
+            is_awaited = goal.outcome is WantedState.SERVING and not has_changed
+            return GoalProgress.OPEN if is_awaited else GoalProgress.REACHED
         case WantedState.SERVING:
             is_reached = member.state == MemberState.SERVING or (member.completed and has_changed)
         case WantedState.RESTARTED:
@@ -398,7 +408,7 @@ def find_blockers(hosts: Iterable[HostView], states: Sequence[GoalCheckResult], 
             found += _find_blockers_on_host(host.tree, still_open, now, host.name)
         elif still_open:
             found.append(WaitBlocker(name=f"host {host.name}", state=host.state, reason=host.reason))
-    return sorted(found, key=lambda one: one.state == MemberState.SERVING)
+    return sorted(found, key=lambda one: one.state in {MemberState.SERVING, DisplayState.RESTING})
 
 
 def _find_blockers_on_host(tree: TreeView, still_open: Collection[str], now: float, host: str) -> list[WaitBlocker]:
@@ -415,7 +425,8 @@ def _find_blockers_on_host(tree: TreeView, still_open: Collection[str], now: flo
         and member.state not in {*SERVING_OR_DRAINED_STATES, *STOPPED_STATES, UNKNOWN_MEMBER_STATE}
     ]
     ordered = sorted(
-        [*there, *others], key=lambda one: (one.state == MemberState.SERVING, one.member not in still_open)
+        [*there, *others],
+        key=lambda one: (one.is_resting, one.state == MemberState.SERVING, one.member not in still_open),
     )
     known = {member.member for member in members}
     missing = [

@@ -150,15 +150,15 @@ def iter_drain_objections(hosts: HostsSnapshot, groups: Mapping[str, GroupState]
     host, peers = hosts.host, [each.peer for group in groups.values() for each in group.members.values()]
     own = {
         service
-        for member in hosts.list_staying_servers()
-        if member.state == MemberState.SERVING
+        for member in (*hosts.list_staying_servers(), *(each for each in hosts.tree.members if each.is_resting))
+        if member.state == MemberState.SERVING or member.is_spare
         for service in hosts.list_services(host, member)
     } | {each.service_name for peer in list_own_peers(hosts, groups) for each in peer.services}
     others = {
         service
         for name, tree in hosts.trees.items()
         for member in tree.members
-        if name != host and tree.drain is None and member.state == MemberState.SERVING
+        if name != host and tree.drain is None and (member.state == MemberState.SERVING or member.is_spare)
         for service in hosts.list_services(name, member)
     } | {each.service_name for peer in peers if peer.machine != host for each in peer.registered_services}
     if last := sorted(own - others):

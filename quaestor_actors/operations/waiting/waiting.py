@@ -29,9 +29,16 @@ if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView, TreeView
 
 _ACCEPTED_STATES_BY_WANTED_STATE = {
-    WantedState.SERVING: frozenset({MemberState.SERVING, DisplayState.DONE, *JobDisplayState}),
+    WantedState.SERVING: frozenset({MemberState.SERVING, DisplayState.RESTING, DisplayState.DONE, *JobDisplayState}),
     WantedState.STOPPED: frozenset(
-        {MemberState.STOPPED, MemberState.FAILED, DisplayState.DONE, JobDisplayState.IDLE, JobDisplayState.PAUSED}
+        {
+            MemberState.STOPPED,
+            MemberState.FAILED,
+            DisplayState.RESTING,
+            DisplayState.DONE,
+            JobDisplayState.IDLE,
+            JobDisplayState.PAUSED,
+        }
     ),
 }
 """The member states that satisfy `quaestor wait`, by wanted state."""

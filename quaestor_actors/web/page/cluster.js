@@ -38,7 +38,7 @@ import { compareNames, getServerTime, setClock } from "./text.js";
 const RECENT_FAILURE_MS = 3600_000;
 const FAILING_ACTOR_STATES = ["backing_off", "failed"];
 const FAILED_OUTCOMES = ["failed", "missed"];
-const IDLE_STATES = new Set(["stopped", "drained", "done", "idle", "paused"]);
+const IDLE_STATES = new Set(["stopped", "resting", "drained", "done", "idle", "paused"]);
 
 export const cluster = {
   name: "",

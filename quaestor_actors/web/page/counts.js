@@ -43,8 +43,10 @@ export function describeFailures({ total, failing, others }) {
  * Return how many members serve, as a sentence.
  * @param {Counts} counts
  */
-export function describeServing({ total, serving }) {
+export function describeServing({ total, serving, byState }) {
   if (!total) return "No job has failed";
+  const resting = byState.get("resting");
+  if (resting) return `${describeShare(serving, total, "serving")}, ${formatNumber(resting)} resting`;
   return serving === total && total > 1
     ? `All ${formatNumber(total)} members are serving`
     : describeShare(serving, total, "serving");

@@ -116,7 +116,7 @@ function buildFacts(name, member) {
 function buildActions(name, { agent, cluster_host, state }) {
   const [select, agentSelector] = [[name], qualifyAgent(agent, cluster_host)];
   const isKnown = state !== "unknown";
-  const isDown = ["stopped", "failed", "done"].includes(state);
+  const isDown = ["stopped", "resting", "failed", "done"].includes(state);
   /** @type {(command: string, effect: string, isUsable: boolean, kind?: string) => import("./dom.js").Item} */
   const buildCommandButton = (command, effect, isUsable, kind) =>
     buildActionButton(command, () => confirmAndSend(command, name, effect, command.toLowerCase(), { select }, kind), {

@@ -74,7 +74,8 @@ class CountRequests(grpc.aio.ServerInterceptor):
         self._load.start_request()
         get_call_task().add_done_callback(lambda _: self._load.end_request())
         if (gate := get_gate(self._load)).queued_services or read_slot(handler_call_details):
-            return await pass_gate(handler, gate, partial(self._wrap, handler_call_details.method))
+            method = handler_call_details.method
+            return await pass_gate(handler, gate, method, partial(self._wrap, method))
         return self._wrap(handler_call_details.method, handler)
 
     def _wrap(self, method: str, handler: Handler) -> Handler:
@@ -86,7 +87,9 @@ class CountRequests(grpc.aio.ServerInterceptor):
         return known[1]()
 
 
-async def pass_gate(handler: Handler, gate: Gate, wrap: Callable[[Handler], Handler] = lambda each: each) -> Handler:
+async def pass_gate(
+    handler: Handler, gate: Gate, method: str, wrap: Callable[[Handler], Handler] = lambda each: each
+) -> Handler:
     """Return a wrapped handler when its call may run. Call this only from an interceptor."""
     task, function, admitted = get_call_task(), function_of(handler), asyncio.Event()
     turn = _Turn(gate, partial(task.get_loop().call_soon_threadsafe, admitted.set))
@@ -95,7 +98,7 @@ async def pass_gate(handler: Handler, gate: Gate, wrap: Callable[[Handler], Hand
     # Before the wait, which counts like a wait for a thread.
     wrapped = wrap(handler)
     task.add_done_callback(lambda _: turn.release())
-    if not gate.enter(turn.wake):
+    if not gate.enter(turn.wake, method):
         await admitted.wait()
     return wrapped
 

@@ -22,7 +22,7 @@ from quaestor_actors.rpc.orca_pb2 import OrcaLoadReportRequest
 from quaestor_actors.rpc.process_admin_pb2 import CancelRequest, CancelResponse
 from quaestor_actors.util.broken_server import is_server_killed_by_request
 from quaestor_actors.util.server_errors import OVERLOAD_REFUSAL, SHUTDOWN_REFUSAL
-from quaestor_actors.worker import shared_port
+from quaestor_actors.worker import shared_port, stacks
 from quaestor_actors.worker.aio.counting import Continuation, CountRequests, get_call_task, pass_gate
 from quaestor_actors.worker.cancellation import CancellableRequests
 from quaestor_actors.worker.counting import CountedMethods, Handler, read_slot, refuse_call
@@ -33,6 +33,7 @@ from quaestor_actors.worker.reporter import (
     TOO_MANY_WATCHERS,
     Pacer,
     UnknownServiceError,
+    add_oldest,
     build_orca_report,
     build_orca_service,
     find_load,
@@ -130,6 +131,7 @@ class WorkerServer:
         self.set_serving(is_serving=True)
         loop.add_signal_handler(signal.SIGTERM, self._start_draining)
         fork_guard.arm()
+        stacks.log_tasks_on_request(self._admission.running)
         await self.grpc_server.start()
 
     def _add_builtin_services(self) -> None:
@@ -209,27 +211,27 @@ class _Admission(grpc.aio.ServerInterceptor):
         self._limit = math.inf if limit is None else limit
         self._counters = counters
         self._uncounted = {} if counters else dict(loads)
-        self._running: set[asyncio.Task[Any]] = set()
+        self.running: set[asyncio.Task[Any]] = set()
         self._methods = CountedMethods(None)
 
     async def wait_until_finished(self, timeout_s: float) -> bool:
         """Wait until all requests are done and their responses sent, and return False on timeout."""
-        if self._running:
-            await asyncio.wait(self._running, timeout=timeout_s)
-        return not self._running
+        if self.running:
+            await asyncio.wait(self.running, timeout=timeout_s)
+        return not self.running
 
     async def intercept_service(self, continuation: Continuation, details: grpc.HandlerCallDetails) -> Handler | None:
         if self._methods.includes(details.method):
             if not self.is_open:
                 return _refusal(*SHUTDOWN_REFUSAL)
-            if len(self._running) >= self._limit:
+            if len(self.running) >= self._limit:
                 return await self._refuse_overload(details)
             task = get_call_task()
-            self._running.add(task)
-            task.add_done_callback(self._running.discard)
+            self.running.add(task)
+            task.add_done_callback(self.running.discard)
             if self._uncounted and (load := self._uncounted.get(read_slot(details))) is not None:
                 handler = await continuation(details)
-                return None if handler is None else await pass_gate(handler, get_gate(load))
+                return None if handler is None else await pass_gate(handler, get_gate(load), details.method)
         return await continuation(details)
 
     async def _refuse_overload(self, details: grpc.HandlerCallDetails) -> Handler | None:
@@ -337,7 +339,8 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
 
     async def ReportLoad(self, request: LoadReportRequest, context: Context) -> LoadReportResponse:  # noqa: N802 - the protocol's
         """Return the load of one service."""
-        return (await self._find(request, context)).report()
+        load = await self._find(request, context)
+        return add_oldest(load.report(), load)
 
     # The stubs forget methods that write.
     async def WatchLoad(self, request: LoadReportRequest, context: Context) -> None:  # type: ignore[override] # noqa: N802

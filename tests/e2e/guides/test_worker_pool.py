@@ -39,12 +39,15 @@ def test__pool__survives_overload__and_loses_no_call_to_a_deploy(reader, tmp_pat
     assert [answer for answer in overloaded + deployed if not answer.endswith(": hello world")] == []
     assert any("release 2" in answer for answer in deployed)
 
-    # Each call of this release is stuck, and its limit is a second.
-    stuck = 's/model.process_raw.*/__import__("time").sleep(600)/; s/later(20 [^,]*/later(1/'
-    type_in(reader, f"cp -r app releases/3 && sed -i '{stuck}' releases/3/worker.py && ln -sfn releases/3 current")
+    # Each call of this release is stuck, and its limit is lower.
+    stuck = 's/model.process_raw.*/__import__("time").sleep(600)/; s/maxCallSeconds: 60/maxCallSeconds: 10/'
+    files = "releases/3/worker.py releases/3/quaestor.cluster.config.yml"
+    type_in(reader, f"cp -r app releases/3 && sed -i '{stuck}' {files} && ln -sfn releases/3 current")
     with repeating(reader, "python app/client.py 3 60"):
-        assert reader.run("quaestor apply --yes")[0] == 1
-    type_in(reader, "! grep -v 'release 2: hello world' answers && ln -sfn releases/2 current")
+        code, output = reader.run("quaestor apply --yes")
+    assert (code, "a call of /Speech/Transcribe has run for longer than maxCallSeconds" in output) == (1, True)
+    assert type_in(reader, "grep -v 'release 2: hello world' answers") == "DEADLINE_EXCEEDED\n"
+    type_in(reader, "ln -sfn releases/2 current")
     assert "in Transcribe" in type_in(reader, "quaestor logs Speech -n 500")
 
     # A header without samples, and then no file of that kind.

@@ -18,7 +18,8 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.client import BACKGROUND, QueueError, aio, slot_stream, slots
 from quaestor_actors.client.waiting import Wait, block
-from quaestor_actors.core.balancing.pool import CLIENT_SILENCE_S, GATHERING_S, TICK_S
+from quaestor_actors.core.balancing.pool import CLIENT_SILENCE_S, GATHERING_S
+from quaestor_actors.core.balancing.timing import TICK_S
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, SlotRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 

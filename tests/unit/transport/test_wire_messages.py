@@ -260,7 +260,8 @@ def test__message_of_the_last_version__gets_the_default_of_a_missing_field(kind:
     fields = fields_of(example(kind))
     del fields[name]
     found = wire.loads(on_the_wire(kind, fields))
-    default = next(each for each in dataclasses.fields(kind) if each.name == name).default
+    field = next(each for each in dataclasses.fields(kind) if each.name == name)
+    default = field.default_factory() if field.default is dataclasses.MISSING else field.default
     assert fields_of(found) == {**fields, name: default}
 
 

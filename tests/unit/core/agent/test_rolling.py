@@ -20,7 +20,7 @@ from support.agent_story import (
     by_name,
 )
 
-from quaestor_actors.core.agent.state import AgentSpecChanged, RestartMember
+from quaestor_actors.core.agent.state import AgentSpecChanged, RestartMember, ToMember
 from quaestor_actors.core.member.lifecycle import RECYCLING_JITTER
 from quaestor_actors.core.member.state import (
     DeregisterMember,
@@ -31,6 +31,7 @@ from quaestor_actors.core.member.state import (
     ProcessBecameIdle,
     ReplaceRequested,
     SpawnFailed,
+    SpawnProcess,
     StartRequested,
     StopProbe,
     StopRequested,
@@ -128,10 +129,10 @@ def test__recycling__age__members_that_started_together_are_not_old_together() -
     assert len({member.recycle_at for member in story.group.members.values()}) == 4
 
 
-def test__recycling__old_enough__is_due_and_goes_on_serving_until_idle() -> None:
-    story = Story(replace(RULES, recycling_interval_s=7200)).time(8000)
-    assert (story.states, story.kinds) == ([SERVING], [WatchIdle])
-    assert story.member().due == "it is older than 2 h"
+def test__recycling__old_enough__gets_no_further_call_and_finishes_its_own() -> None:
+    story = Story(replace(RULES, recycling_interval_s=7200, drain_s=10)).time(8000)
+    assert (story.states, story.kinds) == ([DRAINING], [DeregisterMember, StopProbe, WatchIdle])
+    assert story.member().reason == "recycled: it is older than 2 h"
 
 
 def test__recycling__time_passes_while_degraded__is_due_all_the_same() -> None:
@@ -179,46 +180,43 @@ def test__recycling__foreign_process__is_never_due() -> None:
 # Recycling: the order of replacements
 
 
-def test__recycling__idle_only__is_replaced_and_says_why() -> None:
+def test__recycling__without_a_successor__is_replaced_and_says_why() -> None:
     story = Story(LARGE).large(1)
-    assert (story.states, story.kinds) == ([SERVING], [WatchIdle])
-    story.idle()
     assert (story.states, story.kinds) == ([STOPPING], [DeregisterMember, StopProbe, TerminateProcess])
     assert story.exited().member().reason == "recycled: it uses 612 MB of memory, limit 500"
     assert (story.states, story.member().failures) == ([STARTING], 0)
 
 
-def test__recycling__idle_but_not_due__goes_on_serving() -> None:
-    assert Story(LARGE).idle().states == [SERVING]
-
-
-def test__recycling__watched_for_idleness__is_not_watched_twice() -> None:
-    assert WatchIdle not in Story(LARGE).large(1).large(1).kinds
+def test__recycling__successor_fails__the_old_process_stops_first() -> None:
+    story = Story(replace(LARGE, max_surge=1)).large(1)
+    assert (story.states, story.of(SpawnProcess)) == ([SERVING], ["W/1+"])
+    story.feed(ToMember("W/1+", SpawnFailed(incarnation=2, reason="out of memory")))
+    assert (story.time(0).states, story.group.successors) == ([STOPPING], {})
+    assert story.exited().serving().states == [SERVING]
+    assert story.large(1).of(SpawnProcess) == ["W/1+"], "the next time, it tries a successor again"
 
 
 def test__recycling__max_unavailable__the_next_goes_when_the_replacement_serves() -> None:
-    story = Story(LARGE, members=3).large(1, 2, 3).idle(1)
-    assert story.idle(2).states == [STOPPING, SERVING, SERVING]
-    assert story.exited(1).idle(3).states == [STARTING, SERVING, SERVING]
-    story.serving(1)
-    assert story.kinds.count(WatchIdle) == 2
-    assert story.idle(2).states == [SERVING, STOPPING, SERVING]
+    story = Story(LARGE, members=3).large(1, 2, 3)
+    assert story.states == [STOPPING, SERVING, SERVING]
+    assert story.exited(1).states == [STARTING, SERVING, SERVING]
+    assert story.serving(1).states == [SERVING, STOPPING, SERVING]
 
 
 def test__recycling__max_unavailable_two__two_go_at_once() -> None:
-    story = Story(replace(LARGE, max_unavailable=2), members=3).large(1, 2, 3).idle(1).idle(2).idle(3)
+    story = Story(replace(LARGE, max_unavailable=2), members=3).large(1, 2, 3)
     assert story.states == [STOPPING, STOPPING, SERVING]
 
 
 def test__recycling__another_one_is_away_unexpectedly__waits() -> None:
-    story = Story(LARGE, members=2).large(1).exited(2)
-    assert story.idle(1).states == [SERVING, STARTING]
-    assert WatchIdle in story.serving(2).kinds
+    story = Story(LARGE, members=2).exited(2).large(1)
+    assert story.states == [SERVING, STARTING]
+    assert story.serving(2).states == [STOPPING, SERVING]
 
 
 def test__recycling__another_one_was_stopped_by_hand__does_not_wait_for_it() -> None:
-    story = Story(LARGE, members=2).large(1).fact(2, StopRequested()).exited(2)
-    assert story.idle(1).states == [STOPPING, STOPPED]
+    story = Story(LARGE, members=2).fact(2, StopRequested()).exited(2)
+    assert story.large(1).states == [STOPPING, STOPPED]
 
 
 # Changed specifications

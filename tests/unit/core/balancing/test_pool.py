@@ -14,7 +14,6 @@ from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.pool import (
     CLIENT_SILENCE_S,
     MIN_TIMED_CALLS,
-    TICK_S,
     AskForPing,
     Disconnect,
     EndPassingOn,
@@ -26,7 +25,7 @@ from quaestor_actors.core.balancing.pool import (
     Refuse,
     Result,
 )
-from quaestor_actors.core.balancing.timing import AVOID_S, CLIENT_ARRIVAL_S
+from quaestor_actors.core.balancing.timing import AVOID_S, CLIENT_ARRIVAL_S, TICK_S
 
 NUMBERS = count(1)
 COUNTING = {"failed_requests": 0}

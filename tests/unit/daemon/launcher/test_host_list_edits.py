@@ -69,6 +69,7 @@ class Launcher:
             record_refusal=str,
             on_reload_begun=list,
             on_reload_without_change=list,
+            on_scaled=id,
         )
         self.deploys = DeployManager(load(None), source, build_tracker(directory / "logs"), callbacks)
         self.deploys.choose_start_spec(())

@@ -53,6 +53,7 @@ class Launcher:
             record_refusal=str,
             on_reload_begun=list,
             on_reload_without_change=list,
+            on_scaled=id,
         )
         changes = build_tracker(folder.with_name(f"{folder.name}-logs"))
         self.deploys = DeployManager(

@@ -32,7 +32,16 @@ from quaestor_actors.operations.views.fields import Age, Count, Field, Filled, T
         (
             view.MemberView,
             member_documents.MemberDocument,
-            {"crashed_at", "is_step", "is_excused", "will_restart", "withheld_at", "withholding", "takes_grpc_calls"},
+            {
+                "crashed_at",
+                "is_step",
+                "is_excused",
+                "will_restart",
+                "withheld_at",
+                "withholding",
+                "takes_grpc_calls",
+                "is_spare",
+            },
         ),
         (
             view.AgentView,

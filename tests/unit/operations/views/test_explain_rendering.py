@@ -84,8 +84,8 @@ def test__json__matches_its_schema_without_further_fields(known: MemberExplanati
             {"awaits_idle": True},
             "finishes its requests; then nothing, until you put it back: quaestor start Worker/2",
         ),
-        ("serving", {"recycle_at": NOW + 7200}, "replaced because of its age in 2h00m, as soon as it is idle"),
-        ("serving", {"due": "it is large"}, "replaced as soon as it is idle: it is large"),
+        ("serving", {"recycle_at": NOW + 7200}, "replaced because of its age in 2h00m"),
+        ("serving", {"due": "it is large"}, "replaced when it is its turn: it is large"),
     ],
 )
 def test__next_step__of_each_state(state: str, fields: dict[str, Any], expected: str) -> None:

@@ -188,6 +188,7 @@ def test__json__has_a_version_and_stable_fields() -> None:
     assert document["members"][1] == {
         "member": "Worker/10",
         "state": "serving",
+        "is_resting": False,
         "reason": "cluster start",
         "pid": 4130,
         "host": "localhost",

@@ -34,6 +34,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: '1970-01-12T13:21:10.000+00:00'
   last_failure: exited with code 1
   failing_since: null
@@ -64,6 +65,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: '1970-01-12T13:46:31.000+00:00'
   last_failure: "FileNotFoundError: /var/lib/worker/gr\xF6\xDFe\e[2J: the model is missing; exited with code 1"
   failing_since: null
@@ -94,6 +96,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: '1970-01-12T13:46:39.000+00:00'
   last_failure: killed by SIGKILL
   failing_since: null
@@ -124,6 +127,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: '1970-01-12T13:46:31.000+00:00'
   last_failure: exited with code 1
   failing_since: null
@@ -154,6 +158,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: null
   last_failure: ''
   failing_since: null

@@ -118,6 +118,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: '1970-01-12T13:21:10.000+00:00'
   last_failure: exited with code 1
   failing_since: null
@@ -153,6 +154,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: null
   last_failure: ''
   failing_since: null
@@ -188,6 +190,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: '1970-01-12T13:46:31.000+00:00'
   last_failure: "FileNotFoundError: /var/lib/worker/gr\xF6\xDFe\e[2J: the model is missing; exited with code 1"
   failing_since: null
@@ -223,6 +226,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: null
   last_failure: ''
   failing_since: null
@@ -258,6 +262,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: null
   last_failure: ''
   failing_since: null
@@ -293,6 +298,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: '1970-01-12T13:46:39.000+00:00'
   last_failure: killed by SIGKILL
   failing_since: null
@@ -328,6 +334,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: null
   last_failure: ''
   failing_since: null
@@ -363,6 +370,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: null
   last_failure: ''
   failing_since: null
@@ -398,6 +406,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: null
   last_failure: ''
   failing_since: null

@@ -118,6 +118,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: '1970-01-12T13:21:10.000+00:00'
   last_failure: exited with code 1
   failing_since: null
@@ -150,6 +151,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: null
   last_failure: ''
   failing_since: null
@@ -182,6 +184,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: '1970-01-12T13:46:31.000+00:00'
   last_failure: "FileNotFoundError: /var/lib/worker/gr\xF6\xDFe\e[2J: the model is missing; exited with code 1"
   failing_since: null
@@ -214,6 +217,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: null
   last_failure: ''
   failing_since: null
@@ -246,6 +250,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: null
   last_failure: ''
   failing_since: null
@@ -278,6 +283,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: '1970-01-12T13:46:39.000+00:00'
   last_failure: killed by SIGKILL
   failing_since: null
@@ -310,6 +316,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: null
   last_failure: ''
   failing_since: null
@@ -342,6 +349,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: null
   last_failure: ''
   failing_since: null
@@ -374,6 +382,7 @@ members:
   drained: null
   awaits_idle: false
   completed: false
+  is_resting: false
   failed_at: null
   last_failure: ''
   failing_since: null

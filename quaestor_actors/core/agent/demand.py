@@ -1,0 +1,187 @@
+"""Follows what the queues say: wakes members for waiting calls, lets idle ones rest, and retires stuck ones.
+
+`apply` and `scale` set which members exist. Demand only decides which of them run, so it changes no configuration. A
+member rests only on the word of all balancers. `core/balancing/supervisors.py` is the other end.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from operator import attrgetter
+from typing import NamedTuple
+
+from quaestor_actors.core.agent.state import ACTIVE_PHASES, AgentState, PoolsAnswered
+from quaestor_actors.core.agent.transition import Transition
+from quaestor_actors.core.location import join_address
+from quaestor_actors.core.member.state import (
+    CHECKED_STATES,
+    ENDING_STATES,
+    CallOverran,
+    Member,
+    MemberRules,
+    RestRequested,
+    Slots,
+    SlotsChecked,
+    StartRequested,
+)
+from quaestor_actors.core.pool_question import ASK_INTERVAL_S, RECHECK_S, PoolAnswer, PoolQuestion
+from quaestor_actors.core.spec import AgentSpec
+from quaestor_actors.core.states import AgentPhase, MemberState
+
+
+class Inquiry(NamedTuple):
+    question: PoolQuestion
+    addresses: dict[tuple[str, int], str]
+    draining: frozenset[tuple[str, int]]
+
+    def read(self, answers: Sequence[PoolAnswer]) -> PoolsAnswered:
+        return PoolsAnswered(self.addresses, self.draining, tuple(answers))
+
+
+def needs_pools(state: AgentState, rules: MemberRules) -> bool:
+    has_limits = rules.min_members is not None or rules.max_call_s is not None
+    return has_limits or (rules.has_queue and any(state.select_processes(_is_closed)))
+
+
+def build_inquiry(
+    state: AgentState, rules: MemberRules, spec: AgentSpec, find_address: Callable[[Member], str], *, is_drained: bool
+) -> Inquiry:
+    """On a drained host, no member would get a call."""
+    processes = [each for each in state.all_processes if each.has_process and each.port is not None]
+    closed = list(filter(_is_closed, processes))
+    serving = [each for each in processes if _has_served(each) and not state.shares_port(each)]
+    is_on_demand = rules.min_members is not None and not is_drained
+    members = list(state.members.values()) if is_on_demand else []
+    starting, resting = sum(map(_is_coming, members)), sum(map(_can_wake, members))
+    if state.phase is not AgentPhase.RUNNING:
+        # One that waits shows why it cannot start.
+        starting, resting = 0, min(resting, int(state.phase is AgentPhase.WAITING and not starting))
+    failure = _explain_failure(state, members)
+    question = PoolQuestion(
+        agent=spec.agent_type,
+        host=join_address(spec.host_name, 0).rpartition(":")[0],
+        services=spec.service_names,
+        serving=tuple(map(find_address, serving)),
+        closed=tuple(map(find_address, closed)),
+        shared=tuple(map(find_address, filter(state.shares_port, closed))),
+        max_call_s=rules.max_call_s,
+        is_on_demand=is_on_demand,
+        is_on_trial=state.trial.last_good is not None,
+        starting=starting,
+        resting=resting,
+        failure=failure,
+        has_given_up=bool(failure) and not resting and not any(map(_may_serve, members)),
+    )
+    addresses = {_identify(each): find_address(each) for each in (*serving, *closed)}
+    return Inquiry(question, addresses, frozenset(_identify(each) for each in closed if each.awaits_calls))
+
+
+def find_delay_s(rules: MemberRules, event: PoolsAnswered) -> float:
+    """Return the time until an answer may differ in a way that the balancers do not announce."""
+    delays = [ASK_INTERVAL_S, *(each.next_overrun_s for each in event.answers)]
+    if rules.min_members is not None:
+        idle = (seconds for each in event.answers for seconds in each.idle_s.values())
+        delays += [rules.idle_s - seconds for seconds in idle if seconds < rules.idle_s]
+    return RECHECK_S if event.draining else max(RECHECK_S, min(delays))
+
+
+def follow_pools(step: Transition, event: PoolsAnswered) -> None:
+    answers, idle = event.answers, dict[str, float]()
+    for (name, incarnation), address in event.addresses.items():
+        if (name, incarnation) in event.draining:
+            step.dispatch([name], SlotsChecked(incarnation, _judge_slots(address, answers)))
+        if reason := next((each.overruns[address] for each in answers if address in each.overruns), ""):
+            step.dispatch([name], CallOverran(incarnation, reason))
+        if name in step.members and step.members[name].incarnation == incarnation:
+            idle[name] = min((each.idle_s[address] for each in answers if address in each.idle_s), default=0.0)
+    if step.rules.min_members is None or step.state.phase not in ACTIVE_PHASES:
+        return
+    if wanted := max((each.wanted for each in answers), default=0):
+        step.dispatch(_list_resting(step)[:wanted], StartRequested("calls wait", is_on_demand=True))
+    elif all(each.is_known for each in answers) and not step.state.rollout.is_active:
+        spare = step.members.count(_is_serving) - step.rules.min_members
+        names = [name for name in sorted(idle, key=idle.__getitem__, reverse=True) if _may_rest(step, name, idle[name])]
+        step.dispatch(names[: max(0, spare)], RestRequested(f"no call for {step.rules.idle_s:g} s"))
+
+
+def wake_needed(step: Transition) -> None:
+    """Start the resting members that are needed without any call: for the minimum, or for a trial."""
+    state, trial, least = step.state, step.state.trial, step.rules.min_members
+    if state.phase not in ACTIVE_PHASES or not step.members.count(_is_resting):
+        return
+    if least is None:
+        names = [each.member_id for each in step.members.select(_is_resting)]
+        step.dispatch(names, StartRequested("all members run now"))
+        return
+    lacking = max(0, least - step.members.count(_should_run))
+    step.dispatch(_list_resting(step)[:lacking], StartRequested(f"minProcessCount is {least}"))
+    if trial.is_in_progress and not trial.is_proven:
+        tried = {name for name in step.members if trial.tries_health_check or trial.changes(name)}
+        if not any(step.members[name].should_run for name in tried):
+            first = [name for name in _list_resting(step) if name in tried][:1]
+            step.switch([name for name in first if name in trial.list_pending()])
+            step.dispatch(first, StartRequested("it tries the changed configuration"))
+
+
+def _judge_slots(address: str, answers: Sequence[PoolAnswer]) -> Slots:
+    if any(address in each.taken for each in answers):
+        return Slots.TAKEN
+    if not all(each.is_known for each in answers):
+        return Slots.UNKNOWN
+    if any(address in each.stuck for each in answers):
+        return Slots.STUCK
+    return Slots.FREE if answers and not any(each.is_bypassed for each in answers) else Slots.BYPASSED
+
+
+def _may_rest(step: Transition, name: str, idle_s: float) -> bool:
+    member = step.members[name]
+    is_in_use = name in step.successors or step.state.trial.tries(member)
+    return idle_s >= step.rules.idle_s and _is_serving(member) and not is_in_use
+
+
+def _list_resting(step: Transition) -> list[str]:
+    """Return them in the order in which they can serve: one that has not been told to stop yet at once."""
+    order = {MemberState.DRAINING: 0, MemberState.STOPPED: 1}
+    resting = sorted(step.members.select(_can_wake), key=lambda each: order.get(each.state, 2))
+    return [each.member_id for each in resting]
+
+
+def _explain_failure(state: AgentState, members: Sequence[Member]) -> str:
+    for each in members:
+        if each.state is MemberState.FAILED or (each.failed_starts and each.should_run and each.cause):
+            return f"{each.member_id} cannot start: {each.reason if each.state is MemberState.FAILED else each.cause}"
+        if each.state is MemberState.PENDING and state.phase is AgentPhase.WAITING:
+            return f"{each.member_id} cannot start: {state.reason or 'it waits for its dependencies'}"
+    return ""
+
+
+def _is_coming(member: Member) -> bool:
+    """After a failed start, calls do not wait for it while another member could serve."""
+    is_on_its_way = member.state in {MemberState.PENDING, MemberState.STARTING} or member.state in ENDING_STATES
+    return is_on_its_way and member.should_run and not member.failed_starts and member.drained is None
+
+
+def _has_served(member: Member) -> bool:
+    return member.state in CHECKED_STATES and member.state is not MemberState.STARTING
+
+
+def _is_closed(member: Member) -> bool:
+    """The registry may be slow to tell the balancers, or away."""
+    return member.awaits_calls or member.state is MemberState.STOPPING
+
+
+def _may_serve(member: Member) -> bool:
+    return member.should_run and member.state is not MemberState.FAILED
+
+
+def _can_wake(member: Member) -> bool:
+    return member.is_resting and member.drained is None
+
+
+def _is_serving(member: Member) -> bool:
+    return member.state is MemberState.SERVING
+
+
+_identify = attrgetter("member_id", "incarnation")
+_is_resting = attrgetter("is_resting")
+_should_run = attrgetter("should_run")

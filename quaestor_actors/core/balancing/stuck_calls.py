@@ -1,0 +1,95 @@
+"""Finds the calls that have run at a member for too long, from its slots and from what it reports.
+
+The caller has usually left by then. A member with load reports shows that it still works, or is silent because the
+call holds its GIL. Any other shows only such a silence, or that its later calls time out, too.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from operator import attrgetter
+from typing import NamedTuple
+
+from quaestor_actors.core.balancing.calls import Call
+from quaestor_actors.core.balancing.pool import Member
+from quaestor_actors.core.balancing.timing import TICK_S
+
+REPORT_WAIT_S = 0.5
+"""A member that is asked about a late call, and says nothing for so long, is taken to work on it."""
+MIN_STUCK_S = 1.0
+
+
+class Verdict(NamedTuple):
+    reason: str = ""
+    """Empty unless a call has overrun."""
+    calls: tuple[Call, ...] = ()
+    """Those that must not be repeated."""
+    next_s: float = 0.0
+    """Until one may have. With 0, the member should report now."""
+
+
+def find_overrun(member: Member, limit_s: float, now: float) -> Verdict:
+    load, first, timeouts = member.load, _find_unseen(member), member.timeouts
+    unanswered_until = now if member.is_silent and not member.held else timeouts[-1].deadline if timeouts[1:] else 0.0
+    if first is not None and unanswered_until > first.held_since + limit_s:
+        return Verdict(f"{_name(first.method)} and all later ones have had no answer for {_name_limit(limit_s)}")
+    # Without new reports, nothing shows the end of a call that was given up.
+    calls = [*member.held, *(load.given_up if member.share is not None else ())]
+    starts = [each.held_since for each in calls]
+    method, oldest_s = load.oldest or ("", 0.0)
+    if load.oldest is not None and load.reported_at is not None and member.share is not None:
+        starts += [load.reported_at - oldest_s] if oldest_s or load.reported_calls else []
+    if (left_s := min(starts, default=now) + limit_s - now) > 0:
+        return Verdict(next_s=left_s)
+    late = sorted((each for each in calls if now >= each.held_since + limit_s), key=attrgetter("held_since"))
+    if oldest_s < limit_s or member.share is None:
+        late = [each for each in late if _is_running(member, each, each.held_since + limit_s, now)]
+        if not late:
+            load.polled_at = min(load.polled_at, now)
+            return Verdict()
+        method = late[0].method or method
+    return blame(member, late, limit_s, method=method)
+
+
+def blame(member: Member, late: Sequence[Call], limit_s: float, *, method: str = "") -> Verdict:
+    # At a server without reports, they may only have waited behind an earlier call.
+    calls = tuple(each for each in late if each in member.held) if _find_unseen(member) is None else ()
+    return Verdict(f"{_name(method or (late[0].method if late else ''))} has run for {_name_limit(limit_s)}", calls)
+
+
+def has_callers(member: Member, limit_s: float | None, now: float) -> bool:
+    return any(now < each.held_since + (limit_s or math.inf) for each in member.held)
+
+
+def is_stuck(member: Member, now: float) -> bool:
+    """Return whether it is no use to wait for the calls of a member that has no callers.
+
+    A call that was given up may still have to finish its work, so it gets twice the time of any other.
+    """
+    load, usual_s = member.load, max(MIN_STUCK_S, 2 * member.pool.longest_s)
+    are_overdue = all(now >= each.held_since + usual_s for each in load.given_up)
+    return bool(member.held) or (0 < load.calls_without_slot <= len(load.given_up) and are_overdue)
+
+
+def _find_unseen(member: Member) -> Call | None:
+    """Return a call that was given up, and that may still run without any report of it."""
+    return member.first_left if member.load.reported_at is None else None
+
+
+def _is_running(member: Member, call: Call, due_at: float, now: float) -> bool:
+    """Return whether a call was still at its member when its time was up."""
+    load = member.load
+    if load.oldest is not None and member.share is not None:
+        # Its last report knows no such call. The call may have waited there, or the report may be old.
+        return now >= load.polled_at + REPORT_WAIT_S
+    # A client that hangs would not have told of its end.
+    return call not in member.held or now - (call.client.silent_ticks + 1) * TICK_S >= due_at
+
+
+def _name(method: str) -> str:
+    return f"a call of {method[:200]}" if method else "a call"
+
+
+def _name_limit(limit_s: float) -> str:
+    return f"longer than maxCallSeconds ({limit_s:g} s)"

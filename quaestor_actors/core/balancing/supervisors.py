@@ -1,0 +1,134 @@
+"""Answers the supervisors of a pool's members: how many to start, which are idle, and which have a stuck call.
+
+Each question says all that the pool needs, and holds for a few seconds. So either side may restart at any time.
+`core/agent/demand.py` is the other end.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass
+
+from quaestor_actors.core.balancing import stuck_calls
+from quaestor_actors.core.balancing.pool import KEEP_S, Member, Overrun, PollLoad, Pool
+from quaestor_actors.core.pool_question import ASK_INTERVAL_S, PoolAnswer, PoolQuestion
+
+OFFER_WAIT_S = 5.0
+"""For so long, a member that serves counts as starting if the balancer does not offer it."""
+
+_Key = tuple[str, str]
+"""An agent and its host."""
+
+
+@dataclass(slots=True)
+class _Supply:
+    question: PoolQuestion
+    heard_at: float
+    unoffered: dict[str, float]
+    """The members that serve, and have never been offered, each since when."""
+    woken: int = 0
+    """By the answer to this question."""
+
+    @property
+    def resting(self) -> int:
+        return self.question["resting"] - self.woken
+
+
+class Supervisors:
+    def __init__(self, pool: Pool, capacity: int) -> None:
+        """`capacity` is assumed for a starting member, until a running one has shown it."""
+        self._pool, self._capacity = pool, capacity
+        self._supplies: dict[_Key, _Supply] = {}
+        self._announced = Counter[_Key]()
+
+    def answer(self, question: PoolQuestion, now: float) -> PoolAnswer:
+        pool, key, limit_s = self._pool, (question["agent"], question["host"]), question["max_call_s"]
+        before = self._supplies.get(key)
+        unoffered = dict.fromkeys(
+            set(question["serving"]).difference(before.question["serving"] if before else ()), now
+        )
+        supply = self._supplies[key] = _Supply(question, now, unoffered | (before.unoffered if before else {}))
+        self._update_pool(now)
+        supply.woken = self._plan_starts(now)[key]
+        self._announced[key] = 0
+
+        serving, closed = ([*filter(None, map(pool.members.get, question[kind]))] for kind in ("serving", "closed"))
+        verdicts = {each: stuck_calls.find_overrun(each, limit_s, now) for each in serving} if limit_s else {}
+        for member, verdict in verdicts.items():
+            self._tell_callers(member, verdict)
+            if not verdict.reason and not verdict.next_s and member.load.reported_at is not None:
+                pool.add_effect(PollLoad(member.address))
+        for member in closed:
+            member.kept_until = now + KEEP_S
+        closed = [each for each in closed if each.is_closed]
+        taken = {each for each in closed if stuck_calls.has_callers(each, limit_s, now)}
+        for member in closed:
+            if limit_s and member not in taken:
+                self._tell_callers(member, stuck_calls.blame(member, member.held, limit_s))
+        return PoolAnswer(
+            wanted=supply.woken,
+            idle_s={each.address: 0.0 if each.taken else now - each.used_at for each in serving},
+            overruns={member.address: each.reason for member, each in verdicts.items() if each.reason},
+            next_overrun_s=min((each.next_s for each in verdicts.values()), default=ASK_INTERVAL_S),
+            taken=tuple(each.address for each in taken),
+            stuck=tuple(each.address for each in closed if each not in taken and stuck_calls.is_stuck(each, now)),
+        )
+
+    def tick(self, now: float) -> bool:
+        """Return whether the supervisors should ask at once."""
+        if not self._supplies:
+            return False
+        if any(now >= each.heard_at + KEEP_S for each in self._supplies.values()):
+            self._update_pool(now)
+        pool, supplies = self._pool, self._supplies.values()
+        has_no_member = all(each.share is None for each in pool.members.values())
+        if pool.waiting and has_no_member and supplies and all(each.question["has_given_up"] for each in supplies):
+            pool.refuse_all(pool.obstacle, now=now)
+        before, self._announced = self._announced, self._plan_starts(now)
+        return not self._announced <= before
+
+    def _tell_callers(self, member: Member, verdict: stuck_calls.Verdict) -> None:
+        for call in verdict.calls:
+            self._pool.add_effect(Overrun(call, f"{verdict.reason}, so the member at {member.address} is ended"))
+
+    def _update_pool(self, now: float) -> None:
+        self._supplies = {key: each for key, each in self._supplies.items() if now < each.heard_at + KEEP_S}
+        pool, questions = self._pool, [each.question for each in self._supplies.values()]
+        closed, shared = ({at for each in questions for at in each[kind]} for kind in ("closed", "shared"))
+        pool.close(closed, shared=shared)
+        pool.packs = any(each["is_on_demand"] for each in questions) and not any(
+            each["is_on_trial"] for each in questions
+        )
+        failure = next((each["failure"] for each in questions if each["failure"]), "")
+        is_starting = any(each["starting"] for each in questions)
+        pool.obstacle = failure or ("a member is still starting" if is_starting else "")
+        has_reserve = any(each.resting or self._count_coming(each, now) for each in self._supplies.values())
+        pool.rests_until = now + KEEP_S if has_reserve and not failure else now
+
+    def _count_coming(self, supply: _Supply, now: float) -> int:
+        members = self._pool.members
+        supply.unoffered = {
+            address: since
+            for address, since in supply.unoffered.items()
+            if now < since + OFFER_WAIT_S and (address not in members or members[address].share is None)
+        }
+        return supply.question["starting"] + supply.woken + len(supply.unoffered)
+
+    def _plan_starts(self, now: float) -> Counter[_Key]:
+        """Return the members to wake for the calls that no free or starting one can take, on the least busy hosts."""
+        pool, supplies, starts = self._pool, self._supplies, Counter[_Key]()
+        coming = sum(self._count_coming(each, now) for each in supplies.values())
+        members = [each for each in pool.members.values() if each.slots]
+        self._capacity = min((each.capacity for each in members), default=self._capacity)
+        free = sum(max(0, each.slots - each.taken) for each in members)
+        lacking = len(pool.waiting) - free - self._capacity * coming
+        busy = pool.measure_hosts() if lacking > 0 and len(supplies) > 1 else {}
+
+        def rank(key: _Key) -> tuple[float, float, _Key]:
+            awake = len(supplies[key].question["serving"]) + supplies[key].question["starting"] + supplies[key].woken
+            return (awake + starts[key]) / (awake + supplies[key].resting), busy.get(key[1], 0.0), key
+
+        while lacking > 0 and (able := [key for key, each in supplies.items() if each.resting > starts[key]]):
+            starts[min(able, key=rank)] += 1
+            lacking -= self._capacity
+        return starts

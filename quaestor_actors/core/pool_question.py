@@ -1,0 +1,62 @@
+"""What a supervisor tells the queues about its members, and what each of them answers. Members are named by address."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import field
+from typing import TypedDict
+
+from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util.data_classes import dataclass
+
+ASK_INTERVAL_S = 1.0
+"""The longest between two questions, while a supervisor needs answers."""
+RECHECK_S = 0.1
+"""The shortest, unless there is news."""
+
+
+class PoolQuestion(TypedDict):
+    """It is plain data, because hosts of 0.4.0 get it, too. A later key must be optional."""
+
+    agent: str
+    host: str
+    """As in its members' addresses."""
+    services: tuple[str, ...]
+    serving: tuple[str, ...]
+    closed: tuple[str, ...]
+    """They must get no further call."""
+    shared: tuple[str, ...]
+    """Those of `closed` at which a successor listens, too. A server with load reports hands its port over by itself."""
+    max_call_s: float | None
+    is_on_demand: bool
+    """Calls should go to few members, so that the others can rest."""
+    is_on_trial: bool
+    """They should not, because a trial needs the calls of all."""
+    starting: int
+    resting: int
+    failure: str
+    """Why a member cannot start."""
+    has_given_up: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PoolAnswer(WireMessage):
+    is_known: bool = True
+    """False in place of a balancer that does not answer, and of one that its clients may not have found yet."""
+    is_bypassed: bool = False
+    """Members may get calls of which the balancer learns nothing."""
+    wanted: int = 0
+    """The resting members to start."""
+    idle_s: Mapping[str, float] = field(default_factory=dict)
+    overruns: Mapping[str, str] = field(default_factory=dict)
+    """The serving members at which a call has exceeded `max_call_s`, each with the reason."""
+    next_overrun_s: float = ASK_INTERVAL_S
+    """The next one is at least so far away."""
+    taken: tuple[str, ...] = ()
+    """The closed members for which callers still wait."""
+    stuck: tuple[str, ...] = ()
+    """Those that have calls for which it is no use to wait."""
+
+
+NO_ANSWER = PoolAnswer(is_known=False)
+ANSWER_OF_EARLIER_VERSION = PoolAnswer(is_bypassed=True)

@@ -1,0 +1,151 @@
+"""A real pool that sleeps, wakes, hangs and retires. client/test_supervised_pool_model.py has the variants."""
+
+import json
+import sys
+
+import grpc
+import pytest
+from testbed.cluster import Cluster
+from testbed.ports import free_port
+from testbed.waiting import PATIENCE_S, wait_until
+
+from quaestor_actors.client import Balancers, OverrunError, balanced_channel
+
+pytestmark = pytest.mark.long
+
+WORKER = """
+import ctypes, os, sys, time, grpc
+from concurrent.futures import ThreadPoolExecutor
+port, kind = sys.argv[1:3]
+def transcribe(request, _context):
+    with open("calls", "a") as calls:
+        print(request.decode(), file=calls)
+    if request == b"hold the GIL":
+        ctypes.PyDLL(None).sleep(1000)
+    while request.startswith(b"until ") and not os.path.exists(request[6:]):
+        time.sleep(0.01)
+    return b"%d" % os.getpid()
+handlers = [grpc.method_handlers_generic_handler("W", {"Do": grpc.unary_unary_rpc_method_handler(transcribe)})]
+if kind == "broken":
+    import no_such_model
+elif kind == "stock":
+    from grpc_health.v1 import health, health_pb2_grpc
+    server, checks = grpc.server(ThreadPoolExecutor(8), handlers=handlers), health.HealthServicer()
+    checks.set("W", 1)
+    health_pb2_grpc.add_HealthServicer_to_server(checks, server)
+    server.add_insecure_port(f"localhost:{port}")
+    server.start()
+    server.wait_for_termination()
+else:
+    from quaestor_actors.worker import CountRequests, ServiceLoad, WorkerServer
+    load = ServiceLoad(request_capacity=1)
+    server = WorkerServer(port=int(port), loads={"W": load}, interceptors=[CountRequests(load)], handlers=handlers)
+    server.start()
+    server.wait()
+"""
+
+
+def configure(cluster, kind, **keys):
+    worker = {
+        "executablePath": sys.executable,
+        "commandLineArguments": f"worker.py {{Port}} {kind}",
+        "workingDirectory": ".",
+        "processCount": 2,
+        "serviceNames": ["W"],
+        "startupWaitSeconds": 60,
+        "settleSeconds": 0.5,
+        **keys,
+    }
+    front = {"executablePath": "sleep", "commandLineArguments": "1000", "probe": "none", "dependsOn": ["W"]}
+    configuration = {
+        "clusterConfig": {"name": "pool", "applyChanges": "manual"},
+        "agents": {"W": worker, "Front": front, "LoadBalancer": {}},
+        "loadBalancerConfig": {"port": cluster.balancer_port, "services": {"W": {"queue": True, "requestCapacity": 1}}},
+    }
+    (cluster.directory / "quaestor.cluster.config.yml").write_text(json.dumps(configuration))
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    cluster = Cluster(tmp_path, worker_ports=(), balancer_port=free_port(), name="pool")
+    (tmp_path / "worker.py").write_text(WORKER)
+    (tmp_path / "calls").touch()
+    try:
+        yield cluster
+    finally:
+        cluster.clean_up()
+
+
+@pytest.fixture
+def method(cluster):
+    with Balancers([f"localhost:{cluster.balancer_port}"]) as balancers, balanced_channel("W", balancers) as channel:
+        yield channel.unary_unary("/W/Do")
+
+
+def launch(cluster):
+    cluster.launch(wait_for=None)
+    wait_until(cluster.status_or_none, what="the cluster")
+    assert cluster.run("wait").returncode == 0
+
+
+def list_pids(cluster):
+    return [each["pid"] for each in cluster.status()["members"] if each["member"].startswith("W/") and each["pid"]]
+
+
+def list_calls(cluster):
+    return (cluster.directory / "calls").read_text().splitlines()
+
+
+def test__pool_at_rest__is_healthy__and_wakes_for_calls_and_trials(cluster, method):
+    on_demand = {"minProcessCount": 0, "idleSeconds": 1}
+    configure(cluster, "sdk", **on_demand)
+    launch(cluster)
+    assert (list_pids(cluster), cluster.member("Front/1")["state"]) == ([], "serving")
+    assert cluster.run("doctor").returncode == 0
+    history = cluster.run("history", "-o", "json").stdout
+
+    call = method.future(b"until done", timeout=PATIENCE_S)
+    wait_until(lambda: list_calls(cluster), what="the call")
+    (pid,) = list_pids(cluster)
+    (cluster.directory / "done").touch()
+    assert int(call.result()) == pid
+    wait_until(lambda: not list_pids(cluster), what="the rest")
+    assert cluster.run("history", "-o", "json").stdout == history
+
+    configure(cluster, "broken", **on_demand)
+    failed = cluster.run("apply", "--yes")
+    assert (failed.returncode, "no_such_model" in failed.stdout + failed.stderr) == (1, True)
+    configure(cluster, "stock", minProcessCount=0)
+    assert cluster.run("apply", "--yes").returncode == 0
+    pid = int(method(b"", timeout=PATIENCE_S))
+
+    cluster.stop()
+    launch(cluster)
+    assert list_pids(cluster) == [pid]
+
+
+def test__call_that_holds_the_gil__costs_one_process__and_its_place_is_logged(cluster, method):
+    configure(cluster, "sdk", maxCallSeconds=1)
+    launch(cluster)
+    before = list_pids(cluster)
+    with pytest.raises(OverrunError, match=r"a call of /W/Do has run for longer than maxCallSeconds \(1 s\)") as caught:
+        method(b"hold the GIL", timeout=PATIENCE_S)
+    assert (caught.value.code(), list_calls(cluster)) == (grpc.StatusCode.DEADLINE_EXCEEDED, ["hold the GIL"])
+    wait_until(lambda: len(set(list_pids(cluster)) - set(before)) == 1, what="a new process")
+    assert len(set(list_pids(cluster)) & set(before)) == 1
+    assert "in transcribe" in cluster.run("logs", "W").stdout
+    assert "a call of /W/Do has run" in cluster.run("events", "W").stdout
+
+
+def test__server_without_a_handler_for_sigterm__is_scaled_down_when_its_call_has_ended(cluster, method):
+    configure(cluster, "stock", drainSeconds=600)
+    launch(cluster)
+    before = list_pids(cluster)
+    calls = [method.future(b"until done", timeout=PATIENCE_S) for _ in before]
+    wait_until(lambda: len(list_calls(cluster)) == 2, what="both calls")
+    assert cluster.run("scale", "W", "1", "--no-wait").returncode == 0
+    cluster.wait_for_member("W/2", "draining")
+    (cluster.directory / "done").touch()
+    assert {int(each.result()) for each in calls} == set(before)
+    wait_until(lambda: list_pids(cluster) == before[:1], what="the end of W/2")
+    assert len(list_calls(cluster)) == 2

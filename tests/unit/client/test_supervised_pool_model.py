@@ -1,0 +1,262 @@
+"""Draws calls, commands and faults for a pool with its supervisor, and judges by what the processes really run."""
+
+import math
+from contextlib import contextmanager
+from dataclasses import replace
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+from support.agent_story import RULES, by_name
+from support.profiles import examples
+from support.simple_pool import Call
+from support.supervised_pool import SupervisedWorld
+
+from quaestor_actors.core.agent.state import AgentSpecChanged, RestartMember, RollingRestartRequested, ToMember
+from quaestor_actors.core.member.state import DrainRequested, MemoryMeasured, UndrainRequested
+
+LOAD_S, IDLE_S, MAX_CALL_S, PATIENT_S, STUCK_S = 2, 5, 6, 600, 10_000
+POOL = replace(
+    RULES,
+    has_queue=True,
+    drain_s=20,
+    max_call_s=MAX_CALL_S,
+    idle_s=IDLE_S,
+    max_surge=1,
+    recycling_memory_bytes=100,
+    startup_retries=3,
+)
+SMALL = {"capacity": 1, "has_sdk": True, "balancers": 1, "clients": 2}
+
+SHAPES = st.fixed_dictionaries(
+    {
+        "count": st.integers(2, 3),
+        "min_members": st.sampled_from([0, 1, None]),
+        "max_surge": st.integers(0, 1),
+        "capacity": st.integers(1, 2),
+        "has_sdk": st.booleans(),
+        "balancers": st.integers(1, 2),
+    }
+)
+_NUMBERS = st.integers(0, 2)
+STEPS = {
+    "call": st.tuples(_NUMBERS, st.integers(1, 5), st.sampled_from([0.3, 0.02, 4])),
+    "hang": st.tuples(_NUMBERS),
+    "scale": st.tuples(st.integers(2, 4)),
+    "deploy": st.just(()),
+    "roll": st.just(()),
+    "restart": st.tuples(_NUMBERS),
+    "leak": st.tuples(_NUMBERS),
+    "drain": st.tuples(_NUMBERS, st.sampled_from([0.2, 5])),
+    "restart_supervisor": st.just(()),
+    "kill_balancer": st.tuples(_NUMBERS, st.sampled_from([0.2, 8])),
+    "hang_balancer": st.tuples(_NUMBERS, st.sampled_from([0.2, 8])),
+}
+# Some calls come just when a member goes to rest.
+_PAUSES = st.sampled_from([0.1, 1, LOAD_S + 0.5, IDLE_S + 0.02, IDLE_S + 0.3, LOAD_S + IDLE_S + 0.4])
+
+
+def draw_steps(kinds):
+    names = st.just("call") | st.sampled_from(["call", *sorted(kinds)])
+    return st.lists(names.flatmap(lambda name: st.tuples(st.just(name), STEPS[name], _PAUSES)), min_size=2, max_size=10)
+
+
+class Story:
+    def __init__(self, world, count):
+        self.world, self.supervisor, self.count, self.release = world, world.supervisor, count, 0
+        self.most, self.has_lost_balancer = count, False
+
+    def call(self, client, count, work_s, timeout_s=PATIENT_S):
+        client = _pick(self.world.clients, client)
+        return [Call(client, "A", work_s=work_s, timeout_s=timeout_s) for _ in range(count)]
+
+    def hang(self, client, timeout_s=PATIENT_S):
+        return self.call(client, 1, STUCK_S, timeout_s)[0]
+
+    def scale(self, count):
+        self.count, self.most = count, max(self.most, count)
+        self.supervisor.feed(AgentSpecChanged(configured=by_name(str(self.release or "first"), count)))
+
+    def deploy(self):
+        self.release += 1
+        self.scale(self.count)
+
+    def roll(self):
+        self.supervisor.feed(RollingRestartRequested(members=tuple(self.supervisor.state.configured)))
+
+    def restart(self, number):
+        self.supervisor.feed(RestartMember(member_id=self._name(number), reason="by hand"))
+
+    def leak(self, number):
+        if self.world.members:
+            self.supervisor.tell(_pick(self.world.members, number), MemoryMeasured, resident_bytes=200)
+
+    def drain(self, number, seconds):
+        name = self._name(number)
+        self.supervisor.feed(ToMember(name, DrainRequested("by hand")))
+        self.world.at(self.world.now + seconds, self.supervisor.feed, ToMember(name, UndrainRequested("by hand")))
+
+    def restart_supervisor(self):
+        self.supervisor.restart()
+
+    def kill_balancer(self, number, seconds):
+        self.has_lost_balancer = True
+        self.world.kill_balancer(_pick(list(self.world.balancers), number), for_s=seconds)
+
+    def hang_balancer(self, number, seconds):
+        self.has_lost_balancer = True
+        _pick(list(self.world.balancers.values()), number).lane.hold(seconds)
+
+    def finish(self):
+        world, end = self.world, self.world.now + PATIENT_S / 2
+        while not all(each.ends for each in world.calls):
+            assert world.now < end, f"calls do not end: {[each for each in world.calls if not each.ends]}"
+            world.run(1, self.check_count)
+
+    def check_count(self):
+        assert len(self.world.alive) <= self.most + self.supervisor.rules.max_surge + self.count_stuck()
+
+    def count_stuck(self):
+        return sum(each.work_s == STUCK_S for each in self.world.calls)
+
+    def _name(self, number):
+        return _pick(list(self.supervisor.state.configured), number)
+
+
+def _pick(items, number):
+    return items[number % len(items)]
+
+
+def codes(calls):
+    return [each.ends[0][1].name for each in calls]
+
+
+@contextmanager
+def story(count=3, **options):
+    shape = {key: options.pop(key, usual) for key, usual in SMALL.items()}
+    with SupervisedWorld(load_s=LOAD_S, **shape).running() as world:
+        world.supervise(replace(POOL, **options), count)
+        yield Story(world, count)
+
+
+@settings(max_examples=examples(30))
+@given(SHAPES, st.sets(st.sampled_from(sorted(STEPS)), max_size=3).flatmap(draw_steps))
+# A second call gets stuck at a member that already retires for the first.
+@example({**SMALL, "count": 2, "min_members": 1, "capacity": 2}, [("hang", (0,), 1), ("hang", (0,), 1)])
+def test__supervised_pool__loses_only_stuck_calls__and_returns_to_its_size(shape, steps):
+    with story(**shape) as pool:
+        world = pool.world
+        for name, arguments, pause_s in steps:
+            getattr(pool, name)(*arguments)
+            world.run(pause_s, pool.check_count)
+        pool.finish()
+
+        stuck = [each for each in world.calls if each.work_s == STUCK_S]
+        good = [each for each in world.calls if each not in stuck]
+        # Without a balancer, clients send calls of which nobody knows.
+        if not pool.has_lost_balancer:
+            assert [each for each in good if len(each.starts) != 1] == [], "a call was cut off"
+            for call in stuck:
+                assert (len(call.starts), codes([call])) == (1, ["DEADLINE_EXCEEDED"])
+                beside_s = (shape["capacity"] - 1) * MAX_CALL_S
+                assert MAX_CALL_S - 0.1 <= call.ends[0][0] - call.starts[0] <= MAX_CALL_S + beside_s + 1.5
+        if not (pool.has_lost_balancer and stuck):
+            assert codes(good) == ["OK"] * len(good)
+
+        world.run(40)
+        least = pool.count if shape["min_members"] is None else shape["min_members"]
+        assert (len(world.alive), [each for each in world.alive if each.present]) == (least, [])
+        last = pool.call(0, pool.count * shape["capacity"], LOAD_S + 1)
+        world.run(2 * LOAD_S + 1.5)
+        assert codes(last) == ["OK"] * len(last), "all members can still serve"
+
+
+@pytest.mark.parametrize(("calls", "capacity", "started"), [(1, 1, 1), (2, 1, 2), (9, 1, 3), (2, 2, 1), (3, 2, 2)])
+def test__calls_at_rest__start_only_the_members_that_they_need__and_wait_only_for_the_load(calls, capacity, started):
+    with story(min_members=0, capacity=capacity) as pool:
+        assert pool.world.processes == {}
+        first, *_ = pool.call(0, calls, 0.3)
+        pool.finish()
+        assert len(pool.world.processes) == started
+        assert first.starts[0] - first.began_at < LOAD_S + 0.2
+
+
+def test__light_traffic_after_a_burst__stays_on_one_member__and_the_others_rest():
+    with story(min_members=0) as pool:
+        pool.call(0, 3, 1)
+        pool.finish()
+        for _ in range(2 * IDLE_S + 2):
+            pool.call(0, 1, 0.1)
+            pool.world.run(0.5)
+        assert (len(pool.world.processes), len(pool.world.alive)) == (3, 1)
+
+
+@pytest.mark.parametrize("has_sdk", [True, False])
+def test__call_just_when_its_member_goes_to_rest__runs_once(has_sdk):
+    for late_ms in range(-8, 40, 2):
+        with story(min_members=0, has_sdk=has_sdk, drain_s=0) as pool:
+            (first,) = pool.call(0, 1, 0.1)
+            pool.finish()
+            pool.world.run(first.ends[0][0] + IDLE_S + late_ms / 1000 - pool.world.now)
+            (second,) = pool.call(1, 1, 3)
+            pool.finish()
+            assert (codes([second]), len(second.starts)) == (["OK"], 1), late_ms
+
+
+@pytest.mark.parametrize("fault", ["kill_balancer", "hang_balancer"])
+@pytest.mark.parametrize("balancers", [1, 2])
+def test__balancer_that_does_not_answer__lets_no_member_rest(fault, balancers):
+    with story(min_members=0, balancers=balancers) as pool:
+        pool.call(0, 2, 1)
+        pool.finish()
+        getattr(pool, fault)(0, 3 * IDLE_S)
+        pool.world.run(3 * IDLE_S)
+        assert len(pool.world.alive) == 2
+        pool.world.run(2 * IDLE_S)
+        assert pool.world.alive == []
+
+
+def test__members_that_cannot_start__waiting_callers_learn_why():
+    with story(count=2, min_members=0) as pool:
+        pool.world.load_error = "no module named model"
+        hurried, patient = pool.call(0, 1, 1, timeout_s=2 * LOAD_S) + pool.call(1, 1, 1)
+        pool.finish()
+        assert codes([hurried, patient]) == ["DEADLINE_EXCEEDED", "UNAVAILABLE"]
+        assert ["no module named model" in each.error for each in (hurried, patient)] == [True, True]
+
+
+@pytest.mark.parametrize(("has_sdk", "timeout_s"), [(True, PATIENT_S), (True, 1), (False, PATIENT_S)])
+@pytest.mark.parametrize("holds_gil", [True, False])
+def test__stuck_call__costs_one_process__also_with_the_gil_or_without_its_caller(has_sdk, timeout_s, holds_gil):
+    with story(has_sdk=has_sdk) as pool:
+        world, call = pool.world, pool.hang(0, timeout_s)
+        world.run(0.1)
+        (process,) = [each for each in world.members if each.running]
+        process.lane.hold(STUCK_S * holds_gil)
+        world.run(MAX_CALL_S + 1.5)
+        assert (process.cut, len(call.starts), codes([call])) == ([call], 1, ["DEADLINE_EXCEEDED"])
+        assert "maxCallSeconds (6 s)" in call.error or timeout_s < MAX_CALL_S
+        world.run(20)
+        assert (len(world.processes), len(world.alive)) == (4, 3)
+
+
+@pytest.mark.parametrize("has_sdk", [True, False])
+@pytest.mark.parametrize("step", ["leak", "roll", "deploy"])
+def test__only_member_under_a_backlog__is_replaced_without_a_gap(step, has_sdk):
+    with story(count=1, has_sdk=has_sdk) as pool:
+        (old,), calls = pool.world.alive, pool.call(0, 20, 0.3)
+        pool.world.run(1)
+        getattr(pool, step)(*[0] * (step == "leak"))
+        pool.finish()
+        assert (old.ended_at < calls[-1].starts[0], old.cut) == (True, [])
+        assert calls[-1].ends[0][0] - calls[0].began_at < 20 * 0.3 + 0.2
+
+
+def test__restart__does_not_wait_for_a_stuck_call_whose_caller_has_left():
+    with story(count=1, max_call_s=None) as pool:
+        (old,) = pool.world.alive
+        pool.hang(0, timeout_s=2)
+        pool.finish()
+        pool.restart(0)
+        pool.world.run(0.5)
+        assert old.ended_at < math.inf

@@ -1,0 +1,80 @@
+"""Calls, and the starts of members on demand, go to the least busy host."""
+
+from collections import Counter
+from itertools import count
+
+from quaestor_actors.core.balancing.calls import Call, Client
+from quaestor_actors.core.balancing.pool import Offer, Pool
+from quaestor_actors.core.balancing.supervisors import Supervisors
+
+NUMBERS = count(1)
+
+
+def build_pool(*addresses):
+    pool = Pool({}, max_waiting=1000)
+    pool.set_members({each: Offer(1) for each in addresses}, now=0)
+    return pool
+
+
+def call(pool, times):
+    calls = [Call(client=Client(), number=next(NUMBERS), began_at=0) for _ in range(times)]
+    for each in calls:
+        pool.enter(each, now=0)
+        pool.grant(lambda: 0.99, now=0)
+    return Counter((each.address or "waits").partition(":")[0] for each in calls)
+
+
+def ask(supervisors, host, *, serving=(), starting=0, resting):
+    question = {
+        "agent": "W",
+        "host": host,
+        "services": ("W",),
+        "serving": serving,
+        "closed": (),
+        "shared": (),
+        "max_call_s": None,
+        "is_on_demand": True,
+        "is_on_trial": False,
+        "starting": starting,
+        "resting": resting,
+        "failure": "",
+        "has_given_up": False,
+    }
+    return supervisors.answer(question, 0).wanted
+
+
+def test__four_calls_and_two_idle_hosts__two_go_to_each():
+    assert call(build_pool(*(f"{host}:{port}" for host in "ab" for port in range(4))), 4) == {"a": 2, "b": 2}
+
+
+def test__unequal_hosts__get_calls_by_their_slots():
+    assert call(build_pool(*(f"a:{port}" for port in range(6)), "b:0", "b:1"), 4) == {"a": 3, "b": 1}
+
+
+def test__calls_of_another_service__make_a_host_busy():
+    pool, other = build_pool("a:1", "b:1"), build_pool("a:2")
+    pool.neighbours = [pool, other]
+    call(other, 1)
+    assert call(pool, 1) == {"b": 1}
+
+
+def test__one_call_and_two_hosts_at_rest__starts_one_member():
+    supervisors = Supervisors(pool := build_pool(), 1)
+    assert [ask(supervisors, host, resting=2) for host in "ab"] == [0, 0]
+    call(pool, 1)
+    assert supervisors.tick(0)
+    assert [ask(supervisors, host, resting=2) for host in "ba"] == [0, 1]
+    assert [ask(supervisors, "a", starting=1, resting=1), ask(supervisors, "b", resting=2)] == [0, 0]
+
+
+def test__further_members__start_where_fewest_run__within_each_host_s_bound():
+    supervisors = Supervisors(pool := build_pool("a:1"), 1)
+
+    def ask_both():
+        return ask(supervisors, "a", serving=("a:1",), resting=1), ask(supervisors, "b", resting=2)
+
+    ask_both()
+    call(pool, 2)
+    assert ask_both() == (0, 1)
+    call(pool, 20)
+    assert ask_both() == (1, 2)
