@@ -11,7 +11,6 @@ agents:
     serviceNames: [Tiles]
     startupWaitSeconds: 60        # longer than a worker needs to start
     maxCallSeconds: 60            # a worker whose call takes longer is stuck, and is replaced
-    drainSeconds: 60              # longer than the longest call
     settleSeconds: 2              # the trial of a deploy; give a real one time for 20 calls
     clusterShutdownAction: Kill   # the workers stop with the cluster
   LoadBalancer: {}

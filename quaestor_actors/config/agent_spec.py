@@ -13,6 +13,7 @@ from quaestor_actors.config.checks.probing import parse_assume_healthy
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.value_rules import MANUAL_SCHEDULE
 from quaestor_actors.core.location import ClientTls
+from quaestor_actors.core.pool_question import OVERRUN_FOUND_S
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import Backoff, Intensity, RestartType
 from quaestor_actors.core.spec import (
@@ -60,6 +61,8 @@ def build_agent_spec(
         tls: the certificates for connections to members, or None for the system's roots.
     """
     keys = agent.parsed_section.keys
+    has_drain_time = "drainSeconds" in agent.parsed_section.entries
+    longest_call_s = (keys.max_call_seconds or 0) + OVERRUN_FOUND_S
     is_job = keys.schedule is not None
     return build_spec(
         AgentSpec,
@@ -83,7 +86,8 @@ def build_agent_spec(
             StopSpec,
             keys,
             signal_target=keys.stop_signal_target.value,
-            waits_without_load_report="drainSeconds" in agent.parsed_section.entries and bool(keys.service_names),
+            drain_s=keys.drain_seconds if has_drain_time else max(keys.drain_seconds, longest_call_s),
+            waits_without_load_report=has_drain_time and bool(keys.service_names),
         ),
         recycling=build_spec(RecyclingSpec, keys),
         job=build_spec(JobSpec, keys, schedule=None if keys.schedule == MANUAL_SCHEDULE else keys.schedule)

@@ -13,6 +13,8 @@ ASK_INTERVAL_S = 1.0
 """The longest between two questions, while a supervisor needs answers."""
 RECHECK_S = 0.1
 """The shortest, unless there is news."""
+OVERRUN_FOUND_S = 2.0
+"""A call that exceeds its limit is found within so long."""
 
 
 class PoolQuestion(TypedDict):

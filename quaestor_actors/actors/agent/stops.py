@@ -88,6 +88,9 @@ class Stops:
         stop = self._add(member, effect.process, main)
         if member.should_run:
             stop.cleanup.sessions |= self._find_service_sessions(stop, member)
+        if member.is_stuck:
+            # If the child that a call waits for ended first, the call would answer with half of its work.
+            stop.cleanup.settings = replace(stop.cleanup.settings, signal_target=StopSignalTarget.MAIN.value)
         self._processes.hold_exit(effect.process, partial(self._on_main_ended, stop))
         # A suspended process would not answer the command.
         if stop.spec.stop.command and not self._system.is_stopped(effect.process.pid):
@@ -183,8 +186,8 @@ class Stops:
         """Let a stop end the children in sessions of their own, unless they may outlive a restart."""
         name, spec, state = stop.cleanup.member, stop.spec, self._agent.state
         for each in filter(None, (state.members.get(name), state.successors.get(name))):
-            is_too_large = each.due is not None and spec.recycling.memory_bytes
-            if each.process == stop.main and (spec.runs_each_member_once or is_too_large or not each.should_run):
+            may_be_at_fault = each.is_stuck or (each.due is not None and spec.recycling.memory_bytes)
+            if each.process == stop.main and (spec.runs_each_member_once or may_be_at_fault or not each.should_run):
                 stop.cleanup.incarnations.add(each.incarnation)
                 stop.cleanup.adds_orphans = each.member_id == name
 

@@ -439,7 +439,7 @@ def build_member_view(
     return MemberView(
         member=member.member_id,
         state=member.state.value,
-        reason=member.reason,
+        reason=member.drained if member.is_resting and member.drained else member.reason,
         since=epoch_of_zero + member.since,
         pid=member.pid,
         host=host,
@@ -464,7 +464,7 @@ def build_member_view(
         is_changed=is_changed,
         is_step=is_step,
         is_excused=member.is_excused,
-        is_spare=member.is_spare,
+        is_spare=member.stands_by,
         will_restart=member.should_run and member.state in {MemberState.DRAINING, MemberState.STOPPING},
     )
 

@@ -175,7 +175,7 @@ def _may_serve(member: Member) -> bool:
 
 
 def _can_wake(member: Member) -> bool:
-    return member.is_resting and member.drained is None
+    return member.is_resting and member.stands_by
 
 
 def _is_serving(member: Member) -> bool:

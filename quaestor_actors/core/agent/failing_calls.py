@@ -74,6 +74,7 @@ MAX_NEW_PROCESSES = 32
 """Of more, the youngest are monitored."""
 
 _NO_CALLS = CallCounts()
+_ASSUMED_CALLS = CallCounts(MIN_CALLS, 0)
 _DUMMY_ADDRESSES = ADDRESS_KEY_FOR_REMOVED_MEMBERS, ADDRESS_KEY_FOR_OTHER_HOSTS
 
 
@@ -202,11 +203,12 @@ def list_processes_to_compare(trial: Trial, processes: list[Member]) -> list[tup
 
 
 def compare(
-    before: CallMonitor, poll: CallPoll, now: float, *, has_stopped_old: bool
+    before: CallMonitor, poll: CallPoll, now: float, *, has_stopped_old: bool, may_rest: bool = False
 ) -> tuple[CallMonitor, dict[MonitoredLocation, str]]:
     """Return the monitor after a poll, and the processes that fail the change, each with the reason.
 
-    With `has_stopped_old`, an old process that served has stopped first, perhaps before any poll.
+    With `has_stopped_old`, an old process that served has stopped first, perhaps before any poll. With `may_rest`, the
+    old version runs on demand. If none of its calls are known then, it is taken to have answered them.
     """
     monitor = draft(before)
     counts: dict[ServiceAddress, list[LocationCallCounts]] = {}
@@ -220,6 +222,9 @@ def compare(
     for service in {service for service, _ in samples}:
         not_old = {(service, key) for key in _DUMMY_ADDRESSES} | {each.address for each in new}
         old = [each for at, each in samples.items() if at[0] == service and at not in not_old]
+        if may_rest and not old:
+            former = max(_ASSUMED_CALLS, monitor.former_calls.get(service, _NO_CALLS))
+            monitor.former_calls = {**monitor.former_calls, service: former}
         if old or has_stopped_old or service in monitor.former_calls:
             baselines[service] = _add_old_calls(monitor, service, old, poll, now)
 
@@ -371,4 +376,5 @@ def _explain_failure(comparison: _Comparison, baseline: _Baseline, service: str,
     if since is None or not is_clearly_worse(new, old, evidence=evidence, margin=baseline.margin):
         return ""
     keeps_failing = _fails_more(later, old, baseline.margin) if later.ended else now >= since + SUSPECT_SILENCE_S
-    return f"{failed}, and the old version {old.failed_calls} of {old.ended}" if keeps_failing else ""
+    before = "is at rest" if old is _ASSUMED_CALLS else f"{old.failed_calls} of {old.ended}"
+    return f"{failed}, and the old version {before}" if keeps_failing else ""

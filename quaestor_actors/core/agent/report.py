@@ -84,7 +84,7 @@ def _has_yet_to_start(member: Member, configured: Mapping[str, str]) -> bool:
 
 
 def _has_yet_to_serve(member: Member, configured: Mapping[str, str]) -> bool:
-    return member.state is not MemberState.SERVING and not member.is_spare and member.member_id in configured
+    return member.state is not MemberState.SERVING and not member.stands_by and member.member_id in configured
 
 
 def _has_yet_to_complete(member: Member, configured: Mapping[str, str]) -> bool:

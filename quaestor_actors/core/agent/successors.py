@@ -206,7 +206,10 @@ def judge_calls(step: Transition, event: CallsCounted) -> None:
     state, trial = step.state, step.state.trial
     if event.change_number != trial.change_number or not trial.compares_error_rates:
         return
-    state.calls, failures = failing_calls.compare(state.calls, event.poll, step.now, has_stopped_old=bool(trial.served))
+    may_rest = bool(trial.last_good) and step.rules.min_members is not None
+    state.calls, failures = failing_calls.compare(
+        state.calls, event.poll, step.now, has_stopped_old=bool(trial.served), may_rest=may_rest
+    )
     growth, settle_s = Growth(len(trial.last_good or ()), len(trial.new)), step.rules.settle_time_s
     state.calls, slow = failing_calls.compare_paces(state.calls, event.poll, step.now, growth=growth, settle_s=settle_s)
     failures, state.trial_remarks = slow | failures, (trial.change_number, tuple(state.calls.list_remarks()))

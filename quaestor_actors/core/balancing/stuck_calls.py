@@ -30,7 +30,8 @@ class Verdict(NamedTuple):
 
 
 def find_overrun(member: Member, limit_s: float, now: float) -> Verdict:
-    load, first, timeouts = member.load, _find_unseen(member), member.timeouts
+    load, timeouts = member.load, member.timeouts
+    first = member.first_left if load.reported_at is None else None
     unanswered_until = now if member.is_silent and not member.held else timeouts[-1].deadline if timeouts[1:] else 0.0
     if first is not None and unanswered_until > first.held_since + limit_s:
         return Verdict(f"{_name(first.method)} and all later ones have had no answer for {_name_limit(limit_s)}")
@@ -48,14 +49,17 @@ def find_overrun(member: Member, limit_s: float, now: float) -> Verdict:
         if not late:
             load.polled_at = min(load.polled_at, now)
             return Verdict()
-        method = late[0].method or method
+        method = "" if late[0].method else method
     return blame(member, late, limit_s, method=method)
 
 
 def blame(member: Member, late: Sequence[Call], limit_s: float, *, method: str = "") -> Verdict:
-    # At a server without reports, they may only have waited behind an earlier call.
-    calls = tuple(each for each in late if each in member.held) if _find_unseen(member) is None else ()
-    return Verdict(f"{_name(method or (late[0].method if late else ''))} has run for {_name_limit(limit_s)}", calls)
+    """Unless the member has named the method, any of the late calls may be the one that holds up the others."""
+    methods = method or " or ".join(dict.fromkeys(each.method for each in late if each.method))
+    # They may also have waited behind an earlier call, which only a member that counts its calls would show.
+    have_run = member.first_left is None or member.load.counts_calls
+    calls = tuple(each for each in late if have_run and each in member.held)
+    return Verdict(f"{_name(methods)} has run for {_name_limit(limit_s)}", calls)
 
 
 def has_callers(member: Member, limit_s: float | None, now: float) -> bool:
@@ -70,11 +74,6 @@ def is_stuck(member: Member, now: float) -> bool:
     load, usual_s = member.load, max(MIN_STUCK_S, 2 * member.pool.longest_s)
     are_overdue = all(now >= each.held_since + usual_s for each in load.given_up)
     return bool(member.held) or (0 < load.calls_without_slot <= len(load.given_up) and are_overdue)
-
-
-def _find_unseen(member: Member) -> Call | None:
-    """Return a call that was given up, and that may still run without any report of it."""
-    return member.first_left if member.load.reported_at is None else None
 
 
 def _is_running(member: Member, call: Call, due_at: float, now: float) -> bool:

@@ -423,8 +423,8 @@ class AgentKeys(SectionKeys):
     )
     drain_seconds: ConfigKey[Seconds] = ConfigKey(
         10.0,
-        "the longest wait for running requests before the stop signal. Without a queue or load reports, only if you "
-        "set it",
+        "the longest wait for running requests before the stop signal. By default also enough for `maxCallSeconds`. "
+        "Without a queue or load reports, only if you set it",
         details="If you set it, such a member with `serviceNames` stays for all of that time after it has left "
         "discovery",
         fills={StopSpec: "drain_s"},

@@ -583,7 +583,9 @@ class _Transition:
             self.take_down(reason)
 
     def on_overrun(self, reason: str) -> None:
+        """No backoff follows: bad inputs must not keep a member from good ones, and the limit paces its restarts."""
         if self.member.state in CHECKED_STATES:
+            self.clear_failures()
             self.member.is_stuck = True
             self.on_unhealthy(reason)
 

@@ -190,6 +190,11 @@ class Member:
         return self.is_spare and not self.should_run
 
     @property
+    def stands_by(self) -> bool:
+        """It is spare, and would take a call. A drained one would not."""
+        return self.is_spare and self.drained is None
+
+    @property
     def sits_out_changes(self) -> bool:
         """An operator has stopped it, or it rests. It gets a new configuration at the commit."""
         return self.configured and self.is_stopped_on_purpose and not self.completed and not self.has_failed_run

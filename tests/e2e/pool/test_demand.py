@@ -14,7 +14,7 @@ from quaestor_actors.client import Balancers, OverrunError, balanced_channel
 pytestmark = pytest.mark.long
 
 WORKER = """
-import ctypes, os, sys, time, grpc
+import ctypes, os, subprocess, sys, time, grpc
 from concurrent.futures import ThreadPoolExecutor
 port, kind = sys.argv[1:3]
 def transcribe(request, _context):
@@ -22,6 +22,8 @@ def transcribe(request, _context):
         print(request.decode(), file=calls)
     if request == b"hold the GIL":
         ctypes.PyDLL(None).sleep(1000)
+    if request == b"run a program":
+        subprocess.run(["sleep", "1000"])
     while request.startswith(b"until ") and not os.path.exists(request[6:]):
         time.sleep(0.01)
     return b"%d" % os.getpid()
@@ -112,6 +114,11 @@ def test__pool_at_rest__is_healthy__and_wakes_for_calls_and_trials(cluster, meth
     wait_until(lambda: not list_pids(cluster), what="the rest")
     assert cluster.run("history", "-o", "json").stdout == history
 
+    assert cluster.run("drain", "W").returncode == 0
+    assert (cluster.member("W/1")["is_resting"], cluster.member("W/1")["reason"]) == (False, "drained by hand")
+    assert cluster.run("start", "W").returncode == 0
+    wait_until(lambda: not list_pids(cluster), what="the rest")
+
     configure(cluster, "broken", **on_demand)
     failed = cluster.run("apply", "--yes")
     assert (failed.returncode, "no_such_model" in failed.stdout + failed.stderr) == (1, True)
@@ -135,6 +142,9 @@ def test__call_that_holds_the_gil__costs_one_process__and_its_place_is_logged(cl
     assert len(set(list_pids(cluster)) & set(before)) == 1
     assert "in transcribe" in cluster.run("logs", "W").stdout
     assert "a call of /W/Do has run" in cluster.run("events", "W").stdout
+
+    with pytest.raises(OverrunError):
+        method(b"run a program", timeout=PATIENCE_S)
 
 
 def test__server_without_a_handler_for_sigterm__is_scaled_down_when_its_call_has_ended(cluster, method):

@@ -252,6 +252,15 @@ def test__only_member_under_a_backlog__is_replaced_without_a_gap(step, has_sdk):
         assert calls[-1].ends[0][0] - calls[0].began_at < 20 * 0.3 + 0.2
 
 
+def test__stuck_calls_in_a_row__delay_no_good_call_by_a_backoff():
+    with story(count=1) as pool:
+        for _ in range(6):
+            pool.hang(0)
+            (good,) = pool.call(0, 1, 0.1)
+            pool.finish()
+            assert good.starts[0] - good.began_at < MAX_CALL_S + LOAD_S + 1.5
+
+
 def test__restart__does_not_wait_for_a_stuck_call_whose_caller_has_left():
     with story(count=1, max_call_s=None) as pool:
         (old,) = pool.world.alive

@@ -49,6 +49,14 @@ def test__key_that_could_not_work__is_refused(tmp_path, keys, message):
         load(tmp_path, keys)
 
 
+@pytest.mark.parametrize(
+    ("keys", "drain_s"),
+    [("maxCallSeconds: 60", 62), ("maxCallSeconds: 1", 10), ("maxCallSeconds: 60, drainSeconds: 5", 5)],
+)
+def test__default_of_drain_seconds__covers_the_longest_call(tmp_path, keys, drain_s):
+    assert load(tmp_path, f"serviceNames: [Queued], {keys}").agents[0].stop.drain_s == drain_s
+
+
 def test__floating_agent__cannot_run_on_demand(tmp_path):
     keys, hosts = "serviceNames: [Queued], floating: {}, minProcessCount: 0", "hosts: {a: {address: 127.0.0.1}}"
     with pytest.raises(ConfigError, match="minProcessCount: floating members always run"):

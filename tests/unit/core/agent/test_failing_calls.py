@@ -256,3 +256,14 @@ def test__versions_that_fail_alike__never_fail_the_change(
                 held, now[late] = now[late], held
             balancers.run(1, **now)
     assert not balancers.failure
+
+
+@pytest.mark.parametrize(("failed_of_ten", "is_failed"), [(10, True), (1, False)])
+def test__old_version_at_rest__counts_as_good(failed_of_ten, is_failed):
+    watch, reasons = CallMonitor(), []
+    for number in range(20):
+        total = CallCounts(10 * number, failed_of_ten * number)
+        poll = CallPoll((NEW,), (LocationCallCounts(service="Web", address="new:1", total=total, is_offered=True),))
+        watch, failures = failing_calls.compare(watch, poll, 100 + number / 2, has_stopped_old=False, may_rest=True)
+        reasons += failures.values()
+    assert any(each.endswith("the old version is at rest") for each in reasons) == bool(reasons) == is_failed
