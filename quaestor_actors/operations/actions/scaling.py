@@ -11,7 +11,7 @@ from quaestor_actors.core.hosts.selector import append_host_to_member_name, matc
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.hosts import RunningCluster, explain_unreachable_host
+from quaestor_actors.operations.queries.hosts import ROOT_REPLY_TIMEOUT_S, RunningCluster, explain_unreachable_host
 from quaestor_actors.operations.waiting.goals import WantedState, build_plan_goals
 from quaestor_actors.operations.waiting.outcome import RequestedChange
 from quaestor_actors.util.data_classes import dataclass
@@ -121,7 +121,7 @@ def _send_scale_request(cluster: RunningCluster, host: str, request: ScaleReques
         OperationError: the host does not answer.
         NotRunningError: this host's root has ended, or does not answer.
     """
-    _, answers = cluster.ask_hosts({host: request})
+    _, answers = cluster.ask_hosts({host: request}, timeout_s=ROOT_REPLY_TIMEOUT_S)
     reply = answers.get(host)
     if not isinstance(reply, ScaleReply):
         who = host or "the cluster"

@@ -1,4 +1,4 @@
-"""Members that are replaced although they serve: by age or memory, only when idle, and not too many at once."""
+"""Members that are replaced although they serve: by age or memory, also when busy, and each by a successor."""
 
 from __future__ import annotations
 
@@ -31,23 +31,14 @@ def most_away(changes: list[tuple[str, str]]) -> int:
     return most
 
 
-def test__busy_member__is_not_recycled(cluster: Cluster) -> None:
-    cluster.configure(agent_extra="    recyclingIntervalHours: 0.0001\n    drainSeconds: 0")
+def test__busy_member__is_recycled_too(cluster: Cluster) -> None:
+    cluster.configure(agent_extra="    recyclingIntervalHours: 0.0001\n    drainSeconds: 0.2")
     path = cluster.directory / "quaestor.cluster.config.yml"
-    # Each worker reports a running request. An agent with idle workers shows that enough time has passed.
-    text = path.read_text().replace('Worker {Port}"', 'Worker {Port} 0 1"')
-    idle = """
-  - agentType: Idle
-    executablePath: /bin/sleep
-    commandLineArguments: "100000"
-    probe: none
-    recyclingIntervalHours: 0.0004
-    clusterShutdownAction: Kill
-"""
-    path.write_text(text + idle)
+    # Each worker reports a running request.
+    path.write_text(path.read_text().replace('Worker {Port}"', 'Worker {Port} 0 1"'))
     cluster.launch()
-    cluster.wait_for_output("recycled: it is older than 0.0004 h")
-    assert {member["restarts"] for member in cluster.status()["members"] if member["member"] != "Idle/1"} == {0}
+    wait_until(lambda: cluster.member("Worker/1")["restarts"] >= 1, what="the replacement")
+    cluster.wait_for_output("recycled: it is older than 0.0001 h")
 
 
 def test__large_member__is_replaced(cluster: Cluster) -> None:
@@ -58,4 +49,4 @@ def test__large_member__is_replaced(cluster: Cluster) -> None:
     cluster.launch()
     cluster.wait_for_output("recycled: it uses ")
     wait_until(lambda: cluster.member("Worker/1")["restarts"] >= 1, what="the replacement")
-    assert most_away(states_of(cluster)) == 1
+    assert most_away(states_of(cluster)) == 0
