@@ -315,7 +315,7 @@ def test__rollback__brings_a_former_configuration_back(simulate, argument, numbe
     ("key", "reason"),
     [({"recyclingIntervalHours": 0.01}, "it is older than 0.01 h"), ({"recyclingMemoryMegabytes": 50}, "it uses ")],
 )
-def test__recycling__replaces_idle_members_alone__one_at_a_time(simulate, key, reason):
+def test__recycling__starts_one_successor_at_a_time__also_for_a_busy_member(simulate, key, reason):
     cluster = simulate(agent(count=3, **key))
     for process in cluster.started():
         process.resident_bytes = 10**8
@@ -324,10 +324,10 @@ def test__recycling__replaces_idle_members_alone__one_at_a_time(simulate, key, r
     while len(cluster.started()) == 3:
         cluster.advance(1)
     cluster.advance(7)
-    assert (len(cluster.started()), len(cluster.offered)) == (4, 2)
+    assert (len(cluster.started()), len(cluster.offered)) == (4, 3)
     cluster.set_first_health("serving")
     cluster.set_health(cluster.started()[-1], "serving")
     cluster.advance(100)
-    assert busy.signals == []
-    for name in ("Worker/1", "Worker/2"):
+    assert not busy.is_alive
+    for name in ("Worker/1", "Worker/2", "Worker/3"):
         assert any(f"recycled: {reason}" in each["reason"] for each in cluster.events(name))
