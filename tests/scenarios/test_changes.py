@@ -316,7 +316,7 @@ def test__rollback__brings_a_former_configuration_back(simulate, argument, numbe
     [({"recyclingIntervalHours": 0.01}, "it is older than 0.01 h"), ({"recyclingMemoryMegabytes": 50}, "it uses ")],
 )
 def test__recycling__starts_one_successor_at_a_time__also_for_a_busy_member(simulate, key, reason):
-    cluster = simulate(agent(count=3, **key))
+    cluster = simulate(agent(count=3, port=None, **key))
     for process in cluster.started():
         process.resident_bytes = 10**8
     cluster.set_busy(busy := cluster.process("Worker/3"))

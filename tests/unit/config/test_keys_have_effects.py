@@ -133,7 +133,10 @@ BESIDE: dict[str, dict[str, Any]] = {
     "certificate": {"privateKeyFile": "own.key"},
     "clientPrivateKeyFile": {"clientCertificate": "own.pem"},
     "enforceMutualTls": {"certificate": "own.pem", "privateKeyFile": "own.key"},
+    "idleSeconds": {"serviceNames": ["Queued"], "minProcessCount": 0},
     "mail": {"program": None, "secretsFile": "secrets"},
+    "maxCallSeconds": {"serviceNames": ["Queued"]},
+    "minProcessCount": {"serviceNames": ["Queued"]},
     **{key: {"schedule": "@daily"} for key in JOB_ONLY_KEYS},
     "periodSeconds": {"intensity": 5},
     "privateKeyFile": {"certificate": "own.pem"},
@@ -194,6 +197,9 @@ def specification(folder: Path, kind: type[SectionKeys], keys: dict[str, Any]) -
         file["clusterConfig"]["etcd"] = {}
         del file["agents"][1]
         file["clusterConfig"]["hosts"]["a2"]["address"] = "127.0.0.2"
+    if keys.get("serviceNames") == ["Queued"]:
+        file["agents"].append({"agentType": "LoadBalancer"})
+        file["loadBalancerConfig"] = {"services": {"Queued": {"queue": True}}}
     place = (
         ("agents", 1)
         if kind is AgentKeys and keys.keys() & (ETCD_CLIENT_KEYS | ETCD_MEMBER_KEYS) - {"hosts"}

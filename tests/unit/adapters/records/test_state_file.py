@@ -78,8 +78,9 @@ def test__last_saved_group__is_loaded(tmp_path_factory: pytest.TempPathFactory, 
         assert AgentStateFile(file.path).load() == group
 
 
-# Each decision derives `is_excused` from the successful runs, which have their own file.
-@pytest.mark.parametrize("name", [field.name for field in fields(Member) if field.name != "is_excused"])
+# Each decision derives `is_excused` from the successful runs, which have their own file. A new supervisor asks the
+# queues for `slots` again.
+@pytest.mark.parametrize("name", [field.name for field in fields(Member) if field.name not in {"is_excused", "slots"}])
 def test__each_field_of_a_member__is_saved_and_loaded(path: Path, name: str) -> None:
     others = {"state": MemberState.FAILED, "afterwards": MemberState.FAILED, "health": Health.BUSY, "process": None}
     others |= {"drained": "by hand", "due": "too old"}
