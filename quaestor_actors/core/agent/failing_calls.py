@@ -179,6 +179,8 @@ class _Baseline(NamedTuple):
     recent: CallCounts = _NO_CALLS
     former: CallCounts = _NO_CALLS
     margin: float = ERROR_MARGIN
+    is_assumed: bool = False
+    """Nobody has counted `former`."""
 
 
 def list_processes_to_compare(trial: Trial, processes: list[Member]) -> list[tuple[Member, LocationVersion]]:
@@ -222,11 +224,10 @@ def compare(
     for service in {service for service, _ in samples}:
         not_old = {(service, key) for key in _DUMMY_ADDRESSES} | {each.address for each in new}
         old = [each for at, each in samples.items() if at[0] == service and at not in not_old]
-        if may_rest and not old:
-            former = max(_ASSUMED_CALLS, monitor.former_calls.get(service, _NO_CALLS))
-            monitor.former_calls = {**monitor.former_calls, service: former}
-        if old or has_stopped_old or service in monitor.former_calls:
+        if old or has_stopped_old or may_rest or service in monitor.former_calls:
             baselines[service] = _add_old_calls(monitor, service, old, poll, now)
+        if may_rest and not old and baselines[service].former < _ASSUMED_CALLS:
+            baselines[service] = baselines[service]._replace(former=_ASSUMED_CALLS, is_assumed=True)
 
     comparisons, failures = {}, {}
     for each in new:
@@ -376,5 +377,5 @@ def _explain_failure(comparison: _Comparison, baseline: _Baseline, service: str,
     if since is None or not is_clearly_worse(new, old, evidence=evidence, margin=baseline.margin):
         return ""
     keeps_failing = _fails_more(later, old, baseline.margin) if later.ended else now >= since + SUSPECT_SILENCE_S
-    before = "is at rest" if old is _ASSUMED_CALLS else f"{old.failed_calls} of {old.ended}"
+    before = "is at rest" if baseline.is_assumed else f"{old.failed_calls} of {old.ended}"
     return f"{failed}, and the old version {before}" if keeps_failing else ""

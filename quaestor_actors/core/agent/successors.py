@@ -49,6 +49,7 @@ def stand_in(step: Transition) -> None:
     """Give the unhealthy members of a pool their next processes, while the old ones finish their calls and stop.
 
     That only begins a restart sooner that would follow at once. It is counted as usual, when the old process has ended.
+    Until then, the member is `due`, as one that is recycled.
     """
     state, rules = step.state, step.rules
     is_usual = rules.restart is RestartType.PERMANENT and rules.strategy is Strategy.ONE_FOR_ONE

@@ -30,27 +30,22 @@ class Verdict(NamedTuple):
 
 
 def find_overrun(member: Member, limit_s: float, now: float) -> Verdict:
-    load, timeouts = member.load, member.timeouts
-    first = member.first_left if load.reported_at is None else None
-    unanswered_until = now if member.is_silent and not member.held else timeouts[-1].deadline if timeouts[1:] else 0.0
-    if first is not None and unanswered_until > first.held_since + limit_s:
+    if (first := _find_unanswered(member, limit_s, now)) is not None:
         return Verdict(f"{_name(first.method)} and all later ones have had no answer for {_name_limit(limit_s)}")
     # Without new reports, nothing shows the end of a call that was given up.
-    calls = [*member.held, *(load.given_up if member.share is not None else ())]
-    starts = [each.held_since for each in calls]
-    method, oldest_s = load.oldest or ("", 0.0)
-    if load.oldest is not None and load.reported_at is not None and member.share is not None:
-        starts += [load.reported_at - oldest_s] if oldest_s or load.reported_calls else []
-    if (left_s := min(starts, default=now) + limit_s - now) > 0:
+    calls = [*member.held, *(member.load.given_up if member.share is not None else ())]
+    began_at = min([now, _find_reported_start(member), *(each.held_since for each in calls)])
+    if (left_s := began_at + limit_s - now) > 0:
         return Verdict(next_s=left_s)
+
     late = sorted((each for each in calls if now >= each.held_since + limit_s), key=attrgetter("held_since"))
-    if oldest_s < limit_s or member.share is None:
-        late = [each for each in late if _is_running(member, each, each.held_since + limit_s, now)]
-        if not late:
-            load.polled_at = min(load.polled_at, now)
-            return Verdict()
-        method = "" if late[0].method else method
-    return blame(member, late, limit_s, method=method)
+    method, reported_s = member.load.oldest or ("", 0.0)
+    if reported_s >= limit_s and member.share is not None:
+        return blame(member, late, limit_s, method=method)
+    if running := [each for each in late if _is_running(member, each, each.held_since + limit_s, now)]:
+        # The last report may name an earlier call, which has ended.
+        return blame(member, running, limit_s, method="" if running[0].method else method)
+    return Verdict()
 
 
 def blame(member: Member, late: Sequence[Call], limit_s: float, *, method: str = "") -> Verdict:
@@ -74,6 +69,28 @@ def is_stuck(member: Member, now: float) -> bool:
     load, usual_s = member.load, max(MIN_STUCK_S, 2 * member.pool.longest_s)
     are_overdue = all(now >= each.held_since + usual_s for each in load.given_up)
     return bool(member.held) or (0 < load.calls_without_slot <= len(load.given_up) and are_overdue)
+
+
+def _find_unanswered(member: Member, limit_s: float, now: float) -> Call | None:
+    """Return the call that was given up at a member without load reports, if nothing has been answered since."""
+    if (first := member.first_left) is None or member.load.reported_at is not None:
+        return None
+    if member.is_silent and not member.held:
+        until = now
+    elif len(member.timeouts) > 1:
+        until = member.timeouts[-1].deadline
+    else:
+        return None
+    return first if until > first.held_since + limit_s else None
+
+
+def _find_reported_start(member: Member) -> float:
+    """Return when the oldest call began that a member has reported, or infinity."""
+    load = member.load
+    if load.oldest is None or load.reported_at is None or member.share is None:
+        return math.inf
+    _, seconds = load.oldest
+    return load.reported_at - seconds if seconds or load.reported_calls else math.inf
 
 
 def _is_running(member: Member, call: Call, due_at: float, now: float) -> bool:

@@ -7,6 +7,7 @@ Each question says all that the pool needs, and holds for a few seconds. So eith
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from quaestor_actors.core.balancing import stuck_calls
@@ -42,36 +43,17 @@ class Supervisors:
         self._announced = Counter[_Key]()
 
     def answer(self, question: PoolQuestion, now: float) -> PoolAnswer:
-        pool, key, limit_s = self._pool, (question["agent"], question["host"]), question["max_call_s"]
-        before = self._supplies.get(key)
-        unoffered = dict.fromkeys(
-            set(question["serving"]).difference(before.question["serving"] if before else ()), now
-        )
-        supply = self._supplies[key] = _Supply(question, now, unoffered | (before.unoffered if before else {}))
-        self._update_pool(now)
-        supply.woken = self._plan_starts(now)[key]
-        self._announced[key] = 0
-
-        serving, closed = ([*filter(None, map(pool.members.get, question[kind]))] for kind in ("serving", "closed"))
-        verdicts = {each: stuck_calls.find_overrun(each, limit_s, now) for each in serving} if limit_s else {}
-        for member, verdict in verdicts.items():
-            self._tell_callers(member, verdict)
-            if not verdict.reason and not verdict.next_s and member.load.reported_at is not None:
-                pool.add_effect(PollLoad(member.address))
-        for member in closed:
-            member.kept_until = now + KEEP_S
-        closed = [each for each in closed if each.is_closed]
-        taken = {each for each in closed if stuck_calls.has_callers(each, limit_s, now)}
-        for member in closed:
-            if limit_s and member not in taken:
-                self._tell_callers(member, stuck_calls.blame(member, member.held, limit_s))
+        wanted, limit_s = self._hear(question, now), question["max_call_s"]
+        serving, closed = self._list_known(question["serving"]), self._list_known(question["closed"])
+        verdicts = {each.address: self._check_calls(each, limit_s, now) for each in serving} if limit_s else {}
+        taken, stuck = self._check_closed(closed, limit_s, now)
         return PoolAnswer(
-            wanted=supply.woken,
+            wanted=wanted,
             idle_s={each.address: 0.0 if each.taken else now - each.used_at for each in serving},
-            overruns={member.address: each.reason for member, each in verdicts.items() if each.reason},
+            overruns={address: each.reason for address, each in verdicts.items() if each.reason},
             next_overrun_s=min((each.next_s for each in verdicts.values()), default=ASK_INTERVAL_S),
-            taken=tuple(each.address for each in taken),
-            stuck=tuple(each.address for each in closed if each not in taken and stuck_calls.is_stuck(each, now)),
+            taken=tuple(taken),
+            stuck=tuple(stuck),
         )
 
     def tick(self, now: float) -> bool:
@@ -86,6 +68,44 @@ class Supervisors:
             pool.refuse_all(pool.obstacle, now=now)
         before, self._announced = self._announced, self._plan_starts(now)
         return not self._announced <= before
+
+    def _hear(self, question: PoolQuestion, now: float) -> int:
+        """Replace what a supervisor has said before, and return how many members it should wake."""
+        key = question["agent"], question["host"]
+        before = self._supplies.get(key)
+        known, unoffered = (before.question["serving"], before.unoffered) if before else ((), {})
+        new = dict.fromkeys(set(question["serving"]).difference(known), now)
+        supply = self._supplies[key] = _Supply(question, now, new | unoffered)
+        self._update_pool(now)
+        supply.woken, self._announced[key] = self._plan_starts(now)[key], 0
+        return supply.woken
+
+    def _list_known(self, addresses: Iterable[str]) -> list[Member]:
+        return [self._pool.members[each] for each in addresses if each in self._pool.members]
+
+    def _check_calls(self, member: Member, limit_s: float, now: float) -> stuck_calls.Verdict:
+        verdict = stuck_calls.find_overrun(member, limit_s, now)
+        self._tell_callers(member, verdict)
+        if not verdict.reason and not verdict.next_s and member.load.reported_at is not None:
+            member.load.polled_at = min(member.load.polled_at, now)
+            self._pool.add_effect(PollLoad(member.address))
+        return verdict
+
+    def _check_closed(self, members: list[Member], limit_s: float | None, now: float) -> tuple[list[str], list[str]]:
+        """Return the addresses of those that still have callers, and of those that have only stuck calls."""
+        taken, stuck = [], []
+        for member in members:
+            member.kept_until = now + KEEP_S
+            if not member.is_closed:
+                continue
+            if stuck_calls.has_callers(member, limit_s, now):
+                taken.append(member.address)
+                continue
+            if limit_s:
+                self._tell_callers(member, stuck_calls.blame(member, member.held, limit_s))
+            if stuck_calls.is_stuck(member, now):
+                stuck.append(member.address)
+        return taken, stuck
 
     def _tell_callers(self, member: Member, verdict: stuck_calls.Verdict) -> None:
         for call in verdict.calls:

@@ -180,7 +180,7 @@ def _describe_next_run(member: str, job: JobView, host: str, format_time: Callab
 
 def _describe_next_step_when_inactive(member_view: MemberView, host: str) -> str:
     start = format_advised_command("start", append_host_to_member_name(member_view.member, host))
-    if member_view.is_resting and member_view.drained is None:
+    if member_view.is_resting:
         return f"starts when calls wait; to start it now: {start}"
     if member_view.completed:
         return f"nothing, as its work is done; to run it again: {start}"
