@@ -4,9 +4,11 @@ import json
 import sys
 
 import grpc
+import psutil
 import pytest
 from testbed.cluster import Cluster
 from testbed.ports import free_port
+from testbed.processes import is_alive
 from testbed.waiting import PATIENCE_S, wait_until
 
 from quaestor_actors.client import Balancers, OverrunError, balanced_channel
@@ -22,9 +24,11 @@ def transcribe(request, _context):
         print(request.decode(), file=calls)
     if request == b"hold the GIL":
         ctypes.PyDLL(None).sleep(1000)
-    if request == b"run a program":
+    if request == b"run programs":
+        subprocess.Popen(["sleep", "1000"], start_new_session=True)
         subprocess.run(["sleep", "1000"])
-    while request.startswith(b"until ") and not os.path.exists(request[6:]):
+    end = time.monotonic() + 600
+    while request.startswith(b"until ") and not os.path.exists(request[6:]) and time.monotonic() < end:
         time.sleep(0.01)
     return b"%d" % os.getpid()
 handlers = [grpc.method_handlers_generic_handler("W", {"Do": grpc.unary_unary_rpc_method_handler(transcribe)})]
@@ -143,8 +147,15 @@ def test__call_that_holds_the_gil__costs_one_process__and_its_place_is_logged(cl
     assert "in transcribe" in cluster.run("logs", "W").stdout
     assert "a call of /W/Do has run" in cluster.run("events", "W").stdout
 
-    with pytest.raises(OverrunError):
-        method(b"run a program", timeout=PATIENCE_S)
+
+def test__stuck_call_with_programs_of_its_own__fails__and_they_end_in_any_session(cluster, method):
+    configure(cluster, "sdk", maxCallSeconds=2, processCount=1, maxSurge=0)
+    launch(cluster)
+    worker = psutil.Process(*list_pids(cluster))
+    call = method.future(b"run programs", timeout=PATIENCE_S)
+    programs = wait_until(lambda: len(found := worker.children()) == 2 and found, what="both programs")
+    assert isinstance(call.exception(), OverrunError)
+    wait_until(lambda: not any(map(is_alive, programs)), what="the end of the programs")
 
 
 def test__server_without_a_handler_for_sigterm__is_scaled_down_when_its_call_has_ended(cluster, method):

@@ -13,7 +13,7 @@ from support.simple_pool import Call
 from support.supervised_pool import SupervisedWorld
 
 from quaestor_actors.core.agent.state import AgentSpecChanged, RestartMember, RollingRestartRequested, ToMember
-from quaestor_actors.core.member.state import DrainRequested, MemoryMeasured, UndrainRequested
+from quaestor_actors.core.member.state import DrainRequested, Health, HealthReported, MemoryMeasured, UndrainRequested
 
 LOAD_S, IDLE_S, MAX_CALL_S, PATIENT_S, STUCK_S = 2, 5, 6, 600, 10_000
 POOL = replace(
@@ -47,6 +47,7 @@ STEPS = {
     "roll": st.just(()),
     "restart": st.tuples(_NUMBERS),
     "leak": st.tuples(_NUMBERS),
+    "sicken": st.tuples(_NUMBERS),
     "drain": st.tuples(_NUMBERS, st.sampled_from([0.2, 5])),
     "restart_supervisor": st.just(()),
     "kill_balancer": st.tuples(_NUMBERS, st.sampled_from([0.2, 8])),
@@ -81,6 +82,9 @@ class Story:
         self.release += 1
         self.scale(self.count)
 
+    def roll_back(self):
+        self.supervisor.feed(AgentSpecChanged(configured=by_name("earlier", self.count), is_rollback=True))
+
     def roll(self):
         self.supervisor.feed(RollingRestartRequested(members=tuple(self.supervisor.state.configured)))
 
@@ -90,6 +94,12 @@ class Story:
     def leak(self, number):
         if self.world.members:
             self.supervisor.tell(_pick(self.world.members, number), MemoryMeasured, resident_bytes=200)
+
+    def sicken(self, number):
+        if self.world.members:
+            self.supervisor.tell(
+                _pick(self.world.members, number), HealthReported, health=Health.NOT_SERVING, detail=""
+            )
 
     def drain(self, number, seconds):
         name = self._name(number)
@@ -252,6 +262,28 @@ def test__only_member_under_a_backlog__is_replaced_without_a_gap(step, has_sdk):
         assert calls[-1].ends[0][0] - calls[0].began_at < 20 * 0.3 + 0.2
 
 
+@pytest.mark.parametrize("has_sdk", [True, False])
+def test__unhealthy_member__its_successor_loads_while_it_finishes_its_call(has_sdk):
+    with story(count=1, has_sdk=has_sdk) as pool:
+        (old,), (running, waiting) = pool.world.alive, pool.call(0, 2, LOAD_S + 1)
+        pool.world.run(0.1)
+        pool.sicken(0)
+        pool.finish()
+        assert (codes([running, waiting]), old.cut, len(pool.world.processes)) == (["OK", "OK"], [], 2)
+        assert waiting.starts[0] - running.ends[0][0] < 0.3
+        assert pool.supervisor.state.members["W/1"].failures == 1
+
+
+def test__stuck_call_in_a_trial__fails_the_change():
+    with story(count=1, min_members=0, settle_time_s=30) as pool:
+        pool.supervisor.feed(AgentSpecChanged(configured=by_name("new", 1), last_good=by_name("first", 1)))
+        pool.world.run(LOAD_S + 1)
+        assert not pool.supervisor.state.trial.stop_reason
+        pool.hang(0)
+        pool.finish()
+        assert "maxCallSeconds" in pool.supervisor.state.trial.stop_reason
+
+
 def test__stuck_calls_in_a_row__delay_no_good_call_by_a_backoff():
     with story(count=1) as pool:
         for _ in range(6):
@@ -261,11 +293,12 @@ def test__stuck_calls_in_a_row__delay_no_good_call_by_a_backoff():
             assert good.starts[0] - good.began_at < MAX_CALL_S + LOAD_S + 1.5
 
 
-def test__restart__does_not_wait_for_a_stuck_call_whose_caller_has_left():
+@pytest.mark.parametrize("step", ["restart", "roll_back"])
+def test__replacement__does_not_wait_for_a_stuck_call_whose_caller_has_left(step):
     with story(count=1, max_call_s=None) as pool:
         (old,) = pool.world.alive
         pool.hang(0, timeout_s=2)
         pool.finish()
-        pool.restart(0)
-        pool.world.run(0.5)
+        getattr(pool, step)(*[0] * (step == "restart"))
+        pool.world.run(0.5 if step == "restart" else LOAD_S + 0.5)
         assert old.ended_at < math.inf
