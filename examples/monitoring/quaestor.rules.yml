@@ -128,10 +128,12 @@ groups:
             {{ $labels.file }}. They take effect without a restart.
 
       - alert: QuaestorNoLocations
-        # A cluster that has never had a location in the last day has no services.
+        # A cluster that has never had a location in the last day has no services. Members on demand may all rest, and
+        # the first one needs time to start.
         expr: >-
           quaestor_registry_locations == 0
           and on (job, instance) max_over_time(quaestor_registry_locations[1d]) > 0
+          unless on (job) max_over_time(quaestor_members_resting[10m]) > 0
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -116,7 +116,7 @@ function buildFacts(name, member) {
 function buildActions(name, { agent, cluster_host, state }) {
   const [select, agentSelector] = [[name], qualifyAgent(agent, cluster_host)];
   const isKnown = state !== "unknown";
-  const isDown = ["stopped", "resting", "failed", "done"].includes(state);
+  const isDown = ["stopped", "failed", "done"].includes(state);
   /** @type {(command: string, effect: string, isUsable: boolean, kind?: string) => import("./dom.js").Item} */
   const buildCommandButton = (command, effect, isUsable, kind) =>
     buildActionButton(command, () => confirmAndSend(command, name, effect, command.toLowerCase(), { select }, kind), {
@@ -128,9 +128,9 @@ function buildActions(name, { agent, cluster_host, state }) {
     "div",
     { class: "buttons" },
     buildActionButton("Start", () => sendChange(`Start ${name}`, "start", { select }), {
-      isUsable: isDown || state === "drained",
+      isUsable: isDown || ["drained", "resting"].includes(state),
     }),
-    buildCommandButton("Restart", "It finishes its requests, stops, and starts again.", true),
+    buildCommandButton("Restart", "It finishes its requests, stops, and starts again.", state !== "resting"),
     buildCommandButton("Drain", "It stays up and gets no new requests, until you start it.", state === "serving"),
     buildCommandButton(
       "Stop",

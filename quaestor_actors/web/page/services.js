@@ -103,7 +103,7 @@ function buildService(name, service, endpoints, { isOpen, hasCharts }) {
     isOpenByService.set(name, !isOpen);
     showServices();
   };
-  const tone = service?.problem || !offered ? "bad" : offered === endpoints.length ? "ok" : "warn";
+  const tone = service?.problem ? "bad" : chooseServiceTone(service?.agents ?? [], endpoints, offered);
   return h(
     "section",
     { key: name, class: service?.problem ? "service-card bad" : "service-card", "aria-label": name },
@@ -116,6 +116,18 @@ function buildService(name, service, endpoints, { isOpen, hasCharts }) {
     service && hasCharts && buildCallCharts(service),
     isOpen && endpoints.length > 0 && buildTable(name, endpoints, typeof service?.waiting === "number"),
   );
+}
+
+/**
+ * Members that rest are not missing.
+ * @param {string[]} agents
+ * @param {Endpoint[]} endpoints
+ * @param {number} offered
+ */
+function chooseServiceTone(agents, endpoints, offered) {
+  const resting = selectMembers(({ state, agent }) => state === "resting" && agents.includes(agent));
+  if (!offered) return resting.length ? "idle" : "bad";
+  return offered + resting.length >= endpoints.length ? "ok" : "warn";
 }
 
 /**

@@ -184,6 +184,16 @@ def test__healthy_cluster__wakes_nobody(story: Story, tmp_path: Path) -> None:
     expect_firing(tmp_path, [Phase(story.healthy, 24 * 60)], set())
 
 
+def test__members_that_all_rest__wake_nobody(story: Story, tmp_path: Path) -> None:
+    def set_metric(pages, name, value):
+        return {host: re.sub(rf"(?m)^({name}\b\S*) .*", rf"\1 {value}", page) for host, page in pages.items()}
+
+    empty = set_metric(story.healthy, "quaestor_registry_locations", 0)
+    expect_firing(tmp_path, [Phase(story.healthy, 20), Phase(empty, 20)], {"QuaestorNoLocations"})
+    resting = set_metric(empty, "quaestor_members_resting", 1)
+    expect_firing(tmp_path, [Phase(story.healthy, 20), Phase(resting, 20)], set())
+
+
 def test__every_alert__says_what_is_wrong_and_what_to_do(story: Story) -> None:
     for alert in story.alerts.values():
         for text in alert["annotations"].values():

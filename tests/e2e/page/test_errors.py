@@ -10,7 +10,7 @@ from pathlib import Path
 
 import jsonschema
 import pytest
-from e2e.page.browser import open_member, opened, row
+from e2e.page.browser import confirm, open_member, open_view, opened, press, row
 from playwright.sync_api import Browser, expect
 from support.failing_member import calling, failing_agent
 from testbed.cluster import ROOT
@@ -77,3 +77,20 @@ def test__queue__shows_its_waiting_and_lost_calls__and_the_return_of_its_members
             expect(page.locator("#problems")).to_contain_text("balancer: does not answer")
         finally:
             os.kill(balancer, signal.SIGCONT)
+
+
+def test__service_at_rest__is_not_marked_as_down__until_its_members_are_stopped(browser, tmp_path):
+    agent = failing_agent("Cart", tmp_path, keys="minProcessCount: 0")
+    with (
+        running_shop(tmp_path, agent, balancer="services: {Cart: {queue: true}}") as shop,
+        opened(browser, shop.url) as page,
+    ):
+        mark = page.locator("#services .service-head .mark")
+        expect(mark).to_have_class("mark idle")
+        assert shop.hosts[0].run("start", "Cart/1").returncode == 0
+        expect(mark).to_have_class("mark ok")
+        assert shop.hosts[0].run("stop", "Cart/1").returncode == 0
+        press(open_member(page, "Cart/2"), "Stop")
+        confirm(page, "Stop")
+        open_view(page, "Overview")
+        expect(mark).to_have_class("mark bad")
