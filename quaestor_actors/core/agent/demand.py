@@ -120,7 +120,7 @@ def wake_needed(step: Transition) -> None:
         if not any(step.members[name].should_run for name in tried):
             first = [name for name in _list_resting(step) if name in tried][:1]
             step.switch([name for name in first if name in trial.list_pending()])
-            step.dispatch(first, StartRequested("it tries the changed configuration"))
+            step.dispatch(first, StartRequested("started for the trial of a change"))
 
 
 def _judge_slots(address: str, answers: Sequence[PoolAnswer]) -> Slots:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
@@ -93,6 +93,9 @@ class Client:
     def list_avoided(self, is_failing: Callable[[str], bool], now: float) -> set[str]:
         avoided = {at for at, failures in self.failures.items() if now < failures.avoided_until and is_failing(at)}
         return avoided.union(at for at, until in self.unreached.items() if now < until)
+
+    def reaches_any(self, addresses: Iterable[str], now: float) -> bool:
+        return any(now >= self.unreached.get(each, now) for each in addresses)
 
     def list_overdue(self, now: float) -> list[Call]:
         if now <= self.first_deadline:

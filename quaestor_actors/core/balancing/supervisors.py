@@ -134,6 +134,12 @@ class Supervisors:
         }
         return supply.question["starting"] + supply.woken + len(supply.unoffered)
 
+    def _count_stranded(self, members: list[Member], now: float) -> int:
+        """Count the calls of the clients that get no connection to any member. They do not wait, but try, or fail."""
+        if not (addresses := [each.address for each in members]):
+            return 0
+        return sum(max(1, len(each.calls)) for each in self._pool.clients if not each.reaches_any(addresses, now))
+
     def _plan_starts(self, now: float) -> Counter[_Key]:
         """Return the members to wake for the calls that no free or starting one can take, on the least busy hosts."""
         pool, supplies, starts = self._pool, self._supplies, Counter[_Key]()
@@ -141,7 +147,7 @@ class Supervisors:
         members = [each for each in pool.members.values() if each.slots]
         self._capacity = min((each.capacity for each in members), default=self._capacity)
         free = sum(max(0, each.slots - each.taken) for each in members)
-        lacking = len(pool.waiting) - free - self._capacity * coming
+        lacking = max(len(pool.waiting) - free, self._count_stranded(members, now)) - self._capacity * coming
         busy = pool.measure_hosts() if lacking > 0 and len(supplies) > 1 else {}
 
         def rank(key: _Key) -> tuple[float, float, _Key]:

@@ -14,7 +14,7 @@ from quaestor_actors.actors.messages.host_drain import (
 from quaestor_actors.actors.messages.prober import CountRunningCalls, WatchIdleness, build_probe_plan
 from quaestor_actors.adapters.records.drain_file import DRAIN_FILE_NAME, DrainRecord, read_drain_file, write_drain_file
 from quaestor_actors.core.probe import ProbeKind
-from quaestor_actors.core.spec import AgentSpec
+from quaestor_actors.core.spec import AgentSpec, StopSpec
 from quaestor_actors.daemon.root.child_plans import PROBER, format_supervisor_name
 from quaestor_actors.daemon.root.context import RootContext
 
@@ -107,10 +107,12 @@ class HostDrain:
 
 
 def _describe_agent(agent: AgentSpec) -> AgentDrainSettings:
+    # The command waits out this time for calls that it cannot see. Those that `max_call_s` limits, it sees.
+    is_extended = agent.max_call_s is not None and not agent.stop.waits_without_load_report
     return AgentDrainSettings(
         agent=agent.agent_type,
         services=() if agent.exclude_from_registry else agent.service_names,
-        drain_s=agent.stop.drain_s,
+        drain_s=StopSpec().drain_s if is_extended else agent.stop.drain_s,
         spread=agent.floating is None or agent.floating.spread,
         prefer=() if agent.floating is None else agent.floating.prefer,
     )

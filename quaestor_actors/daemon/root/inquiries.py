@@ -153,7 +153,11 @@ class OfferInquiries(_Inquiries[OffersReply]):
         defaults = {name: late if name in running else "does not run" for name in names}
 
         def reply(answers: Mapping[str, OffersReply]) -> None:
-            root.send(sender, _merge(request, answers, defaults))
+            merged = _merge(request, answers, defaults)
+            if merged.pools and root.cluster.is_store_away and root.plans.spec.has_other_hosts:
+                # No member may rest: other hosts would not learn of it when it wakes.
+                merged = replace(merged, pools=tuple(replace(each, idle_s={}) for each in merged.pools))
+            root.send(sender, merged)
             if root.changes.change is None:
                 # The specifications of a finished change must not stay in memory.
                 self._compared, self._leaving = ((), ()), {}

@@ -7,10 +7,11 @@ continues where the first one has ended.
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from quaestor_actors.actors.messages.host_drain import DrainRequest, RunningCallsRequest
-from quaestor_actors.actors.messages.loads import LoadsRequest
+from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.core.etcd.voters import explain_lost_majority
 from quaestor_actors.core.hosts.selector import match_name_ignoring_case
 from quaestor_actors.core.location import join_address
@@ -217,14 +218,24 @@ class _HostDrain:
         addresses = names.keys() - {join_address(each.host, each.port) for each in others if each.port}
         if not addresses:
             return
-        asked = [self._host] if self._is_etcd_down else list(hosts.trees)
-        request = LoadsRequest(request_id="", addresses=tuple(addresses))
-        _, answers = self._cluster.ask_hosts(dict.fromkeys(asked, request))
-        for host in asked:
-            if host not in answers or not answers[host].is_complete:
+        for host, reply in self._ask_balancers(hosts, LoadsRequest(request_id="", addresses=tuple(addresses))).items():
+            if reply is None:
                 yield f"the balancer of {host} does not answer"
-            elif known := sorted({names[each.address] for each in answers[host].loads if each.address in addresses}):
+            elif known := sorted({names[each.address] for each in reply.loads if each.address in addresses}):
                 yield f"the balancer of {host} still has {known[0]}"
+
+    def _ask_balancers(self, hosts: HostsSnapshot, request: LoadsRequest) -> dict[str, LoadsReply | None]:
+        asked = [self._host] if self._is_etcd_down else list(hosts.trees)
+        _, answers = self._cluster.ask_hosts(dict.fromkeys(asked, request))
+        return {host: answers[host] if host in answers and answers[host].is_complete else None for host in asked}
+
+    def _count_slots(self, hosts: HostsSnapshot) -> Counter[str] | None:
+        """Count the calls that hold a slot of a queue, by member. None means that a balancer does not answer."""
+        names = {join_address(each.host, each.port): each.member for each in hosts.list_staying_servers() if each.port}
+        replies = self._ask_balancers(hosts, LoadsRequest(request_id="", addresses=tuple(names), needs_holders=True))
+        reports = (report for reply in replies.values() if reply is not None for report in reply.services)
+        slots = Counter(names[address] for each in reports for address, *_ in each["holders"] if address in names)
+        return None if None in replies.values() else slots
 
     def _move_floating_members(self, hosts: HostsSnapshot) -> list[str]:
         host, view = self._host, hosts.coordination
@@ -251,6 +262,11 @@ class _HostDrain:
             yield f"{self._host} does not report its running calls"
             return
         calls = dict(answers[self._host].calls)
+        if servers.keys() - calls.keys():
+            if (slots := self._count_slots(hosts)) is None:
+                yield "a balancer does not report its running calls"
+                return
+            calls = {**slots, **calls}
         peers = {each.identifier: each.agent for each in list_own_peers(hosts, self._groups) if each.services}
         for name, agent in (servers | peers).items():
             count, drain_s = calls.get(name), agents[agent].drain_s if agent in agents else 0.0

@@ -2,11 +2,15 @@
 
 import json
 import sys
+import time
+from contextlib import ExitStack
 
 import grpc
 import psutil
 import pytest
 from testbed.cluster import Cluster
+from testbed.etcd import run_etcd
+from testbed.host_cluster import make_hosts, start_hosts
 from testbed.ports import free_port
 from testbed.processes import is_alive
 from testbed.waiting import PATIENCE_S, wait_until
@@ -18,7 +22,7 @@ pytestmark = pytest.mark.long
 WORKER = """
 import ctypes, os, subprocess, sys, time, grpc
 from concurrent.futures import ThreadPoolExecutor
-port, kind = sys.argv[1:3]
+host, port, kind = sys.argv[1:4]
 def transcribe(request, _context):
     with open("calls", "a") as calls:
         print(request.decode(), file=calls)
@@ -39,7 +43,7 @@ elif kind == "stock":
     server, checks = grpc.server(ThreadPoolExecutor(8), handlers=handlers), health.HealthServicer()
     checks.set("W", 1)
     health_pb2_grpc.add_HealthServicer_to_server(checks, server)
-    server.add_insecure_port(f"localhost:{port}")
+    server.add_insecure_port(f"{host}:{port}")
     server.start()
     server.wait_for_termination()
 else:
@@ -54,7 +58,7 @@ else:
 def configure(cluster, kind, **keys):
     worker = {
         "executablePath": sys.executable,
-        "commandLineArguments": f"worker.py {{Port}} {kind}",
+        "commandLineArguments": f"worker.py {{HostName}} {{Port}} {kind}",
         "workingDirectory": ".",
         "processCount": 2,
         "serviceNames": ["W"],
@@ -170,3 +174,48 @@ def test__server_without_a_handler_for_sigterm__is_scaled_down_when_its_call_has
     assert {int(each.result()) for each in calls} == set(before)
     wait_until(lambda: list_pids(cluster) == before[:1], what="the end of W/2")
     assert len(list_calls(cluster)) == 2
+
+
+def test__two_hosts__a_drain_waits_for_the_slots__and_no_member_rests_without_etcd(tmp_path):
+    (tmp_path / "worker.py").write_text(WORKER)
+    worker = {
+        "agentType": "W",
+        "executablePath": sys.executable,
+        "commandLineArguments": "worker.py {HostName} {Port} stock",
+        "workingDirectory": str(tmp_path),
+        "serviceNames": ["W"],
+        "startupWaitSeconds": 60,
+        "minProcessCount": 0,
+        "idleSeconds": 1,
+        "drainSeconds": 0.1,
+    }
+    balancer = {"port": free_port(), "services": {"W": {"queue": True, "requestCapacity": 1}}}
+    with run_etcd(tmp_path) as etcd, ExitStack() as stack:
+        ports = [etcd.spec().endpoints[0][1]]
+        store = {"agentType": "KeyValueStore", "hostName": "127.0.0.1", "ports": ports, "processCount": 0}
+        agents = "".join(f"- {json.dumps(each)}\n" for each in (store, worker, {"agentType": "LoadBalancer"}))
+        first, _ = hosts = make_hosts(tmp_path, addresses=("127.0.0.1", "127.0.0.2"), agents=agents)
+        for host in hosts:
+            stack.callback(host.clean_up)
+            file = host.directory / "quaestor.loadbalancer.config.yml"
+            file.write_text(json.dumps({"loadBalancerConfig": balancer}))
+        start_hosts(hosts)
+        balancers = stack.enter_context(Balancers([f"127.0.0.1:{balancer['port']}"]))
+        method = stack.enter_context(balanced_channel("W", balancers)).unary_unary("/W/Do")
+        calls = [method.future(b"until done", timeout=4 * PATIENCE_S) for _ in hosts]
+        (tmp_path / "calls").touch()
+        wait_until(lambda: (tmp_path / "calls").read_text().count("\n") == 2, what="a call on each host")
+
+        def drain(seconds):
+            done = first.run("hosts", "drain", "a2", "--timeout", str(seconds))
+            assert done.returncode == 124, done.stdout + done.stderr
+            return done.stdout + done.stderr
+
+        assert any("W/1 has 1 running call" in drain(seconds) for seconds in (4, 10, 30))
+
+        etcd.kill()
+        wait_until(lambda: first.status()["registry"]["state"] == "degraded", what="the loss of etcd")
+        (tmp_path / "done").touch()
+        pids = {int(each.result()) for each in calls}
+        time.sleep(3)  # Three times `idleSeconds`, in which nothing may happen.
+        assert int(method(b"", timeout=PATIENCE_S)) in pids

@@ -67,6 +67,20 @@ def test__one_call_and_two_hosts_at_rest__starts_one_member():
     assert [ask(supervisors, "a", starting=1, resting=1), ask(supervisors, "b", resting=2)] == [0, 0]
 
 
+def test__client_without_a_connection_to_the_only_member__wakes_one_of_another_host():
+    supervisors = Supervisors(pool := build_pool("a:1"), 1)
+    pool.connect(client := Client(), is_resumed=False, now=0)
+
+    def ask_both():
+        return ask(supervisors, "a", serving=("a:1",), resting=1), ask(supervisors, "b", resting=2)
+
+    assert ask_both() == (0, 0)
+    pool.avoid(client, ["a:1"], now=0)
+    assert ask_both() == (0, 1)
+    pool.set_members({"a:1": Offer(1), "b:1": Offer(1)}, now=0)
+    assert ask(supervisors, "b", serving=("b:1",), resting=1) == 0
+
+
 def test__further_members__start_where_fewest_run__within_each_host_s_bound():
     supervisors = Supervisors(pool := build_pool("a:1"), 1)
 
