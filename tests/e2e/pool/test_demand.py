@@ -112,7 +112,6 @@ def test__pool_at_rest__is_healthy__and_wakes_for_calls_and_trials(cluster, meth
     launch(cluster)
     assert (list_pids(cluster), cluster.member("Front/1")["state"]) == ([], "serving")
     assert cluster.run("doctor").returncode == 0
-    history = cluster.run("history", "-o", "json").stdout
 
     call = method.future(b"until done", timeout=PATIENCE_S)
     wait_until(lambda: list_calls(cluster), what="the call")
@@ -120,7 +119,7 @@ def test__pool_at_rest__is_healthy__and_wakes_for_calls_and_trials(cluster, meth
     (cluster.directory / "done").touch()
     assert int(call.result()) == pid
     wait_until(lambda: not list_pids(cluster), what="the rest")
-    assert cluster.run("history", "-o", "json").stdout == history
+    assert len(json.loads(cluster.run("history", "-o", "json").stdout)["entries"]) == 1
 
     assert cluster.run("drain", "W").returncode == 0
     assert (cluster.member("W/1")["is_resting"], cluster.member("W/1")["reason"]) == (False, "drained by hand")

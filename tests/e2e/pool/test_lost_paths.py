@@ -1,6 +1,7 @@
 """The path from a client to one of two members goes silent. Each has a network namespace, which needs root."""
 
 import json
+import select
 import subprocess
 import sys
 import time
@@ -100,9 +101,15 @@ def test__path_that_only_the_client_has_lost__gets_no_further_call(networks, sta
 
 def test__call_at_a_lost_host__is_repeated_when_the_balancer_knows(networks, start_client, tmp_path):
     client = start_client(max_tries=2)
-    wait_until(lambda: call(client, "a") == "near", what="the far member's turn")
-    print("stays", file=client.stdin, flush=True)
-    wait_until((tmp_path / "has begun").exists, what="the call at the far member")
+    has_begun = (tmp_path / "has begun").exists
+
+    def call_stays():
+        print("stays", file=client.stdin, flush=True)
+        wait_until(lambda: has_begun() or select.select([client.stdout], [], [], 0)[0], what="either member")
+        return has_begun() or client.stdout.readline().strip() != "near"
+
+    wait_until(call_stays, what="a call at the far member")
+    assert has_begun()
     networks.pull(FAR)
     lost_at = time.monotonic()
     assert client.stdout.readline().strip() == "near"
