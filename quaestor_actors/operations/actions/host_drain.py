@@ -208,7 +208,7 @@ class _HostDrain:
                 self._run.report(f"{group.leader.value} now leads {name}")
 
     def _iter_discovery_blockers(self, hosts: HostsSnapshot) -> Iterator[str]:
-        names = {join_address(each.host, each.port): each.member for each in hosts.list_staying_servers() if each.port}
+        names = _index_servers(hosts)
         if not self._is_etcd_down:
             names |= {
                 at.address: each.identifier for each in list_own_peers(hosts, self._groups) for at in each.services
@@ -231,7 +231,7 @@ class _HostDrain:
 
     def _count_slots(self, hosts: HostsSnapshot) -> Counter[str] | None:
         """Count the calls that hold a slot of a queue, by member. None means that a balancer does not answer."""
-        names = {join_address(each.host, each.port): each.member for each in hosts.list_staying_servers() if each.port}
+        names = _index_servers(hosts)
         replies = self._ask_balancers(hosts, LoadsRequest(request_id="", addresses=tuple(names), needs_holders=True))
         reports = (report for reply in replies.values() if reply is not None for report in reply.services)
         slots = Counter(names[address] for each in reports for address, *_ in each["holders"] if address in names)
@@ -286,6 +286,11 @@ class _HostDrain:
         if leader:
             self._run.report(f"{leader} now leads etcd")
         return ["etcd has no leader"] if voters and not any(each.is_leader for each in voters) else []
+
+
+def _index_servers(hosts: HostsSnapshot) -> dict[str, str]:
+    """Return the members that stay on the drained host, by their addresses."""
+    return {join_address(each.host, each.port): each.member for each in hosts.list_staying_servers() if each.port}
 
 
 def _iter_start_blockers(hosts: HostsSnapshot) -> Iterator[str]:

@@ -125,6 +125,7 @@ function buildService(name, service, endpoints, { isOpen, hasCharts }) {
  * @param {number} offered
  */
 function chooseServiceTone(agents, endpoints, offered) {
+  if (offered && offered === endpoints.length) return "ok";
   const resting = selectMembers(({ state, agent }) => state === "resting" && agents.includes(agent));
   if (!offered) return resting.length ? "idle" : "bad";
   return offered + resting.length >= endpoints.length ? "ok" : "warn";
