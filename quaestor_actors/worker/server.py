@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import os
 import select
@@ -57,6 +58,13 @@ WHOLE_SERVER = ""
 _DRAIN_POLL_S = 0.005
 
 
+class _AtLeast(int):
+    """A number of threads that nobody has chosen, so it may grow."""
+
+
+_USUAL_THREADS = _AtLeast(DEFAULT_REQUEST_THREADS)
+
+
 class WorkerServer:
     """A synchronous gRPC server that reports its health and load to the cluster and its balancers.
 
@@ -81,7 +89,7 @@ class WorkerServer:
         host_name: str = "localhost",
         loads: Mapping[str, ServiceLoad],
         scope: str = "",
-        threads: int = DEFAULT_REQUEST_THREADS,
+        threads: int = _USUAL_THREADS,
         grace_s: float = 10.0,
         reflected: tuple[str, ...] = (),
         interceptors: Sequence[grpc.ServerInterceptor] = (),
@@ -92,6 +100,7 @@ class WorkerServer:
         maximum_concurrent_rpcs: int | None = None,
         compression: grpc.Compression | None = None,
         xds: bool = False,
+        credentials: grpc.ServerCredentials | None = None,
     ) -> None:
         """Make the server. Add your services to `grpc_server`, then call `start`.
 
@@ -100,8 +109,8 @@ class WorkerServer:
             host_name: The address to listen on. Other machines cannot reach the default.
             loads: The load of each service, by the name under which it is registered and health-checked.
             scope: Partition of the registry in which the loads are reported.
-            threads: How many requests run at the same time. Health and load have threads of their own, so they are
-                answered even when all of these are busy.
+            threads: How many requests run at the same time. By default there are more if the capacities of `loads`
+                need them. Health and load have threads of their own, so they are answered even when all are busy.
             grace_s: How long running requests may take to finish after SIGTERM. Then their calls are cancelled. Code
                 that ignores this keeps the process alive until it returns, or until the cluster kills the process.
             reflected: Full names of your services, for grpcurl and similar tools.
@@ -114,9 +123,10 @@ class WorkerServer:
                 RESOURCE_EXHAUSTED; None: no limit. Health, load, administration and reflection are no requests.
             compression: As for `grpc.server`.
             xds: As for `grpc.server`.
+            credentials: For TLS, also mutual, from `grpc.ssl_server_credentials`; None: plain text.
         """
         self.port = port
-        self._host_name = host_name
+        self._host_name, self._credentials = host_name, credentials
         self._loads = tuple(loads.values())
         self._reporter = LoadReporter(dict(loads), scope=scope)
         self._health_names = (WHOLE_SERVER, *loads)
@@ -130,7 +140,9 @@ class WorkerServer:
         # the status changes.
         self.health = health.HealthServicer(experimental_non_blocking=False)
         self._control_pool = ThreadPoolExecutor(max_workers=CONTROL_THREADS, thread_name_prefix="control")
-        executor = RequestExecutor(thread_pool or RequestPool(threads))
+        executor = RequestExecutor(
+            thread_pool or RequestPool(threads, self._loads if isinstance(threads, _AtLeast) else ())
+        )
         counters = [each for each in interceptors if isinstance(each, CountRequests)]
         self._admission = _Admission(
             self._control_pool, executor, limit=maximum_concurrent_rpcs, counters=counters, loads=loads
@@ -150,16 +162,22 @@ class WorkerServer:
 
         Raises:
             ConflictError: The port is taken.
-            OperationError: The host name is unknown or not of this machine, or the port needs more rights.
+            OperationError: The host name is unknown or not of this machine, the port needs more rights, or gRPC refuses
+                the credentials.
         """
         self._add_builtin_services()
         self.port = shared_port.listen(
-            self.grpc_server, host_name=self._host_name, port=self.port, options=self._options
+            self.grpc_server,
+            host_name=self._host_name,
+            port=self.port,
+            options=self._options,
+            credentials=self._credentials,
         )
         self.set_serving(is_serving=True)
         signal.set_wakeup_fd(self._wakeup_write_fd, warn_on_full_buffer=False)
         signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=self.stop, name="drain").start())
         fork_guard.arm()
+        unmute_grpc()
         stacks.log_threads_on_request()
         self.grpc_server.start()
         # `atexit` is too late: Python first waits for the threads of watchers, which never end by themselves.
@@ -218,6 +236,16 @@ class WorkerServer:
         finally:
             self._stopped.set()
             os.write(self._wakeup_write_fd, b"\0")
+
+
+def unmute_grpc() -> None:
+    """Let the exceptions of methods reach standard error, in a program that has not set up logging.
+
+    gRPC logs them, but its own idle handler keeps Python from using the one of last resort.
+    """
+    logger = logging.getLogger("grpc")
+    for handler in [each for each in logger.handlers if type(each) is logging.NullHandler]:
+        logger.removeHandler(handler)
 
 
 def add_reflection(

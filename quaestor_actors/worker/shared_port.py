@@ -45,7 +45,14 @@ def add_option(options: GrpcServerOptions | None) -> GrpcServerOptions:
     return given if _REUSE_PORT_OPTION in dict(given) else (*given, (_REUSE_PORT_OPTION, int(MAY_SHARE_PORT)))
 
 
-def listen(server: grpc.Server | grpc.aio.Server, *, host_name: str, port: int, options: GrpcServerOptions) -> int:
+def listen(
+    server: grpc.Server | grpc.aio.Server,
+    *,
+    host_name: str,
+    port: int,
+    options: GrpcServerOptions,
+    credentials: grpc.ServerCredentials | None = None,
+) -> int:
     """Make a server listen on every address of a host name, and return the port.
 
     gRPC itself is content with one of several addresses. Another process on 127.0.0.1 but not on ::1 would then
@@ -66,9 +73,17 @@ def listen(server: grpc.Server | grpc.aio.Server, *, host_name: str, port: int, 
         raise OperationError(f"cannot listen on {place}: this machine has no such address")
     bound = port
     for family, host in free if port else free[:1]:
+        address = f"[{host}]:{port}" if family == socket.AF_INET6 else f"{host}:{port}"
         try:
-            bound = server.add_insecure_port(f"[{host}]:{port}" if family == socket.AF_INET6 else f"{host}:{port}")
+            bound = (
+                server.add_insecure_port(address)
+                if credentials is None
+                else server.add_secure_port(address, credentials)
+            )
         except RuntimeError as error:
+            if credentials is not None:
+                remedy = "check that the key and the certificate are PEM, belong together, and come in this order"
+                raise OperationError(f"cannot listen on {place} with TLS: gRPC refuses it; {remedy}") from error
             raise ConflictError(f"cannot listen on {place}: is the port taken?") from error
     return bound
 

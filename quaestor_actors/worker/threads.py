@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import logging
+import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from queue import Empty, Queue
 from typing import Any, Final, TypeVar
 
+from quaestor_actors.worker.load import ServiceLoad
+
+SPARE_THREADS = 4
+"""Beyond the capacity, for methods that are not counted."""
 IDLE_THREAD_TIMEOUT_S = 0.1
 """The seconds that a thread waits for the next call. The end of the process waits as long after the last call."""
 
@@ -20,6 +25,11 @@ log = logging.getLogger("quaestor_actors.worker.request_pool")
 
 ServicerT = TypeVar("ServicerT")
 ResultT = TypeVar("ResultT")
+
+
+def count_threads(loads: Collection[ServiceLoad]) -> int:
+    """Return how many the capacities need."""
+    return sum(each.request_capacity + SPARE_THREADS for each in set(loads))
 
 
 def assign_thread_pools(servicer: ServicerT, **pools: ThreadPoolExecutor) -> ServicerT:
@@ -73,9 +83,10 @@ class RequestPool(Executor):
     It borrows the threads from a `ThreadPoolExecutor`, which keeps the idle ones and waits for the others at exit.
     """
 
-    def __init__(self, threads: int) -> None:
-        self._executor = ThreadPoolExecutor(threads, thread_name_prefix="request")
-        self._max_threads = threads
+    def __init__(self, threads: int, loads: Collection[ServiceLoad] = ()) -> None:
+        """There are more `threads` if the present capacities of the `loads` need them."""
+        self._executor = ThreadPoolExecutor(sys.maxsize if loads else threads, thread_name_prefix="request")
+        self._min_threads, self._loads = threads, loads
         # Not a `SimpleQueue`: its `get` may miss the timeout, and the process would then never end.
         self._calls: Queue[tuple[Callable[..., Any], tuple[Any, ...], dict[str, Any]]] = Queue()
         self._lock = threading.Lock()
@@ -86,11 +97,14 @@ class RequestPool(Executor):
         """Queue a function that handles its own errors. The returned future says nothing about it."""
         with self._lock:
             self._unfinished_calls += 1
-            if self._borrowed_threads < min(self._unfinished_calls, self._max_threads):
+            if self._borrowed_threads < self._unfinished_calls and self._may_borrow():
                 self._borrowed_threads += 1
                 self._executor.submit(self._run_until_idle)
         self._calls.put((function, arguments, named))
         return _COMPLETED_FUTURE
+
+    def _may_borrow(self) -> bool:
+        return self._borrowed_threads < self._min_threads or self._borrowed_threads < count_threads(self._loads)
 
     def _run_until_idle(self) -> None:
         while True:

@@ -7,7 +7,7 @@ import math
 import signal
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
-from concurrent.futures import Executor
+from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -41,12 +41,15 @@ from quaestor_actors.worker.reporter import (
 )
 from quaestor_actors.worker.server import (
     CLOSE_GRACE_S,
+    DEFAULT_REQUEST_THREADS,
     RESPONSE_FLUSH_DELAY_S,
     WHOLE_SERVER,
     add_reflection,
     fork_guard,
+    unmute_grpc,
 )
 from quaestor_actors.worker.shared_port import GrpcServerOptions
+from quaestor_actors.worker.threads import count_threads
 
 Context = grpc.aio.ServicerContext[Any, Any]
 HealthStatus = health_pb2.HealthCheckResponse.ServingStatus
@@ -84,14 +87,16 @@ class WorkerServer:
         options: GrpcServerOptions | None = None,
         maximum_concurrent_rpcs: int | None = None,
         compression: grpc.Compression | None = None,
+        credentials: grpc.ServerCredentials | None = None,
     ) -> None:
         """Make the server, in a running event loop. Add your services to `grpc_server`, then call `start`.
 
         The arguments are those of the synchronous `WorkerServer`. After `grace_s` running coroutines are cancelled.
-        `migration_thread_pool` runs the methods that are no coroutines, as in `grpc.aio.server`.
+        `migration_thread_pool` runs the methods that are no coroutines, as in `grpc.aio.server`. By default it has
+        enough threads for the capacities that `loads` have now.
         """
         self.port = port
-        self._host_name = host_name
+        self._host_name, self._credentials = host_name, credentials
         self._health_names = (WHOLE_SERVER, *loads)
         self._loads = tuple(loads.values())
         self._reporter = LoadReporter(dict(loads), scope=scope)
@@ -107,7 +112,7 @@ class WorkerServer:
         self._admission = _Admission(limit=maximum_concurrent_rpcs, counters=counters, loads=loads)
         self._options = shared_port.add_option(options)
         self.grpc_server = grpc.aio.server(
-            migration_thread_pool,
+            migration_thread_pool or ThreadPoolExecutor(max(DEFAULT_REQUEST_THREADS, count_threads(self._loads))),
             handlers=handlers,
             interceptors=[self._admission, *interceptors],
             options=self._options,
@@ -119,18 +124,24 @@ class WorkerServer:
 
         Raises:
             ConflictError: The port is taken.
-            OperationError: The host name is unknown or not of this machine, or the port needs more rights.
+            OperationError: The host name is unknown or not of this machine, the port needs more rights, or gRPC refuses
+                the credentials.
         """
         self._add_builtin_services()
         loop = asyncio.get_running_loop()
         self._previous_handler = loop.get_exception_handler()
         loop.set_exception_handler(self._on_loop_error)
         self.port = shared_port.listen(
-            self.grpc_server, host_name=self._host_name, port=self.port, options=self._options
+            self.grpc_server,
+            host_name=self._host_name,
+            port=self.port,
+            options=self._options,
+            credentials=self._credentials,
         )
         self.set_serving(is_serving=True)
         loop.add_signal_handler(signal.SIGTERM, self._start_draining)
         fork_guard.arm()
+        unmute_grpc()
         stacks.log_tasks_on_request(self._admission.running)
         await self.grpc_server.start()
 
