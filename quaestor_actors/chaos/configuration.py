@@ -218,7 +218,10 @@ class _ConfigurationEditor:
         self._make_paths_absolute(config)
         if self._balancer_port is not None:
             _set_yaml_value(config, "port", str(self._remap_port(self._balancer_port)))
-        for section in (find_value(config, "xds"), find_value(config, "dns")):
+        named = find_value(config, "services")
+        services = [each for _, each in named.value] if isinstance(named, yaml.MappingNode) else []
+        gateways = [find_value(each, "gateway") for each in services]
+        for section in (find_value(config, "xds"), find_value(config, "dns"), *gateways):
             if isinstance(section, yaml.MappingNode):
                 _set_yaml_value(section, "port", str(next(self._unused_ports)))
 

@@ -18,6 +18,7 @@ import grpc
 
 from quaestor_actors.client.connections import make_balancer_pool
 from quaestor_actors.client.errors import NoLocationError
+from quaestor_actors.client.lending import Lender, Slot
 from quaestor_actors.client.rotation import Failover
 from quaestor_actors.client.service_location import ServiceLocation, parse_locations
 from quaestor_actors.client.service_watch import Watches
@@ -65,10 +66,15 @@ class BaseBalancers:
         """The background watches of services, shared by all channels that use these balancers."""
         weakref.finalize(self, self.watches.close)
         self._connections = make_balancer_pool(credentials, self._GRPC_API)
+        self._lenders: dict[str, Lender] = {}
+        """They keep the members of their services, for a time without balancers."""
 
     def has_lost(self, target: XdsTarget) -> bool:
         """Return whether the balancer behind an xDS target has failed since `find_xds` returned the target."""
         return self.watches.rotation.count_outages(target.balancer) != target.balancer_outage_count
+
+    def _get_lender(self, service: str) -> Lender:
+        return self._lenders.get(service) or self._lenders.setdefault(service, Lender(service, self.watches))
 
     @contextmanager
     def _asking(self, failover: Failover, number: int) -> Iterator[tuple[Any, float]]:
@@ -139,6 +145,27 @@ class Balancers(BaseBalancers):
         request = DiscoverServicesRequest(scope=self._scope, service_name=service, max_count=max_count)
         response = self._ask(lambda stub, limit_s: stub.DiscoverServices(request, timeout=limit_s), timeout_s)
         return parse_locations(response)
+
+    def slot(self, service: str, *, timeout: float | None = None, background: bool = False) -> Slot:
+        """Wait in a service's queue for a free member, to call it by any protocol.
+
+            with balancers.slot("Ocr", timeout=30) as address:
+                requests.post(f"http://{address}/read", data=image, timeout=60).raise_for_status()
+
+        The block gets `host:port`, and its end frees the slot. An exception that leaves it counts as the member's
+        failure, unless you have set `failed` of the returned object to False.
+
+        Args:
+            service: Its name.
+            timeout: The longest wait in seconds; None: no limit. It does not limit the block.
+            background: Take only a slot that no other call wants.
+
+        Raises:
+            QueueError: The queue is full, the timeout has passed in it, or the service has none.
+            DiscoveryTimeoutError: The timeout has passed before a balancer answered.
+            OverrunError: In place of the block's exception, if the call has exceeded `maxCallSeconds`.
+        """
+        return Slot(self._get_lender(service), timeout=timeout, background=background)
 
     def find_xds(self, service: str) -> XdsTarget | None:
         """Ask the balancers for a service's xDS target. Return None if none offers one, or if they use TLS.

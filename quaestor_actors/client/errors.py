@@ -113,8 +113,8 @@ class NoLocationError(ClientError):
 class QueueError(ClientError):
     """A call has left a service's queue without a slot.
 
-    The status code is RESOURCE_EXHAUSTED if the queue was full, DEADLINE_EXCEEDED if the call's time was up, and
-    UNAVAILABLE if all members on demand have been given up.
+    The status code is RESOURCE_EXHAUSTED if the queue was full, DEADLINE_EXCEEDED if the call's time was up,
+    UNAVAILABLE if all members on demand have been given up, and FAILED_PRECONDITION if `slot` finds no queue.
     """
 
     def __init__(self, code: grpc.StatusCode, service_name: str, reason: str) -> None:

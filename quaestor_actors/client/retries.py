@@ -58,7 +58,7 @@ class RetryBudget:
 class CallTries:
     """The remaining tries, the deadline and the failed locations of one call. Its timeout starts with this object."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - all by name
         self,
         budget: RetryBudget,
         *,
@@ -69,6 +69,8 @@ class CallTries:
         wait_for_ready: bool | None = False,
         usual_duration: UsualDuration | None = None,
         can_repeat: bool = True,
+        caller: str = "",
+        limits_work: bool = True,
     ) -> None:
         budget.add_call()
         self._budget = budget
@@ -82,6 +84,9 @@ class CallTries:
         self.is_queued = False
         """Whether its last try had a slot from a queue."""
         self.method = method
+        self.caller = caller
+        self.limits_work = limits_work
+        """False if the deadline ends only the wait for a slot."""
         self.worked_s = 0.0
         """The time that its ended tries with a slot have spent at members."""
         self.is_uncounted = False

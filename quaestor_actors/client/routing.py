@@ -86,6 +86,7 @@ class AskBalancer(NamedTuple):
 
 
 Steps = Generator[AskBalancer | Wait, ServiceLocation | None, ResultT]
+Waits = Generator[Wait, Any, ResultT]
 
 
 class Attempt(NamedTuple, Generic[ChannelT]):
@@ -117,7 +118,57 @@ class MustQueueError(Exception):
     """A call would have to wait in a queue, and its caller must not block."""
 
 
-class Router(Generic[ChannelT]):
+class BaseRouter:
+    """Takes slots from the queue of a service, for a channel or for `Balancers.slot`. Thread-safe."""
+
+    def __init__(self, service: str, watches: Watches, *, stick_s: float = 0.0) -> None:
+        self.service = service
+        self.watch = watches.get_or_create(service)
+        self.budget = RetryBudget()
+        self._watches = watches
+        self._preference = Preference(stick_s)
+        self._connect_failure = ""
+        """That of the last try. Such a client yields in a queue, so most of its calls get no try of their own."""
+
+    def _take_slot(
+        self, tries: CallTries, avoided: Collection[ServiceLocation], *, is_background: bool
+    ) -> Waits[tuple[Ticket, Member]]:
+        slots, member = self.watch.slots, None
+        ticket = slots.enter(tries, avoided=avoided, is_background=is_background)
+        try:
+            while (now := time.monotonic()) < tries.deadline and not ticket.refusal:
+                self._check_open()
+                if (member := slots.use(ticket)) is not None:
+                    return ticket, member
+                yield Wait(tries.clamp(threading.TIMEOUT_MAX, now), partial(slots.call_when_answered, ticket))
+            if now < tries.deadline:
+                is_full = ticket.refusal != slots.obstacle
+                code = grpc.StatusCode.RESOURCE_EXHAUSTED if is_full else grpc.StatusCode.UNAVAILABLE
+                raise QueueError(code, self.service, ticket.refusal)
+            reason = f"{slots.explain_wait()} within {now - tries.began_at:.3g} s"
+            if slots.obstacle:
+                reason += f"; {slots.obstacle}"
+            elif failure := tries.wait_reason or self._connect_failure:
+                reason += f"; the last failure: {failure}"
+            raise QueueError(grpc.StatusCode.DEADLINE_EXCEEDED, self.service, reason)
+        finally:
+            if member is None:
+                slots.leave(ticket, SlotRequest.UNUSED, _name_end_of_wait(tries))
+
+    @property
+    def _is_closed(self) -> bool:
+        return self._watches.closed.is_set()
+
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise ChannelClosedError
+
+    def _report_if_uncounted(self, tries: CallTries) -> None:
+        if tries.is_uncounted:
+            self.watch.slots.report(tries, _name_end_of_wait(tries))
+
+
+class Router(BaseRouter, Generic[ChannelT]):
     """Routes the calls of one channel. Thread-safe."""
 
     def __init__(
@@ -130,17 +181,11 @@ class Router(Generic[ChannelT]):
         may_skip_balancer: bool,
         is_background: bool,
     ) -> None:
-        self.service = service
-        self.watch = watches.get_or_create(service)
+        super().__init__(service, watches, stick_s=stick_s)
         self.connections = connections
-        self.budget = RetryBudget()
-        self._watches = watches
-        self._preference = Preference(stick_s)
         self._may_skip_balancer = may_skip_balancer
         self._is_background = is_background
         self._skip_balancers_until = 0.0
-        self._connect_failure = ""
-        """That of the last try. Such a client yields in a queue, so most of its calls get no try of their own."""
 
     def route(self, tries: CallTries, *, may_queue: bool = True) -> Steps[Attempt[ChannelT]]:
         """Prepare a call's next try. The channel must close the generator, which gives back what it has taken so far.
@@ -156,8 +201,7 @@ class Router(Generic[ChannelT]):
         try:
             return (yield from self._find_attempt(tries, may_queue=may_queue))
         except BaseException:
-            if tries.is_uncounted:
-                self.watch.slots.report(tries, _name_end_of_wait(tries))
+            self._report_if_uncounted(tries)
             raise
 
     def _find_attempt(self, tries: CallTries, *, may_queue: bool) -> Steps[Attempt[ChannelT]]:
@@ -204,7 +248,9 @@ class Router(Generic[ChannelT]):
         if tries.is_queued:
             if not may_queue:
                 raise MustQueueError
-            ticket, member = yield from self._take_slot(tries, avoided)
+            mark = _read_metadata(tries.metadata, BACKGROUND[0])
+            is_background = self._is_background if mark is None else mark != b"0"
+            ticket, member = yield from self._take_slot(tries, avoided, is_background=is_background)
         elif sticky is None or sticky in avoided or watch.picker.affinity_key:
             member = yield from self._choose(tries, avoided)
             self._preference.stick(member.location, time.monotonic())
@@ -347,38 +393,9 @@ class Router(Generic[ChannelT]):
         if tries.remaining_s(time.monotonic()) == 0:
             raise DiscoveryTimeoutError(tuple(BalancerFailure(each, TIMEOUT_REASON) for each in watches.addresses))
 
-    def _take_slot(self, tries: CallTries, avoided: Collection[ServiceLocation]) -> Steps[tuple[Ticket, Member]]:
-        slots, member = self.watch.slots, None
-        mark = _read_metadata(tries.metadata, BACKGROUND[0])
-        is_background = self._is_background if mark is None else mark != b"0"
-        ticket = slots.enter(tries, avoided=avoided, is_background=is_background)
-        try:
-            while (now := time.monotonic()) < tries.deadline and not ticket.refusal:
-                self._check_open()
-                if (member := slots.use(ticket)) is not None:
-                    return ticket, member
-                yield Wait(tries.clamp(threading.TIMEOUT_MAX, now), partial(slots.call_when_answered, ticket))
-            if now < tries.deadline:
-                is_full = ticket.refusal != slots.obstacle
-                code = grpc.StatusCode.RESOURCE_EXHAUSTED if is_full else grpc.StatusCode.UNAVAILABLE
-                raise QueueError(code, self.service, ticket.refusal)
-            reason = f"{slots.explain_wait()} within {now - tries.began_at:.3g} s"
-            if slots.obstacle:
-                reason += f"; {slots.obstacle}"
-            elif failure := tries.wait_reason or self._connect_failure:
-                reason += f"; the last failure: {failure}"
-            raise QueueError(grpc.StatusCode.DEADLINE_EXCEEDED, self.service, reason)
-        finally:
-            if member is None:
-                slots.leave(ticket, SlotRequest.UNUSED, _name_end_of_wait(tries))
-
     @property
     def _is_closed(self) -> bool:
-        return self.connections.is_closed or self._watches.closed.is_set()
-
-    def _check_open(self) -> None:
-        if self._is_closed:
-            raise ChannelClosedError
+        return self.connections.is_closed or super()._is_closed
 
 
 class Preference:

@@ -46,6 +46,8 @@ OUTAGE_S = 3.0
 Without a balancer, a call waits so long for a free member, or for a quarter of its timeout. Then a process that has no
 running call sends one anyway. Otherwise the process that frees a slot would always be the one to take it.
 """
+RECEIPT_HOLDS_S = 2.0
+"""A slot with a receipt stays the call's for at least so long, even if this process is paused."""
 MAX_UNHEARD_RESULTS = 10_000
 """Of the calls that end while no balancer answers. The next one counts them."""
 
@@ -83,6 +85,8 @@ class Ticket:
     """Why its member is being ended, if that is because of this call."""
     lapses_at: float = math.inf
     wants_receipt: bool = False
+    has_receipt: bool = False
+    """Its own, or that of the call from which it has its slot."""
     used_at: float | None = None
     pass_on_s: float = 0.0
     """Not 0: its slot may go to the next call, which has so long to use it."""
@@ -184,6 +188,8 @@ class Slots:
         if ticket.wants_receipt:
             with self._lock:
                 self._send(self._describe(ticket))
+        if ticket.wants_receipt or ticket.has_receipt:
+            ticket.has_receipt, ticket.lapses_at = True, (ticket.used_at or 0.0) + RECEIPT_HOLDS_S
 
     def leave(self, ticket: Ticket, end: SlotRequest.End.ValueType, result: str, *, is_unreached: bool = False) -> None:
         """End a call's wait, or free its slot. If it has used that, the caller first ends the picker's count."""
@@ -198,7 +204,7 @@ class Slots:
                 heir, location = self._waiting[0], ticket.member.location
                 if location not in heir.avoided:
                     heir.member, heir.pass_on_s = self._picker.start(location), ticket.pass_on_s
-                    heir.lapses_at = time.monotonic() + ticket.pass_on_s
+                    heir.lapses_at, heir.has_receipt = time.monotonic() + ticket.pass_on_s, ticket.has_receipt
                     request.next_call, request.runs_at = heir.number, location.address
                     self._answer(heir)
             self._send(request)
@@ -357,10 +363,11 @@ class Slots:
         timeout_ms, now = (ticket.deadline - ticket.began_at) * 1000, time.monotonic()
         return SlotRequest(
             call=ticket.number,
-            timeout_ms=math.ceil(timeout_ms) if timeout_ms < _MAX_UINT32 else 0,
+            timeout_ms=math.ceil(timeout_ms) if timeout_ms < _MAX_UINT32 and ticket.tries.limits_work else 0,
             waited_ms=_to_ms(now - ticket.began_at),
             worked_ms=_to_ms(ticket.measure_work_s(now)),
             method=ticket.tries.method,
+            caller=ticket.tries.caller,
             avoid=[each.address for each in ticket.avoided] if ticket.avoided else None,
             is_background=ticket.is_background,
             place=ticket.began_at,
@@ -471,7 +478,7 @@ class Slots:
         """Let a call wait again, which has not used its slot."""
         if ticket.member is not None:
             self._picker.end(ticket.member, has_failed=None)
-        ticket.member, ticket.lapses_at, ticket.wants_receipt = None, math.inf, False
+        ticket.member, ticket.lapses_at, ticket.wants_receipt, ticket.has_receipt = None, math.inf, False, False
         self._line_up(ticket)
 
 

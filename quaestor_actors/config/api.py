@@ -36,7 +36,7 @@ def read_api_section(
         directory: the directory in which relative paths start.
         report: collects the errors and warnings.
     """
-    section = read_server_section(cluster, "api", ApiKeys, report, port=5180, package="uvicorn")
+    section = read_server_section(cluster, "api", ApiKeys, report, port=5180, packages=("uvicorn",))
     if section is None or section.keys.port is None:
         return None, ()
     keys = section.keys

@@ -37,7 +37,7 @@ from quaestor_actors.config.store import (
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile, locate_node
 from quaestor_actors.config.yaml.values import is_null
 from quaestor_actors.core.configuration import LOAD_BALANCER_FILE
-from quaestor_actors.core.keys.balancer import LoadBalancerKeys
+from quaestor_actors.core.keys.balancer import GatewayKeys, LoadBalancerKeys
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.spec import (
     KEY_VALUE_STORE,
@@ -120,6 +120,7 @@ class BalancerFile:
     service_places_in_file: Mapping[str, PlaceInFile]
     """The position in the file of each service name under `services`."""
     agents: tuple[AgentSection, ...]
+    gateways: Mapping[str, ConfigSection[GatewayKeys]]
 
 
 def read_balancer_file(
@@ -170,7 +171,7 @@ def read_balancer_section(
     xds, claims_of_xds = read_xds_section(section, report)
     dns, claims_of_dns = read_dns_section(section, report)
     _check_balancer_port_conflicts(section, agents, report, (*claims_of_metrics, *claims_of_xds, *claims_of_dns))
-    services, service_places = read_services_section(section, report)
+    services, service_places, gateways = read_services_section(section, report)
     spec = build_spec(
         BalancerSpec,
         section.keys,
@@ -191,7 +192,13 @@ def read_balancer_section(
         if agent.agent_type == KEY_VALUE_STORE
     )
     return BalancerFile(
-        section=section, spec=spec, stores=stores, metrics=metrics, service_places_in_file=service_places, agents=agents
+        section=section,
+        spec=spec,
+        stores=stores,
+        metrics=metrics,
+        service_places_in_file=service_places,
+        agents=agents,
+        gateways=gateways,
     )
 
 
@@ -328,6 +335,8 @@ def load_standalone_balancer(
     report = ConfigReport(file=str(file), is_tolerant=is_tolerant, assumed_links=files.assumed_links)
     files.warn_of_unread_files(file, LOAD_BALANCER_FILE, report)
     balancer = read_balancer_file(file, files, report=report, environ=environ)
+    for gateway in () if balancer is None else balancer.gateways.values():
+        report.add_error(gateway.place, "a balancer without a cluster starts no process; use `quaestor cluster`")
     if report.errors or balancer is None:
         raise ConfigError(report.list_sorted_errors())
     named = (agent for agent in balancer.agents if agent.agent_type == WORKER)

@@ -57,6 +57,7 @@ from quaestor_actors.config.digest import compute_config_digest
 from quaestor_actors.config.env_files import EnvFileReader
 from quaestor_actors.config.etcd_data import EtcdDataLocator
 from quaestor_actors.config.files import ConfigFiles, open_config_files
+from quaestor_actors.config.gateway import build_gateway_agents
 from quaestor_actors.config.hosts import ConfiguredHosts, is_ready_for_other_hosts, read_hosts
 from quaestor_actors.config.includes import IncludedFile, read_includes
 from quaestor_actors.config.keys.agents import AgentSection, check_unique_agent_types, read_agents
@@ -151,6 +152,7 @@ class _BuiltinBalancer:
     balancer_spec: BalancerSpec
     stores: tuple[tuple[PlaceInFile, StoreSpec], ...]
     """The etcd clusters that the balancer's own file names, each with its position in the file."""
+    gateways: tuple[AgentSection, ...]
 
 
 def load_cluster(
@@ -211,10 +213,11 @@ def load_cluster(
     included = read_includes(entries.get("include"), files, environ=environ, report=report)
     agents = add_agent_for_etcd_setting(_read_all_agents(entries, included, report), section, context.hosts, report)
     agents = assign_agents_to_hosts(agents, context.hosts, report)
+    balancer = _read_builtin_balancer(agents, entries.get("loadBalancerConfig"), files, context)
+    agents += () if balancer is None else balancer.gateways
     types = [agent.agent_type for agent in agents]
     actors = read_actors(section, context.hosts, types, context)
     etcd = _read_etcd_config(agents, context)
-    balancer = _read_builtin_balancer(agents, entries.get("loadBalancerConfig"), files, context)
     metrics, claims_of_metrics = read_metrics_section(section, report)
     names = [*types, *(actor.name for actor in actors)]
     api, claims_of_api = read_api_section(section, names=names, directory=config_directory, report=report)
@@ -301,7 +304,18 @@ def _read_builtin_balancer(
     _check_builtin_balancer(agent, contents, context.report)
     spec = _build_balancer_spec(agent, contents, context.ca_file)
     stores = () if contents is None else contents.stores
-    return _BuiltinBalancer(agent=agent, config_file_path=file, report=report, balancer_spec=spec, stores=stores)
+    gateways = build_gateway_agents(
+        {} if contents is None else contents.gateways,
+        spec,
+        agents,
+        own_address=None if context.hosts.own_host is None else context.hosts.own_host.address,
+        ca_file=context.ca_file,
+        directory=context.directory,
+        report=context.report,
+    )
+    return _BuiltinBalancer(
+        agent=agent, config_file_path=file, report=report, balancer_spec=spec, stores=stores, gateways=tuple(gateways)
+    )
 
 
 def _read_balancer_config(

@@ -19,7 +19,7 @@ def read_xds_section(
     section: ConfigSection[LoadBalancerKeys], report: ConfigReport
 ) -> tuple[XdsSpec | None, tuple[PortClaim, ...]]:
     """Read the `xds` section, report its errors, and return the xDS server's settings and port."""
-    inner = read_server_section(section, "xds", XdsKeys, report, port=18000, package="xds-protos")
+    inner = read_server_section(section, "xds", XdsKeys, report, port=18000, packages=("xds-protos",))
     if inner is None or inner.keys.port is None:
         return None, ()
     claim = PortClaim(
@@ -32,7 +32,7 @@ def read_dns_section(
     section: ConfigSection[LoadBalancerKeys], report: ConfigReport
 ) -> tuple[DnsSpec | None, tuple[PortClaim, ...]]:
     """Return the DNS server's specification and the port that it needs, and report errors in `dns`."""
-    inner = read_server_section(section, "dns", DnsKeys, report, port=5353, package="dnspython")
+    inner = read_server_section(section, "dns", DnsKeys, report, port=5353, packages=("dnspython",))
     if inner is None or inner.keys.port is None:
         return None, ()
     keys = inner.keys

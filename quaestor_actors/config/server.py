@@ -1,4 +1,4 @@
-"""Reads the section of a built-in server, such as `api`, and checks its port and required package."""
+"""Reads the section of a built-in server, such as `api`, and checks its port and required packages."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def read_server_section(
     report: ConfigReport,
     *,
     port: int,
-    package: str | None = None,
+    packages: tuple[str, ...] = (),
 ) -> ConfigSection[KeysT] | None:
     """Read the section of a built-in server such as `api`, or return None if it is absent or unusable.
 
@@ -34,21 +34,19 @@ def read_server_section(
         kind: the keys of its mapping, one of which is `port`.
         report: collects the errors.
         port: an example port for the error message.
-        package: the optional package that the server needs, or None if it needs none.
+        packages: the optional ones that the server needs.
     """
     if (inner := section.read_inner(key, kind, report)) is None:
         return None
     inner.require("port", f"write {{port: {port}}}, or another free port", report)
     if inner.invalid_keys:
         return None
-    if package is None:
-        return inner
-    try:
-        distribution(package)
-    except PackageNotFoundError:
-        # A start that tolerates this continues without the key.
-        report.add_missing_prerequisite(
-            section.entries[key].key_place, f"the package {package} is missing; {advise_missing_extra(key, package)}"
-        )
-        return None
+    for package in packages:
+        try:
+            distribution(package)
+        except PackageNotFoundError:
+            # A start that tolerates this continues without the key.
+            text = f"the package {package} is missing; {advise_missing_extra(key, package)}"
+            report.add_missing_prerequisite(section.entries[key].key_place, text)
+            return None
     return inner

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Final
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.messages import suggest_known_name
 from quaestor_actors.config.keys.sections import ConfigSection
-from quaestor_actors.core.keys.balancer import BalancingKeys, LoadBalancerKeys
+from quaestor_actors.config.server import read_server_section
+from quaestor_actors.core.keys.balancer import BalancingKeys, GatewayKeys, LoadBalancerKeys
 from quaestor_actors.core.spec import ServiceSpec
 
 if TYPE_CHECKING:
@@ -23,16 +24,18 @@ _MISSPELT_NAME_SIMILARITY: Final = 0.8
 An example is `Greter` for `Greeter`.
 """
 
+_GATEWAY_PACKAGES: Final = ("aiohttp", "httptools", "uvloop")
+
 
 def read_services_section(
     balancer: ConfigSection[LoadBalancerKeys], report: ConfigReport
-) -> tuple[tuple[ServiceSpec, ...], dict[str, PlaceInFile]]:
-    """Read the `services` section, and return each service's balancing settings and file position.
+) -> tuple[tuple[ServiceSpec, ...], dict[str, PlaceInFile], dict[str, ConfigSection[GatewayKeys]]]:
+    """Read the `services` section, and return each service's balancing settings, file position and gateway.
 
     Errors are reported. The settings are sorted by name, and services that have only default values are left out. Thus
     reordering the services, or writing out a default, does not count as a configuration change.
     """
-    services, places = [], {}
+    services, places, gateways = [], {}, {}
     for name, place, section in sorted(balancer.read_named("services", BalancingKeys, report)):
         keys = section.keys
         if keys.affinity_key is not None and keys.same_host_first:
@@ -48,11 +51,16 @@ def read_services_section(
             report.warn(section.entries["maxWaitingCalls"].key_place, "has no effect without queue: true")
         if "xdsRetries" in section.entries and balancer.lacks("xds"):
             report.warn(section.entries["xdsRetries"].key_place, "has no effect without xds in loadBalancerConfig")
+        gateway = read_server_section(section, "gateway", GatewayKeys, report, port=8000, packages=_GATEWAY_PACKAGES)
+        if gateway and gateway.keys.port is not None:
+            gateways[name] = gateway
+        if gateway and not keys.queue and "queue" not in section.invalid_keys:
+            report.add_error(section.entries["gateway"].key_place, "needs the service's queue; add queue: true")
         service = build_spec(ServiceSpec, keys, name=name)
         places[name] = place
         if service != ServiceSpec(name=name):
             services.append(service)
-    return tuple(services), places
+    return tuple(services), places, gateways
 
 
 def warn_of_unknown_services(

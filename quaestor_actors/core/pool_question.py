@@ -58,6 +58,8 @@ class PoolAnswer(WireMessage):
     """The closed members for which callers still wait."""
     stuck: tuple[str, ...] = ()
     """Those that have calls for which it is no use to wait."""
+    answered_s: Mapping[str, float] = field(default_factory=dict)
+    """How long ago each serving member has last answered a call."""
 
 
 NO_ANSWER = PoolAnswer(is_known=False)

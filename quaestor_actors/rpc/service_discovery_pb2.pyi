@@ -350,6 +350,7 @@ class SlotRequest(google.protobuf.message.Message):
     NEXT_CALL_FIELD_NUMBER: builtins.int
     IS_BACKGROUND_FIELD_NUMBER: builtins.int
     PLACE_FIELD_NUMBER: builtins.int
+    CALLER_FIELD_NUMBER: builtins.int
     CLIENT_NAME_FIELD_NUMBER: builtins.int
     METHOD_FIELD_NUMBER: builtins.int
     WORKED_MS_FIELD_NUMBER: builtins.int
@@ -383,6 +384,10 @@ class SlotRequest(google.protobuf.message.Message):
     """Orders the calls of this stream, such as the time of each by the client's clock. Give it for all, or for none.
     Of equal ones, the lower `call` is first. Without it, calls of one moment may change places: `waited_ms` lacks the
     time that a request is on its way.
+    """
+    caller: builtins.str
+    """For a client that calls on behalf of others, such as a gateway. Each of them then has the turns and the limit of
+    waiting calls that a client has. Give it with each request for the call, except that with `end`.
     """
     client_name: builtins.str
     """The rest is only for the figures of the service.
@@ -421,6 +426,7 @@ class SlotRequest(google.protobuf.message.Message):
         next_call: builtins.int = ...,
         is_background: builtins.bool = ...,
         place: builtins.float | None = ...,
+        caller: builtins.str = ...,
         client_name: builtins.str = ...,
         method: builtins.str = ...,
         worked_ms: builtins.int = ...,
@@ -428,7 +434,7 @@ class SlotRequest(google.protobuf.message.Message):
         is_moving: builtins.bool = ...,
     ) -> None: ...
     def HasField(self, field_name: typing.Literal["_place", b"_place", "place", b"place"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["_place", b"_place", "avoid", b"avoid", "call", b"call", "client_name", b"client_name", "end", b"end", "is_background", b"is_background", "is_moving", b"is_moving", "is_resumed", b"is_resumed", "method", b"method", "next_call", b"next_call", "place", b"place", "result", b"result", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "timeout_ms", b"timeout_ms", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["_place", b"_place", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "is_background", b"is_background", "is_moving", b"is_moving", "is_resumed", b"is_resumed", "method", b"method", "next_call", b"next_call", "place", b"place", "result", b"result", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "timeout_ms", b"timeout_ms", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]) -> None: ...
     def WhichOneof(self, oneof_group: typing.Literal["_place", b"_place"]) -> typing.Literal["place"] | None: ...
 
 Global___SlotRequest: typing_extensions.TypeAlias = SlotRequest
@@ -469,7 +475,7 @@ class SlotResponse(google.protobuf.message.Message):
     pass_on_ms: builtins.int
     """Not 0: if the call is answered before `use_by_ms`, its slot may go to the client's oldest waiting call by
     `next_call`, and to a background call only if no other waits. That saves a round trip. The next call then has this
-    time to be sent, and to pass the slot on in turn.
+    time to be sent, and to pass the slot on in turn. After a receipt, each of them has 2 s for the latter.
     """
     ends_passing_on: builtins.bool
     """With `call` 0: none of the client's present slots may be passed on any more."""

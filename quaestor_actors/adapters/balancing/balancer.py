@@ -19,7 +19,7 @@ import asyncio
 import random
 import threading
 import time
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, field
 from functools import partial
@@ -37,7 +37,8 @@ from quaestor_actors.adapters.balancing.tallies import SAMPLE_INTERVAL_S, Servic
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.server_connection import Credentials
 from quaestor_actors.adapters.connections.tls import load_channel_credentials
-from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
+from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming
+from quaestor_actors.adapters.health.location_watch import LocationWatch
 from quaestor_actors.adapters.records.counter_file import MetricCounterFile
 from quaestor_actors.core.balancing.ejection import MemberErrorStats
 from quaestor_actors.core.balancing.live_view import (
@@ -90,7 +91,6 @@ from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.dns.answers import DnsResponder
-    from quaestor_actors.adapters.dns.location_watch import LocationWatch
     from quaestor_actors.adapters.xds.control_plane import XdsControlPlane
 
 HEARTBEAT_INTERVAL_S = 300.0
@@ -269,8 +269,15 @@ class _Engine:
         self._unchecked: set[Registration] = set()
 
         # How it learns that
-        self._non_grpc_servers: Container[Registration] = ()
-        self._health_watch = self._create_health_watch()
+        self._health_watch = LocationWatch(
+            loop=loop,
+            timing=HealthTiming(response_timeout_s=spec.response_timeout_s, heartbeat_interval_s=HEARTBEAT_INTERVAL_S),
+            on_report=self._on_health,
+            has_dns=spec.dns is not None,
+            has_queue=self._has_queue,
+            is_full=lambda location: self.queues.is_full(location),  # noqa: PLW0108 - it is made below
+        )
+        self._non_grpc_servers = self._health_watch.non_grpc_servers
         self._reconnects: dict[Registration, int] = {}
         """How many there were, for each location that awaits the first answer over a new connection."""
         self._credentials = WeakValueDictionary[ClientTls, Credentials]()
@@ -292,7 +299,7 @@ class _Engine:
             has_own_ranking=not isinstance(ranking, LeastLoaded),
             queue_balancers=queue_balancers,
         )
-        self.queues = ServiceQueues(
+        self.queues: ServiceQueues = ServiceQueues(
             spec,
             view=lambda: self.view,
             traffic=self.traffic,
@@ -428,27 +435,20 @@ class _Engine:
             credentials = self._credentials[tls] = partial(load_channel_credentials, **files)
         return credentials
 
-    def _create_health_watch(self) -> HealthWatch[Registration] | LocationWatch:
-        loop, on_report, timeout_s = self._loop, self._on_health, self._spec.response_timeout_s
-        timing = HealthTiming(response_timeout_s=timeout_s, heartbeat_interval_s=HEARTBEAT_INTERVAL_S)
-        if self._spec.dns is None:
-            return HealthWatch(
-                loop=loop, timing=timing, on_report=on_report, may_use_other_protocol=lambda each: not each.is_static
-            )
-        from quaestor_actors.adapters.dns.location_watch import LocationWatch  # noqa: PLC0415 - only DNS needs it
-
-        watch = LocationWatch(loop=loop, timing=timing, on_report=on_report)
-        self._non_grpc_servers = watch.non_grpc_servers
-        return watch
+    def _has_queue(self, location: Location) -> bool:
+        return self._spec.find_service(build_resource_name(*get_service_key(location))).has_queue
 
     # Load
 
     def _watch_load(self, registration: Registration) -> None:
+        if registration in self._non_grpc_servers:
+            self._apply(LoadRequestFailed(registration=registration, reason="it speaks no gRPC", reports_no_load=True))
+            return
         channel = self._health_watch.get_channel(registration)
         assert channel is not None  # noqa: S101 - it has just reported the health
         is_watchable = not self._health_watch.has_low_stream_limit(registration)
-        service = self._spec.find_service(build_resource_name(*get_service_key(registration.location)))
-        self._load_watch.start(registration, channel, is_watchable=is_watchable, has_queue=service.has_queue)
+        has_queue = self._has_queue(registration.location)
+        self._load_watch.start(registration, channel, is_watchable=is_watchable, has_queue=has_queue)
 
     def on_load_requested(self, registration: Registration) -> None:
         with self._lock:

@@ -65,7 +65,7 @@ MAX_STREAMS = 2_000
 MAX_CALLS_PER_STREAM = 250_000
 """Also the most responses that it may leave unread."""
 MAX_NAME_CHARS = 200
-"""Of a client or a method."""
+"""Of a client, a caller or a method."""
 MAX_HOLDERS = 1_000
 RETURN_S = 1.5
 """Within so long, the clients of an earlier balancer have told a new one of their calls."""
@@ -175,6 +175,13 @@ class ServiceQueues:
     def has_served(self, service: ServiceKey) -> bool:
         """Return whether the clients of a service have come to this balancer for their slots."""
         return (queue := self._find_queue(service)) is not None and queue.has_served
+
+    def is_full(self, location: Location) -> bool:
+        if (queue := self._find_queue(get_service_key(location))) is None:
+            return False
+        with self._lock:
+            member = queue.pool.members.get(location.address)
+            return member is not None and len(member.held) >= max(1, member.slots)
 
     @property
     def needs_ticks(self) -> bool:
@@ -354,6 +361,7 @@ def _parse_call(client: Client, request: SlotRequest, now: float) -> Call:
         began_at=began_at,
         place=request.place if request.HasField("place") and math.isfinite(request.place) else None,
         deadline=deadline,
+        caller_name=request.caller[:MAX_NAME_CHARS],
         method=request.method[:MAX_NAME_CHARS],
         worked_s=min(request.worked_ms, request.waited_ms) / 1000,
         is_background=request.is_background,

@@ -12,6 +12,7 @@ from typing import Any, ClassVar, Self
 import grpc
 
 from quaestor_actors.client.balancers import BaseBalancers, XdsTarget, build_xds_target, choose_location
+from quaestor_actors.client.lending import AsyncSlot
 from quaestor_actors.client.service_location import ServiceLocation, parse_locations
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, DiscoverServicesResponse, FindXdsRequest
 
@@ -40,6 +41,10 @@ class Balancers(BaseBalancers):
         request = DiscoverServicesRequest(scope=self._scope, service_name=service, max_count=max_count)
         response = await self._ask(lambda stub, limit_s: stub.DiscoverServices(request, timeout=limit_s), timeout_s)
         return parse_locations(response)
+
+    def slot(self, service: str, *, timeout: float | None = None, background: bool = False) -> AsyncSlot:
+        """Wait for a free member: `async with balancers.slot("Ocr", timeout=30) as address:`."""
+        return AsyncSlot(self._get_lender(service), timeout=timeout, background=background)
 
     async def find_xds(self, service: str) -> XdsTarget | None:
         """Return the xDS target of a service, or None if no balancer offers one or the balancers use TLS."""

@@ -43,7 +43,7 @@ def warn_of_loopback_registration(
     is_shared = any(not is_loopback(host) for store in stores for host, _ in store.endpoints)
     for agent in agents:
         host = choose_registered_host(agent, own_host)
-        if belongs_in_registry(agent) and _is_wildcard(host):
+        if belongs_in_registry(agent) and is_wildcard(host):
             report.warn(
                 agent.parsed_section.locate_key("hostName"),
                 f"clients would get {host} as the address of the members, which reaches no other machine; write the "
@@ -59,7 +59,7 @@ def warn_of_loopback_registration(
             report.warn(place, message)
 
 
-def _is_wildcard(host: str) -> bool:
+def is_wildcard(host: str) -> bool:
     try:
         return ipaddress.ip_address(host.strip("[]")).is_unspecified
     except ValueError:

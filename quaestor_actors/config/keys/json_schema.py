@@ -35,6 +35,7 @@ _DEFINITION_NAMES: Final[Mapping[type[SectionKeys], str]] = {
     balancer.XdsKeys: "xds",
     balancer.DnsKeys: "dns",
     balancer.BalancingKeys: "service",
+    balancer.GatewayKeys: "gateway",
 }
 
 # The schemas are as lenient as the reader: numbers and booleans as text and in quotes, a single value for a list.

@@ -6,6 +6,7 @@ member rests only on the word of all balancers. `core/balancing/supervisors.py` 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from operator import attrgetter
 from typing import NamedTuple
@@ -17,6 +18,7 @@ from quaestor_actors.core.member.state import (
     CHECKED_STATES,
     ENDING_STATES,
     CallOverran,
+    CallsTimed,
     Member,
     MemberRules,
     RestRequested,
@@ -40,7 +42,8 @@ class Inquiry(NamedTuple):
 
 def needs_pools(state: AgentState, rules: MemberRules) -> bool:
     has_limits = rules.min_members is not None or rules.max_call_s is not None
-    return has_limits or (rules.has_queue and any(state.select_processes(_is_closed)))
+    has_busy = rules.queue_tells_busy and any(state.select_processes(_is_busy))
+    return has_limits or has_busy or (rules.has_queue and any(state.select_processes(_is_closed)))
 
 
 def build_inquiry(
@@ -92,6 +95,8 @@ def follow_pools(step: Transition, event: PoolsAnswered) -> None:
             step.dispatch([name], SlotsChecked(incarnation, _judge_slots(address, answers)))
         if reason := next((each.overruns[address] for each in answers if address in each.overruns), ""):
             step.dispatch([name], CallOverran(incarnation, reason))
+        if step.rules.queue_tells_busy and (process := step.state.find_process(name)) and _is_busy(process):
+            step.dispatch([name], _time_calls(incarnation, address, answers))
         if name in step.members and step.members[name].incarnation == incarnation:
             idle[name] = min((each.idle_s[address] for each in answers if address in each.idle_s), default=0.0)
     if step.rules.min_members is None or step.state.phase not in ACTIVE_PHASES:
@@ -121,6 +126,13 @@ def wake_needed(step: Transition) -> None:
             first = [name for name in _list_resting(step) if name in tried][:1]
             step.switch([name for name in first if name in trial.list_pending()])
             step.dispatch(first, StartRequested("started for the trial of a change"))
+
+
+def _time_calls(incarnation: int, address: str, answers: Sequence[PoolAnswer]) -> CallsTimed:
+    """A queue that does not know the member has given it no call."""
+    idle = (each.idle_s.get(address, math.inf) if each.is_known else 0.0 for each in answers)
+    answered = (each.answered_s.get(address, math.inf) for each in answers)
+    return CallsTimed(incarnation, min(idle, default=math.inf), min(answered, default=math.inf))
 
 
 def _judge_slots(address: str, answers: Sequence[PoolAnswer]) -> Slots:
@@ -163,6 +175,10 @@ def _is_coming(member: Member) -> bool:
 
 def _has_served(member: Member) -> bool:
     return member.state in CHECKED_STATES and member.state is not MemberState.STARTING
+
+
+def _is_busy(member: Member) -> bool:
+    return member.busy_since is not None and member.state in CHECKED_STATES
 
 
 def _is_closed(member: Member) -> bool:

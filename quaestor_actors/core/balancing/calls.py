@@ -39,6 +39,14 @@ class _Failures:
     avoided_until: float = -math.inf
 
 
+@dataclass(slots=True, eq=False)
+class Caller:
+    """Whose turn it is. A client is one caller, unless it calls for others, as a gateway does."""
+
+    calls: int = 0
+    freed_at: float = -math.inf
+
+
 @dataclass(slots=True, kw_only=True, eq=False)
 class Client:
     network: str = ""
@@ -47,6 +55,8 @@ class Client:
     sends_receipts: bool = False
     """Such a client also uses no grant that has lapsed, and says so if it has not used one."""
     calls: dict[int, Call] = field(default_factory=dict)
+    callers: dict[str, Caller] = field(default_factory=dict)
+    """Those that have calls."""
     silent_ticks: int = 0
     """Counted in ticks, so that a pause of the balancer itself is not taken for the client's."""
     is_stalled: bool = False
@@ -62,7 +72,24 @@ class Client:
     """None of its calls has an earlier one."""
 
     def add(self, call: Call) -> None:
+        """Replace an earlier call of the same number."""
+        self.callers.setdefault(call.caller_name, Caller()).calls += 1
+        if (earlier := self.calls.get(call.number)) is not None:
+            self._uncount(earlier)
         self.calls[call.number], self.first_deadline = call, min(self.first_deadline, call.deadline)
+
+    def remove(self, call: Call) -> None:
+        self._uncount(self.calls.pop(call.number))
+
+    def _uncount(self, call: Call) -> None:
+        (caller := self.callers[call.caller_name]).calls -= 1
+        if not caller.calls:
+            del self.callers[call.caller_name]
+
+    def record_freed_slot(self, call: Call, now: float) -> None:
+        self.freed_at = now
+        if (caller := self.callers.get(call.caller_name)) is not None:
+            caller.freed_at = now
 
     def record_answer(self, address: str, *, held_since: float) -> None:
         self.failures.pop(address, None)
@@ -115,6 +142,7 @@ class Call:
     place: float | None = None
     """Among its client's calls. It is exact, while `began_at` has the delay of a message."""
     deadline: float = math.inf
+    caller_name: str = ""
     method: str = ""
     is_background: bool = False
     avoided: Collection[str] = ()

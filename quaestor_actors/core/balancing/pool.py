@@ -186,6 +186,7 @@ class Member:
     full_until: float = -math.inf
     """It has refused a call. That lasts until another one ends there."""
     granted_at: float = -math.inf
+    answered_at: float = -math.inf
     used_at: float = -math.inf
     """When it was first offered, or last had a call."""
     first_left: Call | None = None
@@ -297,7 +298,7 @@ class Pool:
 
     def end(self, call: Call, outcome: Outcome, *, result: str = "", now: float) -> None:
         """End a call's wait or free its slot, and learn from its outcome. `result` is what its client has named."""
-        del call.client.calls[call.number]
+        call.client.remove(call)
         had_slot = self._release(call)
         if result != REPEATED:
             result = result or call.infer_result(outcome, has_expired=now >= call.deadline - TICK_S)
@@ -311,7 +312,8 @@ class Pool:
             self._record_result(call, member, outcome, now)
         if not had_slot:
             return
-        call.client.freed_at = member.used_at = now
+        call.client.record_freed_slot(call, now)
+        member.used_at = now
         # A call that has run until its deadline would have taken at least so long.
         if call.is_granted and (has_expired or outcome is Outcome.ANSWERED):
             self._record_duration(call, member, now)
@@ -409,7 +411,7 @@ class Pool:
     def _record_result(self, call: Call, member: Member, outcome: Outcome, now: float) -> None:
         client, is_evidence = call.client, True
         if outcome is Outcome.ANSWERED:
-            member.failures_in_a_row = 0
+            member.failures_in_a_row, member.answered_at = 0, now
             client.record_answer(member.address, held_since=call.held_since)
         else:
             member.failures_in_a_row += 1
@@ -491,7 +493,7 @@ class Pool:
 
     def _may_pass_on(self, client: Client, now: float) -> bool:
         """Return whether a client's next call would get any slot that it frees, so that it need not ask."""
-        if len(self.clients) > 1 or len(self.sharing) > 1 or not client.sends_receipts:
+        if max(len(self.clients), len(client.callers), len(self.sharing)) > 1 or not client.sends_receipts:
             return False
         if self.waiting.is_overloaded(slots=self._count_slots(), now=now):
             return False

@@ -54,6 +54,7 @@ class Supervisors:
             next_overrun_s=min((each.next_s for each in verdicts.values()), default=ASK_INTERVAL_S),
             taken=tuple(taken),
             stuck=tuple(stuck),
+            answered_s={each.address: now - each.answered_at for each in serving},
         )
 
     def tick(self, now: float) -> bool:

@@ -1,6 +1,6 @@
 """The calls that wait in a pool, and which of them is next.
 
-Each client has a *line*, and another for its background calls. A line keeps its order, and the oldest call of all lines
+Each caller has a *line*, and another for its background calls. A line keeps its order, and the oldest call of all lines
 is next. But a long line is a *backlog*: its calls are old because they are many. So backlogs come after the other
 lines, and share the rest equally.
 """
@@ -30,6 +30,7 @@ OUTLIER = 5
 
 Line = list[Call]
 """The oldest first. It is not empty."""
+_Lines = dict[tuple[Client, str], Line]
 
 
 class Turn(NamedTuple):
@@ -40,15 +41,15 @@ class Turn(NamedTuple):
     is_background: bool = False
     is_late: bool = False
     held: int = 0
-    """The slots of its client, if it is part of a backlog."""
+    """The slots of its caller, if it is part of a backlog."""
     since: float = 0.0
 
 
 class WaitingCalls:
     def __init__(self, max_calls: int) -> None:
         self._max_calls = max_calls
-        self._lines: dict[Client, Line] = {}
-        self._background_lines: dict[Client, Line] = {}
+        self._lines: _Lines = {}
+        self._background_lines: _Lines = {}
         self._count = 0
         self._durations = RecentDurations()
         self._durations_by_timeout = DurationsByTimeout()
@@ -60,24 +61,24 @@ class WaitingCalls:
         return now - min((line[0].began_at for line in self._iter_lines()), default=now)
 
     def find_refusal(self, call: Call) -> str:
-        """Return why a call may not wait, or "". For other clients, a line counts as one call."""
-        lines = self._get_lines(call)
+        """Return why a call may not wait, or "". For other callers, a line counts as one call."""
+        lines, key = self._get_lines(call), _get_key(call)
         bound = MAX_BACKGROUND_CALLS if call.is_background else self._max_calls
-        if len(lines.get(call.client, ())) >= bound:
+        if len(lines.get(key, ())) >= bound:
             return f"{bound} calls wait already"
-        return f"{bound} other clients wait already" if call.client not in lines and len(lines) >= bound else ""
+        return f"{bound} other clients wait already" if key not in lines and len(lines) >= bound else ""
 
     def add(self, call: Call) -> None:
-        insort(self._get_lines(call).setdefault(call.client, []), call, key=_get_place)
+        insort(self._get_lines(call).setdefault(_get_key(call), []), call, key=_get_place)
         self._count += 1
 
     def remove(self, call: Call) -> None:
-        lines = self._get_lines(call)
-        line = lines[call.client]
+        lines, key = self._get_lines(call), _get_key(call)
+        line = lines[key]
         del line[line.index(call, bisect_left(line, _get_place(call), key=_get_place))]
         self._count -= 1
         if not line:
-            del lines[call.client]
+            del lines[key]
 
     def record_duration(self, call: Call, duration_s: float) -> None:
         self._durations_by_timeout[call.timeout_s].record(duration_s)
@@ -128,21 +129,26 @@ class WaitingCalls:
     def _rank(self, line: Line, call: Call, max_length: int, now: float) -> Turn:
         client, held, since = call.client, 0, call.began_at
         if len(line) > max_length:
-            held = len(client.calls) - len(self._lines.get(client, ())) - len(self._background_lines.get(client, ()))
+            caller, key = client.callers[call.caller_name], _get_key(call)
+            held = caller.calls - len(self._lines.get(key, ())) - len(self._background_lines.get(key, ()))
             # A backlog that holds no slot takes turns with the other lines, so that neither starves.
-            since = max(since, client.freed_at)
+            since = max(since, caller.freed_at)
         return Turn(now < client.yields_until, call.is_background, held=held, since=since)
 
     def _estimate_wait_s(self, line: Line, slots: int, now: float) -> float:
         ahead = min(self._count, len(line) * (len(self._lines) + len(self._background_lines)))
         return min(ahead * self._durations.mean_s / slots, now - line[0].began_at)
 
-    def _get_lines(self, call: Call) -> dict[Client, Line]:
+    def _get_lines(self, call: Call) -> _Lines:
         return self._background_lines if call.is_background else self._lines
 
     def _iter_lines(self) -> Iterator[Line]:
         yield from self._lines.values()
         yield from self._background_lines.values()
+
+
+def _get_key(call: Call) -> tuple[Client, str]:
+    return call.client, call.caller_name
 
 
 def _get_place(call: Call) -> tuple[float, int]:

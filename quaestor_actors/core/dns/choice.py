@@ -43,7 +43,9 @@ def choose_locations(
     """
     scope, service_name = service
     usable = list_usable(view, (scope, service_name))
-    usable += [each for each in view.services[service].values() if each.registration in non_grpc_servers]
+    # A queue has made its own usable.
+    others = (each for each in view.services[service].values() if not each.is_usable)
+    usable += [each for each in others if each.registration in non_grpc_servers]
     shuffle(usable)
     usable.sort(key=_compute_free_capacity, reverse=True)
     del usable[MAX_LOCATIONS_PER_ANSWER:]

@@ -1,6 +1,6 @@
 """The configuration keys of `loadBalancerConfig`.
 
-A change to any of them replaces the balancer, but no member.
+A change to any of them replaces the balancer, but no member. A gateway is the exception: it is an agent.
 """
 
 # ruff: noqa: FBT003 - the first argument of a declaration is its default
@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from quaestor_actors.core.gateway import GatewaySpec
 from quaestor_actors.core.keys.cluster import MetricsKeys
 from quaestor_actors.core.keys.declaration import ConfigKey, SectionKeys, ValueDisplayStyle
 from quaestor_actors.core.keys.value_types import (
@@ -19,6 +20,7 @@ from quaestor_actors.core.keys.value_types import (
     FileName,
     FrontendCount,
     HostName,
+    Megabytes,
     MetadataKey,
     NestedConfigSection,
     Port,
@@ -29,6 +31,7 @@ from quaestor_actors.core.keys.value_types import (
     XdsRetries,
 )
 from quaestor_actors.core.spec import (
+    BYTES_PER_MEGABYTE,
     BalancerSpec,
     DnsSpec,
     ServiceSpec,
@@ -56,6 +59,28 @@ class DnsKeys(SectionKeys):
     domain: ConfigKey[DnsDomain] = ConfigKey("quaestor", "the domain of the services", fills={DnsSpec: "domain"})
 
 
+class GatewayKeys(SectionKeys):
+    """The keys of `gateway` in one of the `services`."""
+
+    port: ConfigKey[Port | None] = ConfigKey(
+        None, "the port for HTTP callers", default_text="required", fills={GatewaySpec: "port"}
+    )
+    host: ConfigKey[HostName] = ConfigKey("127.0.0.1", "the gateway's address", fills={GatewaySpec: "host"})
+    max_wait_seconds: ConfigKey[PositiveSeconds] = ConfigKey(
+        300.0,
+        "a request that has waited so long for a member gets 504",
+        details="The agent's `maxCallSeconds` limits its time at the member",
+        fills={GatewaySpec: "max_wait_s"},
+    )
+    max_body_megabytes: ConfigKey[Megabytes] = ConfigKey(
+        2_000,
+        "a request with a larger body gets 413. 0: no limit",
+        fills={GatewaySpec: "max_body_bytes"},
+        unit=BYTES_PER_MEGABYTE,
+        is_zero_unset=True,
+    )
+
+
 class BalancingKeys(SectionKeys):
     """The keys of one of the `services` of `loadBalancerConfig`."""
 
@@ -70,6 +95,11 @@ class BalancingKeys(SectionKeys):
         "how many calls of one client [may wait](balancing.md#who-is-next) in the queue, and how many clients",
         details="From 1 to 100,000. Further calls fail at once. Background calls do not count",
         fills={ServiceSpec: "max_waiting_calls"},
+    )
+    gateway: ConfigKey[NestedConfigSection | None] = ConfigKey(
+        None,
+        "a [gateway](http.md#the-gateway) by which HTTP callers use the queue: `{port: 8000}`",
+        section=GatewayKeys,
     )
     affinity_key: ConfigKey[MetadataKey | None] = ConfigKey(
         None,

@@ -31,6 +31,7 @@ from quaestor_actors.core.member.state import (
     HEALTHY_STATES,
     LIVE_STATES,
     CallOverran,
+    CallsTimed,
     CompletedOnOtherHost,
     CpuWaitMeasured,
     DeadlinePassed,
@@ -171,6 +172,8 @@ class _Transition:
                 self.undrain(event.reason)
             case SlotsChecked():
                 self.on_slots(event.slots)
+            case CallsTimed():
+                self.on_calls(event)
             case CallOverran():
                 self.on_overrun(event.reason)
             case ProcessBecameIdle():
@@ -491,10 +494,12 @@ class _Transition:
         is_same_failure = not member.check_pending and (
             member.health in {Health.NOT_SERVING, Health.TIMEOUT} or member.health is event.health is Health.UNREACHABLE
         )
-        member.health, member.check, member.check_pending = event.health, event.detail, False
-        if event.health is Health.SERVING:
+        may_work = event.health is Health.TIMEOUT and self.rules.queue_tells_busy and member.state in HEALTHY_STATES
+        member.health = Health.BUSY if may_work else event.health
+        member.check, member.check_pending = event.detail, False
+        if member.health is Health.SERVING:
             self.on_passed_check()
-        elif event.health is Health.BUSY:
+        elif member.health is Health.BUSY:
             self.on_busy()
         else:
             self.on_failed_check(is_same=is_same_failure)
@@ -528,6 +533,22 @@ class _Transition:
         elif member.state in HEALTHY_STATES:
             if member.drained is None:
                 member.reason = busy
+            self.schedule()
+
+    def on_calls(self, event: CallsTimed) -> None:
+        """A check that has timed out has failed, unless a call has run meanwhile. Then it is repeated afterwards."""
+        member = self.member
+        if member.busy_since is None or member.check_pending or member.state not in HEALTHY_STATES:
+            return
+        if event.idle_s >= self.rules.response_timeout_s:
+            member.health = Health.TIMEOUT
+            self.on_failed_check(is_same=False)
+        elif event.idle_s:
+            member.check_pending = True
+            self.recheck()
+        else:
+            # Under a steady load, no check may ever get its turn.
+            member.busy_since = max(member.busy_since, self.now - event.answered_s)
             self.schedule()
 
     def on_failed_check(self, *, is_same: bool) -> None:

@@ -105,6 +105,11 @@ class MemberRules:
     port_range: range = range(0)
     """For members without a configured port. Empty means any free port."""
 
+    @property
+    def queue_tells_busy(self) -> bool:
+        """Whether only the queue can tell that a call holds up a health check, as in a server with one thread."""
+        return self.has_queue and not self.detects_hangs
+
 
 @draftable
 class Member:
@@ -422,6 +427,17 @@ class SlotsChecked:
 
 
 @dataclass(frozen=True, slots=True)
+class CallsTimed:
+    """What the queues know about a busy process."""
+
+    incarnation: int
+    idle_s: float
+    """0 while it may have a call."""
+    answered_s: float
+    """Since its last answer to one."""
+
+
+@dataclass(frozen=True, slots=True)
 class CallOverran:
     """A call has run for longer than `max_call_s`."""
 
@@ -466,7 +482,9 @@ AgentNews = (
 SpawnResult = (
     ProcessSpawned | ForeignProcessFound | PortHeldByMember | StartDeferred | CompletedOnOtherHost | SpawnFailed
 )
-Measurement = HealthReported | ProcessBecameIdle | SlotsChecked | CallOverran | CpuWaitMeasured | MemoryMeasured
+Measurement = (
+    HealthReported | ProcessBecameIdle | SlotsChecked | CallsTimed | CallOverran | CpuWaitMeasured | MemoryMeasured
+)
 MemberEvent = Request | AgentNews | SpawnResult | Measurement | ProcessExited | SettingsAnnounced
 
 # Effects, which the supervisor performs

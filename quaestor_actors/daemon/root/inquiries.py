@@ -156,7 +156,8 @@ class OfferInquiries(_Inquiries[OffersReply]):
             merged = _merge(request, answers, defaults)
             if merged.pools and root.cluster.is_store_away and root.plans.spec.has_other_hosts:
                 # No member may rest: other hosts would not learn of it when it wakes.
-                merged = replace(merged, pools=tuple(replace(each, idle_s={}) for each in merged.pools))
+                pools = (replace(each, idle_s=dict.fromkeys(each.idle_s, 0.0)) for each in merged.pools)
+                merged = replace(merged, pools=tuple(pools))
             root.send(sender, merged)
             if root.changes.change is None:
                 # The specifications of a finished change must not stay in memory.

@@ -14,7 +14,7 @@ import pytest
 from support.golden import expect_golden
 
 from quaestor_actors.core.keys.agent import AgentKeys, FloatingKeys
-from quaestor_actors.core.keys.balancer import BalancingKeys, DnsKeys, LoadBalancerKeys, XdsKeys
+from quaestor_actors.core.keys.balancer import BalancingKeys, DnsKeys, GatewayKeys, LoadBalancerKeys, XdsKeys
 from quaestor_actors.core.keys.cluster import ActorKeys, ApiKeys, ClusterKeys, EtcdKeys, HostKeys, MetricsKeys
 from quaestor_actors.core.keys.declaration import ConfigKey, SectionKeys
 from quaestor_actors.core.keys.notify import MailKeys, NotifyKeys, WebhookKeys
@@ -29,7 +29,7 @@ CHAPTERS: dict[str, tuple[type[SectionKeys], ...]] = {
     "notify": (NotifyKeys, WebhookKeys, MailKeys),
     "actors": (ActorKeys,),
     "agents": (AgentKeys, FloatingKeys),
-    "loadBalancerConfig": (LoadBalancerKeys, XdsKeys, DnsKeys, BalancingKeys),
+    "loadBalancerConfig": (LoadBalancerKeys, XdsKeys, DnsKeys, BalancingKeys, GatewayKeys),
 }
 """The keys below each heading of the page."""
 
@@ -42,6 +42,7 @@ PARENTS: dict[type[SectionKeys], str] = {
     XdsKeys: "xds.",
     DnsKeys: "dns.",
     BalancingKeys: "services.NAME.",
+    GatewayKeys: "services.NAME.gateway.",
 }
 """The path to the keys that are nested within their chapter."""
 

@@ -26,8 +26,9 @@ from quaestor_actors.config.store import ETCD_CLIENT_KEYS, ETCD_MEMBER_KEYS
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.changes.differences import FIELD_LABELS, diff_specs
 from quaestor_actors.core.changes.plan import build_plan
+from quaestor_actors.core.gateway import GatewaySpec
 from quaestor_actors.core.keys.agent import JOB_ONLY_KEYS, AgentKeys, FloatingKeys
-from quaestor_actors.core.keys.balancer import BalancingKeys, DnsKeys, LoadBalancerKeys, XdsKeys
+from quaestor_actors.core.keys.balancer import BalancingKeys, DnsKeys, GatewayKeys, LoadBalancerKeys, XdsKeys
 from quaestor_actors.core.keys.cluster import ActorKeys, ApiKeys, ClusterKeys, EtcdKeys, HostKeys, MetricsKeys
 from quaestor_actors.core.keys.declaration import ChangeEffect, SectionKeys
 from quaestor_actors.core.keys.notify import MailKeys, NotifyKeys, WebhookKeys
@@ -82,6 +83,7 @@ PLACES: dict[type[SectionKeys], tuple[Any, ...]] = {
     XdsKeys: ("loadBalancerConfig", "xds"),
     DnsKeys: ("loadBalancerConfig", "dns"),
     BalancingKeys: ("loadBalancerConfig", "services", "S"),
+    GatewayKeys: ("loadBalancerConfig", "services", "S", "gateway"),
 }
 """Where a mapping of each kind is in its file."""
 
@@ -105,6 +107,7 @@ VALUES: dict[str, list[Any]] = {
     "etcd": [True],
     "failedChange": ["pause"],
     "from": ["x@y"],
+    "gateway": [{"port": 8001}],
     "hosts": [{"a1": {"address": "127.0.0.1"}}, ["a1"]],
     "incidents": [["given_up"]],
     "mail": [MAIL, {**MAIL, "port": 25}],
@@ -133,6 +136,7 @@ BESIDE: dict[str, dict[str, Any]] = {
     "certificate": {"privateKeyFile": "own.key"},
     "clientPrivateKeyFile": {"clientCertificate": "own.pem"},
     "enforceMutualTls": {"certificate": "own.pem", "privateKeyFile": "own.key"},
+    "gateway": {"queue": True, "gateway": {"port": 8000}},
     "idleSeconds": {"serviceNames": ["Queued"], "minProcessCount": 0},
     "mail": {"program": None, "secretsFile": "secrets"},
     "maxCallSeconds": {"serviceNames": ["Queued"]},
@@ -191,8 +195,14 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def specification(folder: Path, kind: type[SectionKeys], keys: dict[str, Any]) -> ClusterSpec | None:
     """Load the file with these keys in a mapping of a kind; None: it has a fault."""
-    is_balancers = PLACES[kind][0] == "loadBalancerConfig"
+    has_gateway = kind is GatewayKeys or "gateway" in keys
+    is_balancers = PLACES[kind][0] == "loadBalancerConfig" and not has_gateway
     file = copy.deepcopy(BALANCER_FILE if is_balancers else FILE)
+    if has_gateway:
+        file["agents"].append({"agentType": "LoadBalancer"})
+        file["loadBalancerConfig"] = {
+            "services": {"S": {"gateway": {"port": 8000}, "queue": True} if kind is GatewayKeys else {}}
+        }
     if kind is EtcdKeys or "etcd" in keys:
         file["clusterConfig"]["etcd"] = {}
         del file["agents"][1]
@@ -206,6 +216,7 @@ def specification(folder: Path, kind: type[SectionKeys], keys: dict[str, Any]) -
         else PLACES[kind]
     )
     reduce(lambda part, step: part[step], place, file).update(keys)
+    (folder / LOAD_BALANCER_FILE).unlink(missing_ok=True)
     (folder / (LOAD_BALANCER_FILE if is_balancers else CLUSTER_FILE)).write_text(json.dumps(file))
     try:
         if is_balancers:
@@ -231,6 +242,10 @@ def test__every_key__changes_the_specification_and_is_named_in_plans(
     first = next(others)[1] if without is None else without
     value, other = next(((value, spec) for value, spec in others if spec != first), (None, None))
     assert other is not None, f"{key} is accepted, but does not change the specification"
+    if kind is GatewayKeys or key == "gateway":
+        # It stands for an agent, whose arguments have its keys.
+        assert observe_effect(first, other) is ChangeEffect.REPLACE
+        return
     named = {part: after for name, _, after in diff_specs(first, other) for part in name.split(".")}
     if kind is EtcdKeys and key == "port":
         # A plan names the keys of the agent that `etcd` stands for.
@@ -268,7 +283,8 @@ def test__default_of_a_key__is_that_of_its_field(kind: type[SectionKeys]) -> Non
 
 def test__every_field_of_the_specifications__has_a_name_for_people() -> None:
     compared = {(kind, field.name) for kind in specifications() for field in fields(kind) if field.compare}
-    assert FIELD_LABELS.keys() == compared, "let a key fill the field, or label it in core/changes/differences.py"
+    labelled = {(kind, name) for kind, name in FIELD_LABELS if kind is not GatewaySpec}
+    assert labelled == compared, "let a key fill the field, or label it in core/changes/differences.py"
 
 
 @pytest.mark.long

@@ -29,8 +29,8 @@ from testbed.ports import free_port
 from testbed.waiting import wait_until
 from unit.adapters.plain_servers import AnswerServer
 
-from quaestor_actors.adapters.dns import answers, location_watch, server
-from quaestor_actors.adapters.health import grpc_health
+from quaestor_actors.adapters.dns import answers, server
+from quaestor_actors.adapters.health import grpc_health, location_watch
 from quaestor_actors.adapters.health.plain_probes import CheckResult, check_tcp_connect
 from quaestor_actors.core.spec import DnsSpec
 from quaestor_actors.errors import ConflictError, OperationError

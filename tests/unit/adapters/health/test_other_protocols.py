@@ -14,8 +14,7 @@ from testbed.ports import free_port
 from testbed.waiting import wait_until
 from unit.adapters.plain_servers import CLOSE, AnswerServer, http_answer
 
-from quaestor_actors.adapters.dns import location_watch
-from quaestor_actors.adapters.health import grpc_health
+from quaestor_actors.adapters.health import grpc_health, location_watch
 from quaestor_actors.core.spec import DnsSpec
 
 

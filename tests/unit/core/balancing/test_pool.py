@@ -142,6 +142,19 @@ def test__backlogs__share_the_slots_equally():
     assert sum(each.client is first for each in running) == 2
 
 
+def test__callers_of_one_client__share_the_slots_as_clients_do__and_are_forgotten_with_their_calls():
+    queue, gateway = queue_of(a=4), Client()
+    running = [enter(queue, client=gateway, caller_name="first") for _ in range(20)][:4]
+    for _ in range(20):
+        enter(queue, 1, client=gateway, caller_name="second")
+    for now in range(2, 10):
+        running += leave(queue, running.pop(0), now)
+    assert sum(each.caller_name == "first" for each in running) == 2
+    while running:
+        running += leave(queue, running.pop(), 10)
+    assert gateway.callers == {}
+
+
 def test__backlog__is_not_starved_by_clients_that_keep_the_pool_busy():
     queue, bulk = queue_of(a=1), Client()
     running, *_ = (enter(queue, client=bulk) for _ in range(20))
@@ -288,7 +301,7 @@ def test__results__count_what_a_member_has_begun__by_the_network_of_the_client()
     assert queue.collect_results() == [Result("there", "a", Outcome.ABANDONED)]
 
 
-@pytest.mark.parametrize("change", ["another client", "the member leaves", "overload"])
+@pytest.mark.parametrize("change", ["another client", "another caller", "the member leaves", "overload"])
 def test__only_client__passes_its_slots_on__until_the_pool_might_decide_otherwise(change):
     queue = queue_of(a=1)
     client = connect(queue, sends_receipts=True)
@@ -300,6 +313,8 @@ def test__only_client__passes_its_slots_on__until_the_pool_might_decide_otherwis
     assert (decide(queue, 1), len(queue.waiting)) == ([], 8)
     if change == "another client":
         connect(queue)
+    elif change == "another caller":
+        queue.enter(make_call(client=client, began_at=1, caller_name="other"), now=1)
     elif change == "the member leaves":
         offer(queue)
     assert decide(queue, 3 if change == "overload" else 1) == [EndPassingOn(client)]

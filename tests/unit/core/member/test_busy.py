@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 
 from support.agent_story import DEGRADED, DRAINED, DRAINING, RULES, SERVING, STARTING, STOPPED, STOPPING, Story
@@ -10,12 +11,14 @@ from quaestor_actors.core.agent.events import list_events
 from quaestor_actors.core.agent.state import AgentSpecChanged
 from quaestor_actors.core.agent.supervision import resume_agent
 from quaestor_actors.core.member.state import (
+    CallsTimed,
     DeregisterMember,
     DrainRequested,
     ForeignProcessFound,
     Health,
     KillProcess,
     RegisterMember,
+    StartProbe,
     StopProbe,
     StopRequested,
     TerminateProcess,
@@ -149,3 +152,31 @@ def test__busy_after_a_failed_check__stays_out_until_it_answers() -> None:
     assert story.states == [DEGRADED]
     assert story.time(BUSY_S - 1).states == [DEGRADED]
     assert story.time(1).states == [STOPPING]
+
+
+# With a queue, a check by HTTP, TCP or a command
+
+
+def timed_out() -> Story:
+    return Story(replace(KNOWING, detects_hangs=False, has_queue=True)).health(Health.TIMEOUT)
+
+
+def tell(story: Story, *, idle_s: float, answered_s: float = math.inf, after_s: float = 0.0) -> Story:
+    return story.fact(1, CallsTimed(story.member().incarnation, idle_s, answered_s), after_s=after_s)
+
+
+def test__check_that_times_out_during_a_call__is_repeated_after_it() -> None:
+    story = tell(timed_out(), idle_s=0)
+    assert (story.states, story.effects) == ([SERVING], ())
+    assert tell(story, idle_s=1).kinds == [StopProbe, StartProbe]
+    assert story.health(Health.SERVING).states == [SERVING]
+
+
+def test__check_that_times_out_without_a_call__has_failed() -> None:
+    assert tell(timed_out(), idle_s=KNOWING.response_timeout_s).member().failed_checks == 1
+
+
+def test__member_that_is_never_free__is_busy_only_since_its_last_answer() -> None:
+    story = tell(timed_out(), idle_s=0, answered_s=1, after_s=BUSY_S - 1)
+    assert story.time(BUSY_S - 2).states == [SERVING]
+    assert story.time(2).states != [SERVING]

@@ -1,16 +1,18 @@
 """Watches the health of locations, including those without gRPC, such as PostgreSQL and web servers.
 
 Their clusters find them healthy, or would not register them. The balancer cannot confirm that by gRPC. So it connects
-by TCP each second, and tries gRPC ever more seldom, because servers log what they do not understand.
+by TCP each second, and tries gRPC ever more seldom, because servers log what they do not understand. Such a server is
+of use only to a queue, which offers it like any other, and to DNS.
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
+import re
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.health.grpc_health import (
@@ -22,7 +24,7 @@ from quaestor_actors.adapters.health.grpc_health import (
     is_non_http2_error,
 )
 from quaestor_actors.adapters.health.plain_probes import check_tcp_connect
-from quaestor_actors.core.location import Registration
+from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.util.backoff import grow_delay
 
@@ -30,6 +32,7 @@ TCP_CHECK_INTERVAL_S = 1.0
 """The seconds between two TCP health checks of a location that does not answer by gRPC."""
 
 _NO_GRPC_DETAIL = "accepts connections, but speaks no gRPC: it is offered only by DNS"
+_NO_HTTP2_IN_TLS = re.compile("ALPN|NO_APPLICATION_PROTOCOL")
 
 
 @dataclass(slots=True, kw_only=True)
@@ -51,14 +54,25 @@ class LocationWatch:
     """
 
     def __init__(
-        self, *, loop: LoopThread, timing: HealthTiming, on_report: Callable[[HealthReport[Registration]], None]
+        self,
+        *,
+        loop: LoopThread,
+        timing: HealthTiming,
+        on_report: Callable[[HealthReport[Registration]], None],
+        has_dns: bool,
+        has_queue: Callable[[Location], bool],
+        is_full: Callable[[Location], bool],
     ) -> None:
-        """Create a health watch without locations, from the same arguments as `HealthWatch`."""
+        """`is_full` tells whether calls hold all slots of a location."""
         self._loop = loop
         self._health_timing = timing
         self._on_health_report = on_report
+        self._has_dns, self._has_queue, self._is_full = has_dns, has_queue, is_full
         self._grpc_watch: HealthWatch[Registration] = HealthWatch(
-            loop=loop, timing=timing, on_report=self._on_grpc_report
+            loop=loop,
+            timing=timing,
+            on_report=self._on_grpc_report,
+            may_use_other_protocol=lambda key: not key.is_static and key not in self._unconfirmed_locations,
         )
         self.get_channel = self._grpc_watch.get_channel
         self.has_low_stream_limit = self._grpc_watch.has_low_stream_limit
@@ -70,7 +84,7 @@ class LocationWatch:
     def add(self, key: Registration, target: HealthTarget) -> None:
         """Watch a location."""
         self.remove(key)
-        if not key.is_static:
+        if not key.is_static and (self._has_dns or self._has_queue(key.location)):
             self._unconfirmed_locations[key] = _PossiblyNonGrpcLocation(target=target)
         self._grpc_watch.add(key, target)
 
@@ -87,6 +101,9 @@ class LocationWatch:
 
     def _on_grpc_report(self, report: HealthReport[Registration]) -> None:
         if _speaks_grpc(report):
+            if report.key in self.non_grpc_servers:
+                # What the balancer has assumed of it ends here.
+                self._on_health_report(replace(report, health=Health.UNREACHABLE, detail="has begun to speak gRPC"))
             self._stop_tcp_checks(report.key)
         server = self._unconfirmed_locations.get(report.key)
         if server is None:
@@ -106,22 +123,27 @@ class LocationWatch:
     async def _check_by_tcp(self, key: Registration, server: _PossiblyNonGrpcLocation) -> None:
         """Check a server by TCP repeatedly, until an answer by gRPC cancels this task."""
         delay_s, max_delay_s = GRPC_RETRY_DELAYS_S
-        grpc_at = math.inf
+        grpc_at, has_queue = math.inf, self._has_queue(key.location)
         while True:
+            # A server with one thread accepts nothing during a call, and the checks would fill its backlog.
+            while key in self.non_grpc_servers and self._is_full(key.location):  # noqa: ASYNC110 - the checks' own pace
+                await asyncio.sleep(TCP_CHECK_INTERVAL_S)
             server.health_report_arrived_event.clear()
             accepts = await self._accepts_tcp_connections(key)
             report = server.report
+            if has_queue and key.location.use_tls and report is not None and _may_be_tls_error(report):
+                accepts = False
             if not accepts:
                 self.non_grpc_servers.discard(key)
                 if report is not None:
                     self._on_health_report(report)
             elif key not in self.non_grpc_servers:
                 self.non_grpc_servers.add(key)
-                self._on_health_report(
-                    HealthReport(key=key, health=Health.UNREACHABLE, detail=_NO_GRPC_DETAIL, services=())
-                )
-            # A silent one may be a gRPC server that hangs, and has to be found as soon as it answers.
-            if accepts and report is not None and report.health is not Health.TIMEOUT:
+                health, detail = (Health.SERVING, "serving") if has_queue else (Health.UNREACHABLE, _NO_GRPC_DETAIL)
+                self._on_health_report(HealthReport(key=key, health=health, detail=detail, services=()))
+            # A silent one may be a gRPC server that hangs, and has to be found as soon as it answers. But a queue
+            # offers it anyway, and the open connection may take its only thread.
+            if accepts and report is not None and (has_queue or report.health is not Health.TIMEOUT):
                 self._grpc_watch.remove(key)
                 server.report = None
                 if is_non_http2_error(report.detail):
@@ -132,13 +154,19 @@ class LocationWatch:
                 grpc_at = math.inf
             with suppress(TimeoutError):
                 # While the server is away, gRPC finds its return.
-                async with asyncio.timeout(TCP_CHECK_INTERVAL_S if accepts else None):
+                async with asyncio.timeout(TCP_CHECK_INTERVAL_S if accepts or has_queue else None):
                     await server.health_report_arrived_event.wait()
 
     async def _accepts_tcp_connections(self, key: Registration) -> bool:
         location, timeout_s = key.location, self._health_timing.response_timeout_s
         verdict = await check_tcp_connect(location.host_name, location.port, timeout_s=timeout_s)
         return verdict.health is Health.SERVING
+
+
+def _may_be_tls_error(report: HealthReport[Registration]) -> bool:
+    """A member with a wrong certificate accepts connections, too."""
+    shows_protocol = is_non_http2_error(report.detail) or _NO_HTTP2_IN_TLS.search(report.detail)
+    return report.health is Health.UNREACHABLE and not shows_protocol
 
 
 def _speaks_grpc(report: HealthReport[Registration]) -> bool:

@@ -1,0 +1,156 @@
+"""Lends the slots of a queue to code that calls the member itself, by any protocol.
+
+A slot is held until it is given back, however long that takes: nothing here can end the call at its member.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import closing
+from types import TracebackType
+from typing import NamedTuple
+
+import grpc
+
+from quaestor_actors.client.choice import Member
+from quaestor_actors.client.errors import BalancersUnavailableError, OverrunError, QueueError
+from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, CallTries
+from quaestor_actors.client.routing import BaseRouter, Waits
+from quaestor_actors.client.service_watch import WatchState
+from quaestor_actors.client.slots import Ticket
+from quaestor_actors.client.waiting import Wait, block, wait_for_future, wait_on_loop
+from quaestor_actors.core.balancing.call_result import REPEATED, CallResult
+from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
+
+_NO_QUEUE = "the service has none; check its name, and set `queue: true` for it in loadBalancerConfig.services"
+
+
+class Loan(NamedTuple):
+    ticket: Ticket
+    member: Member
+
+
+class Lender(BaseRouter):
+    """Of one service. A call takes the path `begin`, `lend`, `take_back`, and repeats the last two for each try."""
+
+    def begin(self, wait_s: float | None, *, method: str = "", caller: str = "") -> CallTries:
+        return CallTries(self.budget, max_tries=1, timeout_s=wait_s, method=method, caller=caller, limits_work=False)
+
+    def lend(self, tries: CallTries, *, is_background: bool) -> Loan:
+        """Wait for a slot, or raise a `ClientError`."""
+        with closing(self._find_slot(tries, is_background=is_background)) as waits:
+            try:
+                while True:
+                    block(next(waits))
+            except StopIteration as stop:
+                return Loan(*stop.value)
+
+    async def lend_on_loop(self, tries: CallTries, *, is_background: bool) -> Loan:
+        self._watches.loop = asyncio.get_running_loop()
+        with closing(self._find_slot(tries, is_background=is_background)) as waits:
+            try:
+                while True:
+                    await wait_on_loop(next(waits))
+            except StopIteration as stop:
+                return Loan(*stop.value)
+
+    def take_back(self, loan: Loan, end: SlotRequest.End.ValueType, result: str) -> None:
+        """With UNUSED and REPEATED, the member was not reached, and all calls avoid it for a moment."""
+        now, is_unreached = time.monotonic(), end == SlotRequest.UNUSED and result == REPEATED
+        if is_unreached:
+            self._preference.avoid(loan.member.location, now)
+        self.watch.end_call(loan.member, has_failed=None, lag=None, now=now)
+        self.watch.slots.leave(loan.ticket, end, result, is_unreached=is_unreached)
+
+    def _find_slot(self, tries: CallTries, *, is_background: bool) -> Waits[Loan]:
+        try:
+            yield from self._await_queue(tries)
+            while True:
+                avoided = self._preference.avoided(time.monotonic()) | tries.failed
+                loan = Loan(*(yield from self._take_slot(tries, avoided, is_background=is_background)))
+                if (location := loan.member.location) not in tries.failed:
+                    self.watch.slots.confirm(loan.ticket)
+                    return loan
+                # Nothing better is known, but a successor may be in a moment.
+                self.take_back(loan, SlotRequest.UNUSED, REPEATED)
+                del tries.failed[location]
+                yield Wait(tries.clamp(REDISCOVERY_DELAY_S, time.monotonic()))
+        except BaseException:
+            self._report_if_uncounted(tries)
+            raise
+
+    def _await_queue(self, tries: CallTries) -> Waits[None]:
+        """Wait until a balancer has said that the service has one."""
+        watch = self.watch
+        while True:
+            self._check_open()
+            watch.keep_active(now := time.monotonic())
+            with watch.lock:
+                update, state, has_queue = watch.next_update, watch.state, watch.picker.has_queue
+            if has_queue:
+                return
+            if state is WatchState.CURRENT:
+                raise QueueError(grpc.StatusCode.FAILED_PRECONDITION, self.service, _NO_QUEUE)
+            tries.wait_reason = BalancersUnavailableError(watch.failures)
+            tries.check_deadline(now)
+            yield wait_for_future(tries.clamp(REDISCOVERY_DELAY_S, now), update)
+            tries.wait_reason = ""
+
+
+class BaseSlot:
+    """What `Slot` shares with its asyncio twin."""
+
+    def __init__(self, lender: Lender, *, timeout: float | None, background: bool) -> None:
+        self.failed: bool | None = None
+        """Set it in the block to say whether the member has failed. With None, it has if an exception leaves."""
+        self._lender, self._timeout_s, self._is_background = lender, timeout, background
+        self._loan: Loan | None = None
+        self._is_entered = False
+
+    def _begin(self) -> CallTries:
+        if self._is_entered:
+            raise RuntimeError("a slot serves one block; call `slot` again for the next")
+        self._is_entered = True
+        return self._lender.begin(self._timeout_s)
+
+    def _end(self, error: BaseException | None) -> None:
+        loan, self._loan = self._loan, None
+        if loan is None:
+            return
+        is_error = isinstance(error, Exception)
+        if is_error and loan.ticket.overrun:
+            self._lender.take_back(loan, SlotRequest.ABANDONED, CallResult.EXPIRED_RUNNING)
+            raise OverrunError(loan.ticket.overrun) from error
+        if self.failed or (self.failed is None and is_error):
+            self._lender.take_back(loan, SlotRequest.FAILED, CallResult.FAILED)
+        elif error is None or is_error:
+            self._lender.take_back(loan, SlotRequest.ANSWERED, CallResult.ANSWERED)
+        else:
+            self._lender.take_back(loan, SlotRequest.ABANDONED, CallResult.CANCELLED)
+
+
+class Slot(BaseSlot):
+    """What `Balancers.slot` returns. Its `with` block gets the member's address."""
+
+    def __enter__(self) -> str:
+        self._loan = self._lender.lend(self._begin(), is_background=self._is_background)
+        return self._loan.member.location.address
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._end(error)
+
+
+class AsyncSlot(BaseSlot):
+    """The same for `async with`."""
+
+    async def __aenter__(self) -> str:
+        self._loan = await self._lender.lend_on_loop(self._begin(), is_background=self._is_background)
+        return self._loan.member.location.address
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._end(error)

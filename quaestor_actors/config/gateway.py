@@ -1,0 +1,118 @@
+"""Turns the `gateway` of a service into an agent, whose one member runs `quaestor_actors.gateway`.
+
+As a member, it is supervised and replaced like any other, and keeps running while quaestor restarts.
+"""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+import yaml
+
+from quaestor_actors.config.checks.certificate import check_client_tls
+from quaestor_actors.config.checks.registered_host import belongs_in_registry, is_wildcard
+from quaestor_actors.config.keys.agents import AgentSection
+from quaestor_actors.config.keys.filling import build_spec
+from quaestor_actors.config.keys.sections import ConfigSection
+from quaestor_actors.config.keys.value_rules import find_name_error
+from quaestor_actors.config.yaml.report import ConfigReport
+from quaestor_actors.core.gateway import GatewaySpec
+from quaestor_actors.core.keys.agent import AgentKeys
+from quaestor_actors.core.location import ClientTls, join_address
+from quaestor_actors.core.probe import ProbeKind
+from quaestor_actors.util import records
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+    from pathlib import Path
+
+    from quaestor_actors.core.keys.balancer import GatewayKeys
+    from quaestor_actors.core.spec import BalancerSpec
+
+WATCHDOG_S: Final = 30.0
+
+
+def build_gateway_agents(
+    gateways: Mapping[str, ConfigSection[GatewayKeys]],
+    balancer: BalancerSpec,
+    agents: Sequence[AgentSection],
+    *,
+    own_address: str | None,
+    ca_file: str | None,
+    directory: Path,
+    report: ConfigReport,
+) -> Iterator[AgentSection]:
+    """Each runs on the hosts that have a balancer. `own_address` is that of this host, if the cluster has several."""
+    beside = next(each for each in agents if each.is_builtin_balancer)
+    host = (own_address or "localhost") if is_wildcard(balancer.host_name) else balancer.host_name
+    for name, section in gateways.items():
+        scope, service = name.split("/", 1) if "/" in name else ("", name)
+        agent_type = f"{name.lstrip('/').replace('/', '-')}-gateway"
+        if problem := _explain_bad_name(agent_type, agents):
+            report.add_error(section.place, f"would be the agent {agent_type}, but {problem}")
+            continue
+        workers = [each for each in agents if belongs_in_registry(each) and name in _get_keys(each).service_names]
+        if workers and all(_get_keys(each).probe is ProbeKind.GRPC for each in workers):
+            report.warn(section.place, f"forwards only HTTP/1.1, but {workers[0].agent_type} has probe grpc")
+        # The agent's own check reports the errors of these files.
+        ignored = ConfigReport(file="", assumed_links=report.assumed_links)
+        with_tls = (each for each in workers if _get_keys(each).use_tls)
+        files = (
+            check_client_tls(each, default_ca_file=ca_file, directory=directory, report=ignored) for each in with_tls
+        )
+        spec = build_spec(
+            GatewaySpec,
+            section.keys,
+            port=section.keys.port or 0,
+            service=service,
+            scope=scope,
+            balancer=join_address(host, balancer.port),
+            balancer_tls=_build_balancer_tls(balancer),
+            member_tls=next(files, None),
+        )
+        yield replace(
+            beside,
+            parsed_section=_build_section(spec, section),
+            agent_type=agent_type,
+            agent_name_position=section.place,
+        )
+
+
+def _explain_bad_name(name: str, agents: Sequence[AgentSection]) -> str:
+    if any(each.agent_type.lower() == name.lower() for each in agents):
+        return "another has that name; rename that one"
+    return "that is no valid name; give the service a shorter, plain one" if find_name_error(name) else ""
+
+
+def _build_balancer_tls(balancer: BalancerSpec) -> ClientTls | None:
+    """With mutual TLS, the gateway shows the balancer's own certificate."""
+    if balancer.certificate is None:
+        return None
+    tls = ClientTls(ca_certificate_file=balancer.ca_certificate_file)
+    if not balancer.enforce_mutual_tls:
+        return tls
+    return replace(tls, client_certificate=balancer.certificate, client_private_key_file=balancer.private_key_file)
+
+
+def _build_section(spec: GatewaySpec, gateway: ConfigSection[GatewayKeys]) -> ConfigSection[AgentKeys]:
+    keys = AgentKeys(
+        executable_path=sys.executable,
+        command_line_arguments=shlex.join(["-P", "-m", "quaestor_actors.gateway", records.dumps(spec)]),
+        host_name=spec.host,
+        ports=(spec.port,),
+        # A check from outside would adopt any other server on the port.
+        probe=ProbeKind.NOTIFY,
+        watchdog_seconds=WATCHDOG_S,
+        startup_wait_seconds=WATCHDOG_S,
+    )
+    port = gateway.entries["port"]
+    node = port.value_node
+    ports = replace(port, value_node=yaml.SequenceNode(node.tag, [node], node.start_mark, node.end_mark))
+    return ConfigSection(keys=keys, entries={"ports": ports}, invalid_keys=frozenset(), place=gateway.place)
+
+
+def _get_keys(agent: AgentSection) -> AgentKeys:
+    return agent.parsed_section.keys

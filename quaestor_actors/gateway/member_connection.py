@@ -1,0 +1,189 @@
+"""Sends one request to a member as it is, and reads the answer, which httptools parses.
+
+Each request has a connection of its own. A kept one could be closed just as a request is sent, which then may not be
+repeated. It would also block a server with one thread.
+
+aiohttp's client adds headers and repeats requests by itself, and would take a third of the gateway's time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+import struct
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from http import HTTPStatus
+from typing import Self, cast
+
+import httptools
+from aiohttp import hdrs
+from multidict import CIMultiDict
+
+from quaestor_actors.client.service_location import ServiceLocation
+
+BUFFER_BYTES = 65_536
+CONNECT_TIMEOUT_S = 2.0
+MAX_HEAD_BYTES = 100_000
+
+_KEEP_ALIVE_OPTIONS = (socket.TCP_KEEPIDLE, 5), (socket.TCP_KEEPINTVL, 5), (socket.TCP_KEEPCNT, 3)
+"""They find a lost host within 20 s."""
+_WITHOUT_BODY = HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED
+
+
+class BrokenAnswerError(Exception):
+    """The connection has ended before the answer was complete, or the answer is not HTTP."""
+
+
+class MemberConnection(asyncio.Protocol):
+    """Call `open`, `send`, `read_head`, and then `read` until the answer `is_complete`."""
+
+    transport: asyncio.Transport
+
+    def __init__(self, method: str) -> None:
+        self.status, self.reason, self.headers = 0, "", CIMultiDict[str]()
+        self.is_complete = False
+        self._method, self._parser = method, httptools.HttpResponseParser(self)
+        self._head_bytes, self._unread, self._failure = 0, bytearray(), ""
+        self._has_news, self._has_room = asyncio.Event(), asyncio.Event()
+        self._has_room.set()
+        self._upload: asyncio.Task[None] | None = None
+
+    @classmethod
+    async def open(cls, method: str, location: ServiceLocation, tls: ssl.SSLContext | None) -> Self:
+        """After an `OSError`, the member has received nothing."""
+        loop = asyncio.get_running_loop()
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
+            _, connection = await loop.create_connection(
+                lambda: cls(method), location.host_name, location.port, ssl=tls
+            )
+        return connection
+
+    def send(self, target: str, fields: CIMultiDict[str], body: bytes | AsyncIterator[bytes]) -> None:
+        """A stream is sent while the answer is read. If it raises a `ConnectionError`, the connection ends."""
+        is_chunked = not isinstance(body, bytes) and hdrs.CONTENT_LENGTH not in fields
+        lines = [f"{self._method} {target} HTTP/1.1", *map(": ".join, fields.items()), "Connection: close"]
+        if is_chunked:
+            lines.append("Transfer-Encoding: chunked")
+        head = "\r\n".join([*lines, "\r\n"]).encode(errors="surrogateescape")
+        if self.transport.is_closing():
+            return
+        self.transport.write(head + body if isinstance(body, bytes) else head)
+        if not isinstance(body, bytes):
+            self._upload = asyncio.create_task(self._send_stream(body, is_chunked=is_chunked))
+        # The error of a connection that has just ended.
+        with suppress(OSError):
+            (own := self.transport.get_extra_info("socket")).setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            for option, value in _KEEP_ALIVE_OPTIONS:
+                own.setsockopt(socket.IPPROTO_TCP, option, value)
+
+    async def read_head(self) -> None:
+        while not self.status:
+            await self._await_news()
+
+    async def read(self) -> bytes:
+        """Return what has come of the body. It is empty only at the end."""
+        while not self._unread and not self.is_complete:
+            await self._await_news()
+        piece, self._unread = bytes(self._unread), bytearray()
+        if len(piece) > BUFFER_BYTES and not self.transport.is_closing():
+            self.transport.resume_reading()
+        return piece
+
+    def close(self) -> None:
+        if self._upload is not None:
+            self._upload.cancel()
+        if self.is_complete:
+            self.transport.abort()
+        else:
+            reset(self.transport)
+
+    @property
+    def ends_with_connection(self) -> bool:
+        """Whether nothing else marks the end of the body."""
+        codings = self.headers.get(hdrs.TRANSFER_ENCODING, "")
+        return hdrs.CONTENT_LENGTH not in self.headers and not codings.lower().endswith("chunked")
+
+    async def _await_news(self) -> None:
+        if self._failure:
+            raise BrokenAnswerError(self._failure)
+        self._has_news.clear()
+        await self._has_news.wait()
+
+    async def _send_stream(self, body: AsyncIterator[bytes], *, is_chunked: bool) -> None:
+        try:
+            async for piece in body:
+                if piece and not self.transport.is_closing():
+                    self.transport.write(b"%x\r\n%b\r\n" % (len(piece), piece) if is_chunked else piece)
+                await self._has_room.wait()
+        except ConnectionError:
+            self._fail("the request is incomplete")
+        else:
+            if is_chunked and not self.transport.is_closing():
+                self.transport.write(b"0\r\n\r\n")
+
+    def _fail(self, reason: str) -> None:
+        self._failure = self._failure or reason
+        self._has_news.set()
+        reset(self.transport)
+
+    # Called by the transport
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast("asyncio.Transport", transport)
+
+    def data_received(self, data: bytes) -> None:
+        try:
+            self._parser.feed_data(data)
+        except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
+            self._fail(f"its answer is not HTTP/1: {error}")
+        self._head_bytes += len(data)
+        if not self.status and self._head_bytes > MAX_HEAD_BYTES:
+            self._fail(f"its headers have more than {MAX_HEAD_BYTES} bytes")
+        if len(self._unread) > BUFFER_BYTES and not self.transport.is_closing():
+            self.transport.pause_reading()
+        self._has_news.set()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.is_complete |= exc is None and not self._failure and bool(self.status) and self.ends_with_connection
+        self._failure = self._failure or "the connection has ended before the answer"
+        self._has_news.set()
+
+    def pause_writing(self) -> None:
+        self._has_room.clear()
+
+    def resume_writing(self) -> None:
+        self._has_room.set()
+
+    # Called by the parser. It goes on after an interim answer, and also names trailers and what follows the answer
+
+    def on_status(self, text: bytes) -> None:
+        if not self.status:
+            self.reason += text.decode(errors="replace")
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        if not self.status:
+            self.headers.add(name.decode(), value.decode(errors="surrogateescape").rstrip(" \t"))
+
+    def on_headers_complete(self) -> None:
+        if self.status:
+            return
+        if (status := self._parser.get_status_code()) < HTTPStatus.OK:
+            self.reason, self.headers = "", CIMultiDict()
+        else:
+            self.status, self.is_complete = status, self._method == hdrs.METH_HEAD or status in _WITHOUT_BODY
+
+    def on_body(self, piece: bytes) -> None:
+        if not self.is_complete:
+            self._unread += piece
+
+    def on_message_complete(self) -> None:
+        self.is_complete = bool(self.status)
+
+
+def reset(transport: asyncio.Transport | None) -> None:
+    """End a connection so that the other side gets an error, and not what looks like the end of a body."""
+    if transport is not None and not transport.is_closing():
+        transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        transport.abort()

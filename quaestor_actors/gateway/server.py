@@ -1,0 +1,121 @@
+"""Listens for a gateway's callers, gives each request an `Exchange`, and hands the port over at the end."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import time
+from contextlib import closing, suppress
+from dataclasses import asdict
+
+from aiohttp import web
+from aiohttp.http import HttpProcessingError
+
+from quaestor_actors.adapters.connections.tls import load_channel_credentials
+from quaestor_actors.adapters.machine.systemd import SystemdNotifier
+from quaestor_actors.client.errors import BalancersUnavailableError
+from quaestor_actors.client.lending import Lender
+from quaestor_actors.client.service_watch import ServiceWatch, Watches, WatchState
+from quaestor_actors.core.gateway import GatewaySpec
+from quaestor_actors.core.location import join_address
+from quaestor_actors.errors import OperationError
+from quaestor_actors.gateway.exchange import Exchange
+from quaestor_actors.gateway.member_connection import BUFFER_BYTES
+from quaestor_actors.util.ports import resolve_addresses
+from quaestor_actors.worker.shared_port import route_to_successor
+
+IDLE_CONNECTION_S = 150.0
+"""Until the head of the next request must be complete. Proxies in front keep their connections for up to 2 minutes."""
+BACKLOG = 1_024
+BALANCER_TIMEOUT_S = 1.0
+STATUS_INTERVAL_S = 2.0
+HAND_OVER_S = 0.2
+"""Within so long, the connections are accepted that the kernel has given to this process."""
+LAST_REQUESTS_S = 2.0
+"""At the end, open connections may bring one more request for so long. Its answer tells their callers to reconnect."""
+
+log = logging.getLogger(__name__)
+
+
+class Gateway:
+    def __init__(self, spec: GatewaySpec, lender: Lender) -> None:
+        self._spec, self._lender = spec, lender
+        self.running: set[asyncio.Task[web.StreamResponse]] = set()
+        self.is_ending = asyncio.Event()
+
+    async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
+        """This is cancelled when the caller leaves. The exchange decides what that ends."""
+        exchange = Exchange(request, self._spec, self._lender, self.is_ending.is_set)
+        self.running.add(task := asyncio.create_task(exchange.run()))
+        task.add_done_callback(self.running.discard)
+        try:
+            return await asyncio.shield(task)
+        except asyncio.CancelledError:
+            exchange.has_caller = False
+            if not exchange.is_at_member:
+                task.cancel()
+            raise
+
+
+async def serve(spec: GatewaySpec) -> None:
+    """Raise `OperationError` if the address or a certificate cannot be used."""
+    tls = None if spec.balancer_tls is None else load_channel_credentials(**asdict(spec.balancer_tls))
+    logging.getLogger("aiohttp.server").addFilter(_shorten_bad_request)
+    with closing(Watches((spec.balancer,), credentials=tls, timeout_s=BALANCER_TIMEOUT_S, scope=spec.scope)) as watches:
+        lender = Lender(spec.service, watches)
+        gateway = Gateway(spec, lender)
+        server = web.Server(
+            gateway.handle,
+            handler_cancellation=True,
+            access_log=None,
+            auto_decompress=False,
+            keepalive_timeout=IDLE_CONNECTION_S,
+            read_bufsize=BUFFER_BYTES,
+        )
+        listener = await _listen(server, spec)
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, gateway.is_ending.set)
+        await _report_until(gateway.is_ending, lender.watch, spec)
+
+        route_to_successor(spec.port)
+        await asyncio.sleep(HAND_OVER_S)
+        listener.close()
+        if server.connections:
+            await asyncio.sleep(LAST_REQUESTS_S)
+        while gateway.running:
+            await asyncio.wait(gateway.running)
+        await server.shutdown(LAST_REQUESTS_S)
+
+
+async def _listen(server: web.Server, spec: GatewaySpec) -> asyncio.Server:
+    try:
+        hosts = [host for _, host in resolve_addresses(spec.host)]
+        # A successor shares the port. The cluster has made sure that no other program does.
+        loop = asyncio.get_running_loop()
+        return await loop.create_server(server, hosts, spec.port, reuse_port=True, backlog=BACKLOG)
+    except OSError as error:
+        cause, remedy = error.strerror or error, "correct host or port of the gateway"
+        raise OperationError(f"cannot listen on {join_address(spec.host, spec.port)}: {cause}; {remedy}") from error
+
+
+async def _report_until(is_ending: asyncio.Event, watch: ServiceWatch, spec: GatewaySpec) -> None:
+    """Keep the list of members current, for a time without balancers, and tell the supervisor how things stand."""
+    notifier = SystemdNotifier(os.environ)
+    told = usual = f"forwards http://{join_address(spec.host, spec.port)}"
+    notifier.notify_ready(told)
+    while not is_ending.is_set():
+        watch.keep_active(time.monotonic())
+        status = str(BalancersUnavailableError(watch.failures)) if watch.state is WatchState.FAILING else usual
+        if status != told and notifier.notify_status(status):
+            log.warning("%s", told := status)
+        notifier.ping_watchdog()
+        with suppress(TimeoutError):
+            await asyncio.wait_for(is_ending.wait(), STATUS_INTERVAL_S)
+
+
+def _shorten_bad_request(record: logging.LogRecord) -> bool:
+    """The error quotes the request, which may have a password."""
+    if record.exc_info and isinstance(error := record.exc_info[1], HttpProcessingError):
+        record.msg, record.exc_info = f"400 for a malformed request from %s: {type(error).__name__}", None
+    return True

@@ -1,0 +1,171 @@
+"""A real pool of HTTP servers with one thread, behind its gateway. unit/gateway has the variants."""
+
+import http.client
+import json
+import os
+import signal
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+
+import pytest
+from testbed.cluster import Cluster
+from testbed.ports import free_port
+from testbed.waiting import PATIENCE_S, wait_until
+
+from quaestor_actors.client import Balancers, OverrunError
+
+SERVER = """
+import os, sys, time
+from http.server import BaseHTTPRequestHandler, HTTPServer
+port, release = sys.argv[1:]
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self, status=200):
+        self.send_response(status)
+        self.end_headers()
+        self.wfile.write(f"{release} {os.getpid()}".encode())
+    def do_POST(self):
+        time.sleep(float(self.path[1:]))
+        self.do_GET(500 if release == "bad" else 200)
+HTTPServer(("localhost", int(port)), Handler).serve_forever()
+"""
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    cluster = Cluster(tmp_path, worker_ports=(), balancer_port=free_port(), name="pool")
+    cluster.gateway_port = free_port()
+    (tmp_path / "server.py").write_text(SERVER)
+    try:
+        yield cluster
+    finally:
+        cluster.clean_up()
+
+
+def configure(cluster, release, *, limit=100, **keys):
+    """Another `limit` replaces the balancer and the gateway."""
+    worker = {
+        "executablePath": sys.executable,
+        "commandLineArguments": f"server.py {{Port}} {release}",
+        "workingDirectory": ".",
+        "processCount": 2,
+        "serviceNames": ["W"],
+        "probe": "http",
+        "startupWaitSeconds": 60,
+        "settleSeconds": 1,
+        **keys,
+    }
+    gateway = {"port": cluster.gateway_port, "maxWaitSeconds": limit}
+    service = {"queue": True, "requestCapacity": 1, "maxWaitingCalls": limit, "gateway": gateway}
+    configuration = {
+        "clusterConfig": {"name": "pool", "applyChanges": "manual"},
+        "agents": {"W": worker, "LoadBalancer": {}},
+        "loadBalancerConfig": {"port": cluster.balancer_port, "services": {"W": service}},
+    }
+    (cluster.directory / "quaestor.cluster.config.yml").write_text(json.dumps(configuration))
+
+
+def launch(cluster):
+    cluster.launch(wait_for=None)
+    wait_until(cluster.status_or_none, what="the cluster")
+    assert cluster.run("wait").returncode == 0
+
+
+def post(address, seconds=0.0):
+    with closing(http.client.HTTPConnection(address, timeout=2 * PATIENCE_S)) as connection:
+        connection.request("POST", f"/{seconds}")
+        answer = connection.getresponse()
+        return answer.status, answer.read().decode()
+
+
+def call(cluster, seconds=0.0):
+    return post(f"127.0.0.1:{cluster.gateway_port}", seconds)
+
+
+@contextmanager
+def keep_calling(cluster):
+    """Yield the status and the release of each answer. No request is repeated."""
+
+    def run():
+        while not is_over.is_set():
+            status, text = call(cluster, 0.02)
+            answers.append((status, text.split()[0]))
+
+    def await_more():
+        count = len(answers)
+        wait_until(lambda: len(answers) > count + 10 or any(each.done() for each in callers), what="more answers")
+
+    answers, is_over = [], threading.Event()
+    with ThreadPoolExecutor() as threads:
+        callers = [threads.submit(run) for _ in range(3)]
+        try:
+            await_more()
+            yield answers
+            await_more()
+        finally:
+            is_over.set()
+    for each in callers:
+        each.result()
+
+
+def list_pids(cluster):
+    return {each["pid"] for each in cluster.status()["members"] if each["member"].startswith("W/") and each["pid"]}
+
+
+def test__deploy__costs_no_request__and_a_release_that_answers_500_is_rolled_back(cluster):
+    configure(cluster, "first")
+    launch(cluster)
+    with keep_calling(cluster) as answers:
+        configure(cluster, "second")
+        assert cluster.run("apply", "--yes").returncode == 0
+    assert set(answers) == {(200, "first"), (200, "second")}
+
+    with keep_calling(cluster) as answers:
+        configure(cluster, "bad", settleSeconds=PATIENCE_S)
+        failed = cluster.run("apply", "--yes")
+    assert (failed.returncode, set(answers)) == (1, {(200, "second"), (500, "bad")}), failed.stdout + failed.stderr
+    assert {call(cluster)[1].split()[0] for _ in range(4)} == {"second"}
+
+
+@pytest.mark.long
+def test__restarts_of_the_balancer_the_gateway_and_quaestor__cost_no_request(cluster):
+    configure(cluster, "first")
+    launch(cluster)
+    pids = list_pids(cluster)
+    with keep_calling(cluster) as answers:
+        configure(cluster, "first", limit=200)
+        assert cluster.run("apply", "--yes").returncode == 0
+        os.kill(balancer := cluster.actor_pid("balancer"), signal.SIGKILL)
+        wait_until(lambda: cluster.actor_is_replaced("balancer", balancer), what="a new balancer")
+        cluster.stop()
+        count = len(answers)
+        wait_until(lambda: len(answers) > count + 10, what="answers without quaestor")
+        launch(cluster)
+    assert (set(answers), list_pids(cluster)) == ({(200, "first")}, pids)
+
+
+@pytest.mark.long
+def test__member__starts_for_a_request__outlives_its_checks_while_it_works__and_rests(cluster):
+    checks = {"probeIntervalSeconds": 0.2, "probeTimeoutSeconds": 0.5, "failureThreshold": 1}
+    configure(cluster, "first", minProcessCount=0, idleSeconds=1, **checks)
+    launch(cluster)
+    assert not list_pids(cluster)
+    assert call(cluster, 4)[0] == 200
+    wait_until(lambda: not list_pids(cluster), what="the rest")
+    assert "unhealthy" not in cluster.run("events", "W").stdout
+
+
+@pytest.mark.long
+def test__request_that_hangs__gets_504__and_costs_one_process(cluster):
+    configure(cluster, "first", maxCallSeconds=1)
+    launch(cluster)
+    before = list_pids(cluster)
+    assert call(cluster, 1000) == (504, "the request has run for longer than maxCallSeconds\n")
+    wait_until(lambda: len(list_pids(cluster) - before) == 1, what="a new process")
+    assert len(list_pids(cluster) & before) == 1
+    assert "a call of POST /1000 has run" in cluster.run("events", "W").stdout
+
+    balancers = Balancers([f"localhost:{cluster.balancer_port}"])
+    with balancers, pytest.raises(OverrunError), balancers.slot("W", timeout=PATIENCE_S) as address:
+        post(address, 1000)

@@ -1,0 +1,131 @@
+"""HTTP servers that know nothing of quaestor, and a real balancer that queues for them."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import threading
+import time
+from contextlib import ExitStack, closing, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from support.grpc_servers import registration
+from support.running_balancer import RunningBalancer
+from testbed.waiting import PATIENCE_S, wait_until
+
+from quaestor_actors.core.balancing.call_result import CallResult
+from quaestor_actors.core.balancing.tally import Row
+from quaestor_actors.core.spec import ServiceSpec
+
+
+class _Handler(BaseHTTPRequestHandler):
+    """The first part of the path says what happens. `/raw` answers with the request's body, which is a whole answer."""
+
+    protocol_version = "HTTP/1.1"
+
+    def log_message(self, *_):
+        pass
+
+    def answer(self):
+        member, kind = self.server, self.path.strip("/").partition("/")[0]
+        member.requests.append(self.path)
+        self.close_connection = True
+        with suppress(OSError, ValueError):
+            getattr(self, f"answer_{kind}", self.answer_echo)()
+        member.ended.append(self.path)
+
+    do_GET = do_HEAD = do_POST = do_PUT = do_OPTIONS = answer  # noqa: N815
+
+    def read_body(self):
+        if self.headers["Transfer-Encoding"]:
+            while size := int(self.rfile.readline(), 16):
+                yield self.rfile.read(size + 2)[:-2]
+            self.rfile.readline()
+        left = int(self.headers["Content-Length"] or 0)
+        while left and (piece := self.rfile.read(min(left, 65_536))):
+            left -= len(piece)
+            yield piece
+
+    def answer_echo(self, status=200):
+        digest, size = hashlib.sha256(), 0
+        for piece in self.read_body():
+            digest.update(piece)
+            size += len(piece)
+        self.server.body_sizes.append(size)
+        seen = {"port": self.server.port, "target": self.requestline.split()[1], "sha256": digest.hexdigest()}
+        body = json.dumps({**seen, "headers": dict(self.headers)}).encode()
+        self.send_response(status)
+        self.send_header("Content-Length", len(body))
+        self.end_headers()
+        self.wfile.write(body * (self.command != "HEAD"))
+
+    def answer_status(self):
+        self.answer_echo(int(self.path[-3:]))
+
+    def answer_hold(self):
+        self.server.released.wait(PATIENCE_S)
+        self.answer_echo()
+
+    def answer_drop(self):
+        list(self.read_body())
+
+    def answer_raw(self):
+        self.wfile.write(b"".join(self.read_body()))
+
+    def answer_tokens(self):
+        self.wfile.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
+        while not self.server.released.is_set():
+            self.wfile.write(b"6\r\ntoken\n\r\n")
+            time.sleep(0.01)
+        self.wfile.write(b"0\r\n\r\n")
+
+    def answer_zeros(self):
+        self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\n")
+        for _ in range(int(self.path.rpartition("/")[2])):
+            self.wfile.write(bytes(1_000_000))
+
+
+class WebMember(ThreadingHTTPServer):
+    def __init__(self, tls=None):
+        super().__init__(("127.0.0.1", 0), _Handler)
+        if tls is not None:
+            self.socket = tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
+        self.port, self.requests, self.ended = self.server_address[1], [], []
+        self.released, self.body_sizes = threading.Event(), []
+        threading.Thread(target=self.serve_forever, args=(0.01,)).start()
+
+    def handle_error(self, *_):
+        """The balancer's checks end their connections early."""
+
+    def close(self):
+        self.released.set()
+        self.shutdown()
+        self.server_close()
+
+
+class WebPool(ExitStack):
+    """The service `Worker`."""
+
+    def __init__(self, members=1, **service):
+        super().__init__()
+        spec = ServiceSpec(**{"name": "Worker", "has_queue": True, "request_capacity": 1, **service})
+        self.running = self.enter_context(closing(RunningBalancer(services=(spec,))))
+        self.address = f"127.0.0.1:{self.running.port}"
+        self.members = [self.enter_context(closing(WebMember())) for _ in range(members)]
+        registered = [registration(each.port) for each in self.members]
+        self.running.register(*registered)
+        if spec.has_queue:
+            self.running.expect_offered(*registered)
+
+    def expect_waiting(self, count):
+        def count_waiting():
+            return sum(waiting for _, waiting, _ in self.running.balancer.measure_queues())
+
+        wait_until(lambda: count_waiting() == count, what=f"{count} waiting calls")
+
+    def expect_results(self, **counts):
+        def count_results():
+            (report,) = self.running.balancer.report_services()
+            return {each.value: count for each in CallResult if (count := Row(report["totals"]).count_calls(each))}
+
+        wait_until(lambda: count_results() == counts, what=f"the results {counts}")

@@ -1,0 +1,90 @@
+"""`Balancers.slot` of either kind, with a real balancer and servers that speak no gRPC."""
+
+import asyncio
+import json
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
+from urllib.request import urlopen
+
+import grpc
+import pytest
+from support.web_members import WebPool
+from testbed.ports import free_port
+from testbed.waiting import PATIENCE_S
+
+from quaestor_actors.client import Balancers, DiscoveryTimeoutError, QueueError, aio
+
+
+@pytest.fixture
+def pool():
+    with WebPool() as pool, Balancers([pool.address]) as pool.balancers:
+        yield pool
+
+
+def test__block__gets_an_address__and_holds_its_slot_beyond_the_timeout(pool):
+    def call():
+        with pool.balancers.slot("Worker", timeout=PATIENCE_S) as address, urlopen(f"http://{address}/") as answer:
+            return json.load(answer)["port"]
+
+    assert call() == pool.members[0].port
+    with ThreadPoolExecutor() as threads:
+        with pool.balancers.slot("Worker", timeout=1) as address:
+            with pytest.raises(QueueError) as caught, pool.balancers.slot("Worker", timeout=1.5):
+                pytest.fail("the member has one slot")
+            waiting = threads.submit(call)
+            pool.expect_waiting(1)
+        assert address == f"localhost:{waiting.result()}"
+    assert caught.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+    pool.expect_results(answered=3, expired_waiting=1)
+
+
+@pytest.mark.parametrize(
+    ("error", "failed", "result"),
+    [
+        (ValueError, None, "failed"),
+        (ValueError, False, "answered"),
+        (None, True, "failed"),
+        (KeyboardInterrupt, None, "cancelled"),
+    ],
+)
+def test__end_of_the_block__is_the_result_of_the_call(pool, error, failed, result):
+    slot = pool.balancers.slot("Worker")
+    with pytest.raises(error) if error else nullcontext(), slot:
+        slot.failed = failed
+        if error:
+            raise error
+    pool.expect_results(**{result: 1})
+
+
+def test__asyncio__waits_without_blocking__and_a_cancelled_task_loses_its_place(pool):
+    async def use(balancers, name, **options):
+        async with balancers.slot("Worker", **options):
+            served.append(name)
+
+    async def main():
+        async with aio.Balancers([pool.address]) as balancers:
+            async with balancers.slot("Worker"):
+                tasks = []
+                for name in ("background", "cancelled", "usual"):
+                    tasks.append(asyncio.create_task(use(balancers, name, background=name == "background")))
+                    await asyncio.to_thread(pool.expect_waiting, len(tasks))
+                tasks.pop(1).cancel()
+                await asyncio.to_thread(pool.expect_waiting, 2)
+            await asyncio.gather(*tasks)
+            await asyncio.to_thread(pool.expect_results, answered=3, cancelled=1)
+
+    served = []
+    asyncio.run(main())
+    assert served == ["usual", "background"]
+
+
+def test__service_without_a_queue__is_refused_with_the_remedy(pool):
+    with pytest.raises(QueueError, match="set `queue: true`") as caught, pool.balancers.slot("Other"):
+        pytest.fail("there is no member")
+    assert caught.value.code() is grpc.StatusCode.FAILED_PRECONDITION
+
+
+def test__no_balancer_within_the_timeout__says_so():
+    balancers = Balancers([f"127.0.0.1:{free_port()}"])
+    with balancers, pytest.raises(DiscoveryTimeoutError), balancers.slot("Worker", timeout=0.3):
+        pytest.fail("there is no member")

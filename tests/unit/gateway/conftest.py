@@ -1,0 +1,111 @@
+"""A real gateway in its own process, before a real balancer and HTTP servers."""
+
+import http.client
+import json
+import socket
+import subprocess
+import sys
+import tempfile
+from contextlib import ExitStack, closing, contextmanager, suppress
+
+import psutil
+import pytest
+from support.web_members import WebPool
+from testbed.ports import free_port
+from testbed.waiting import PATIENCE_S, wait_until
+
+from quaestor_actors.core.gateway import GatewaySpec
+from quaestor_actors.util import records
+
+WITH_PATIENCE = """
+import runpy
+from quaestor_actors.gateway import exchange
+exchange.CALLER_PATIENCE_S = {}
+runpy.run_module("quaestor_actors.gateway", run_name="__main__")
+"""
+
+
+class Caller:
+    """One connection to the gateway."""
+
+    def __init__(self, port, source="127.0.0.1"):
+        self.socket = socket.create_connection(("127.0.0.1", port), PATIENCE_S, (source, 0))
+
+    def send(self, line, *headers, body=b"", version="1.1"):
+        length = [f"Content-Length: {len(body)}"] if body else []
+        head = "\r\n".join([f"{line} HTTP/{version}", "Host: front", *length, *headers, "\r\n"])
+        self.socket.sendall(head.encode("latin-1") + body)
+        self._method = line.split()[0]
+        return self
+
+    def read_head(self):
+        self._answer = http.client.HTTPResponse(self.socket, method=self._method)
+        self._answer.begin()
+        return self._answer
+
+    def read(self):
+        """Return the answer, with `body`."""
+        answer = self.read_head()
+        answer.body = answer.read()
+        return answer
+
+    def read_echo(self):
+        """Return what the member has seen."""
+        answer = self.read()
+        assert answer.status == 200, answer.body
+        return json.loads(answer.body)
+
+    def close(self):
+        with suppress(AttributeError):
+            self._answer.close()
+        self.socket.close()
+
+
+class GatewayPool(WebPool):
+    def start_gateway(self, *, port=None, patience_s=PATIENCE_S, **spec):
+        self.port = port or free_port()
+        spec = GatewaySpec(**{"port": self.port, "service": "Worker", "balancer": self.address, **spec})
+        self._log = self.enter_context(tempfile.TemporaryFile("a+"))  # noqa: SIM115
+        command = [sys.executable, "-c", WITH_PATIENCE.format(patience_s), records.dumps(spec)]
+        self.gateway = self.enter_context(subprocess.Popen(command, stderr=self._log))
+        self.callback(self.gateway.kill)
+        wait_until(self._listens, what="the gateway")
+        return self
+
+    def _listens(self):
+        assert self.gateway.poll() is None, self.log
+        return any(each.status == "LISTEN" for each in psutil.Process(self.gateway.pid).net_connections())
+
+    @property
+    def log(self):
+        self._log.seek(0)
+        return self._log.read()
+
+    def send(self, *request, source="127.0.0.1", **options):
+        return self.enter_context(closing(Caller(self.port, source))).send(*request, **options)
+
+    def fill(self):
+        """Give each member a request that waits for `released`."""
+        callers = [self.send("GET /hold") for _ in self.members]
+        wait_until(lambda: all("/hold" in each.requests for each in self.members), what="a request at each member")
+        return callers
+
+
+@contextmanager
+def run_pool(members=1, *, service=None, **gateway):
+    with GatewayPool(members, **service or {}) as pool:
+        yield pool.start_gateway(**gateway)
+        assert "Traceback" not in pool.log
+
+
+@pytest.fixture
+def make_pool():
+    with ExitStack() as stack:
+        yield lambda *arguments, **named: stack.enter_context(run_pool(*arguments, **named))
+
+
+@pytest.fixture(scope="module")
+def pool():
+    """For tests that leave no request behind."""
+    with run_pool(max_body_bytes=200_000_000, patience_s=2) as pool:
+        yield pool

@@ -1,0 +1,181 @@
+"""What a gateway does to one request and its answer."""
+
+import hashlib
+import http.client
+import ssl
+import time
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from support.certificates import Authority
+from support.grpc_servers import registration
+from support.web_members import WebMember
+from testbed.waiting import wait_until
+
+from quaestor_actors.core.location import ClientTls, Registration
+
+CHUNKED = "Transfer-Encoding: chunked"
+
+
+def read_peak_mb(process):
+    return int(Path(f"/proc/{process.pid}/status").read_text().partition("VmHWM:")[2].split()[0]) / 1000
+
+
+def test__headers_of_one_hop__stay_behind__and_the_member_learns_who_calls(pool):
+    given = "Connection: X-Hop, Content-Length", "X-Hop: 1", "TE: trailers", "Proxy-Authorization: x", "X-Kept: \xe4"
+    caller = pool.send("POST /", *given, "X-Forwarded-For: 10.0.0.1", "Upgrade: h2c", body=b"a", source="127.0.0.7")
+    assert caller.read_echo()["headers"] == {
+        "Host": "front",
+        "Content-Length": "1",
+        "X-Kept": "\xe4",
+        "Via": "1.1 quaestor",
+        "X-Forwarded-For": "10.0.0.1, 127.0.0.7",
+        "X-Forwarded-Proto": "http",
+        "X-Forwarded-Host": "front",
+        "Connection": "close",
+    }
+
+
+def test__offer_of_http2__is_ignored__and_the_body_arrives(pool):
+    offer = "Connection: Upgrade, HTTP2-Settings", "Upgrade: h2c", "HTTP2-Settings: AAMAAABkAAQAAP__"
+    caller = pool.send("POST /", *offer, body=b"text")
+    assert caller.read_echo()["sha256"] == hashlib.sha256(b"text").hexdigest()
+    assert caller.send("GET /next").read_echo()["target"] == "/next"
+
+
+@pytest.mark.parametrize(
+    ("line", "target"),
+    [
+        ("GET /a/../b%2Fc?x=%20+&x=", "/a/../b%2Fc?x=%20+&x="),
+        ("GET //127.0.0.1:1/a", "//127.0.0.1:1/a"),
+        ("GET http://127.0.0.1:1/a?b", "/a?b"),
+        ("OPTIONS *", "*"),
+    ],
+)
+def test__target__goes_unchanged_to_a_member__whatever_host_it_names(pool, line, target):
+    assert pool.send(line).read_echo()["target"] == target
+
+
+@pytest.mark.parametrize(
+    ("raw", "status", "body"),
+    [
+        (b"HTTP/1.0 200 OK\r\n\r\nuntil the end", 200, b"until the end"),
+        (b"HTTP/1.1 103 Early\r\nLink: x\r\n\r\nHTTP/1.1 201 Made\r\nContent-Length: 1\r\n\r\na", 201, b"a"),
+        (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\nSum: 1\r\n\r\n", 200, b"a"),
+        (b"HTTP/1.1 204 No Content\r\n\r\n", 204, b""),
+        (b"HTTP/1.1 304 Not Modified\r\nContent-Length: 5\r\n\r\n", 304, b""),
+        (b"HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:1/\r\nContent-Length: 0\r\n\r\n", 302, b""),
+        (b"HTTP/1.1 200 OK\r\nContent-Encoding: gzip\r\nContent-Length: 2\r\n\r\nno", 200, b"no"),
+        (b"HTTP/1.1 200 OK\r\nName: \xe4\r\nContent-Length: 1\r\n\r\na", 200, b"a"),
+        (b"SSH-2.0\r\n\r\n", 502, b"the member has given no complete answer\n"),
+    ],
+)
+def test__answer__reaches_the_caller__whose_connection_stays(pool, raw, status, body):
+    answer = (caller := pool.send("POST /raw", body=raw)).read()
+    assert (answer.status, answer.body) == (status, body)
+    assert caller.send("GET /").read().status == 200
+
+
+def test__headers_of_an_answer__pass__except_those_of_one_hop(pool):
+    given = b"Set-Cookie: a=1\r\nSet-Cookie: b=2\r\nConnection: close, X-Hop\r\nX-Hop: 1\r\nContent-Length: 1"
+    headers = pool.send("POST /raw", body=b"HTTP/1.1 200 OK\r\n%b\r\n\r\na" % given).read().headers
+    assert headers.get_all("Set-Cookie") == ["a=1", "b=2"]
+    assert set(headers) == {"Set-Cookie", "Content-Length", "Content-Type", "Date", "Server"}
+
+
+def test__head__has_the_length_without_the_body(pool):
+    caller = pool.send("HEAD /")
+    assert int(caller.read().headers["Content-Length"]) > 0
+    assert caller.send("GET /").read().status == 200
+
+
+def test__caller_with_http_1_0__gets_a_stream_until_the_connection_ends(pool):
+    assert len(pool.send("GET /zeros/1", version="1.0").read().body) == 1_000_000
+
+
+@pytest.mark.parametrize("cut", [b"Content-Length: 9\r\n\r\nshort", b"Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n"])
+def test__answer_that_breaks_off__does_not_look_complete(pool, cut):
+    with pytest.raises((ConnectionError, http.client.IncompleteRead)):
+        pool.send("POST /raw", body=b"HTTP/1.1 200 OK\r\n" + cut).read()
+
+
+@pytest.mark.parametrize(
+    ("given", "status", "text"),
+    [
+        (("GET /", "Connection: Upgrade", "Upgrade: websocket"), 501, b"forwards no WebSockets"),
+        (("CONNECT 127.0.0.1:1",), 501, b"no tunnels"),
+        (("OPTIONS /", "Max-Forwards: 0"), 501, b"Max-Forwards"),
+        (("POST /", "Content-Length: 200000001", "Expect: 100-continue"), 413, b"maxBodyMegabytes (200)"),
+        (("POST /", "Content-Length: 1", CHUNKED), 400, b""),
+        (("GET /", "Secret: " + "x" * 9_000), 400, b""),
+    ],
+)
+def test__request_that_cannot_be_forwarded__is_refused_before_any_member(pool, given, status, text):
+    before = len(pool.members[0].requests)
+    answer = pool.send(*given).read()
+    assert (answer.status, text in answer.body, len(pool.members[0].requests)) == (status, True, before)
+    assert "xxx" not in pool.log
+
+
+def test__caller_that_expects_100__gets_it(pool):
+    caller = pool.send("PUT /", "Content-Length: 1", "Expect: 100-continue")
+    assert caller.socket.recv(100) == b"HTTP/1.1 100 Continue\r\n\r\n"
+    caller.socket.sendall(b"a")
+    assert caller.read_echo()["sha256"] == hashlib.sha256(b"a").hexdigest()
+
+
+@pytest.mark.parametrize("framing", [CHUNKED, "Content-Length: 100000000"])
+def test__large_upload__passes_in_little_memory(pool, framing):
+    piece, digest, before_mb = bytes(range(250)) * 4_000, hashlib.sha256(), read_peak_mb(pool.gateway)
+    caller = pool.send("POST /", framing)
+    for _ in range(100):
+        caller.socket.sendall(b"%x\r\n%b\r\n" % (len(piece), piece) if framing == CHUNKED else piece)
+        digest.update(piece)
+    caller.socket.sendall(b"0\r\n\r\n" * (framing == CHUNKED))
+    assert caller.read_echo()["sha256"] == digest.hexdigest()
+    assert read_peak_mb(pool.gateway) < before_mb + 20
+
+
+@pytest.mark.long
+def test__caller_that_stops_reading__costs_little_memory__and_loses_its_connection_and_slot(pool):
+    before_mb, _stalled = read_peak_mb(pool.gateway), pool.send("GET /zeros/200")
+    wait_until(lambda: "/zeros/200" in pool.members[0].ended, what="the end of the answer")
+    assert read_peak_mb(pool.gateway) < before_mb + 20
+    assert pool.send("GET /").read().status == 200
+
+
+@pytest.mark.long
+def test__slow_bodies__get_408__and_a_small_one_holds_no_slot(pool):
+    small = pool.send("POST /small", "Content-Length: 9")
+    large = pool.send("POST /large", "Content-Length: 1000000")
+    for _ in range(3):
+        large.socket.sendall(b"a")
+        time.sleep(0.5)  # Far below the least rate.
+    assert (small.read().status, large.read().status) == (408, 408)
+    assert "/small" not in pool.members[0].requests
+
+
+@pytest.mark.long
+def test__chunked_body_beyond_the_limit__gets_413__and_no_member_is_blamed(make_pool):
+    pool = make_pool(max_body_bytes=1_000_000)
+    caller = pool.send("POST /", CHUNKED)
+    caller.socket.sendall(b"%x\r\n%b\r\n" % (1_000_001, bytes(1_000_001)))
+    assert caller.read().status == 413
+    pool.expect_results(cancelled=1)
+
+
+@pytest.mark.long
+def test__member_with_mutual_tls__gets_requests(make_pool, tmp_path):
+    authority = Authority(tmp_path, is_strict=True)
+    certificate, key = authority.issue("localhost")
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=authority.root_file)
+    context.load_cert_chain(certificate, key)
+    context.verify_mode = ssl.CERT_REQUIRED
+    tls = ClientTls(
+        ca_certificate_file=authority.root_file, client_certificate=certificate, client_private_key_file=key
+    )
+    pool = make_pool(0, member_tls=tls)
+    member = pool.enter_context(closing(WebMember(context)))
+    pool.running.register(Registration(location=registration(member.port, use_tls=True).location, tls=tls))
+    assert pool.send("GET /").read_echo()["port"] == member.port

@@ -1,0 +1,121 @@
+"""Which member gets a gateway's request, and when. e2e/pool/test_http.py has the gateway in a cluster."""
+
+import pytest
+from testbed.waiting import wait_until
+
+from quaestor_actors.client import Balancers
+
+
+def test__requests__get_the_first_free_member__and_one_that_leaves_loses_its_place(make_pool):
+    pool = make_pool(2)
+    _held, callers = pool.fill(), []
+    for number in range(3):
+        callers.append(pool.send(f"POST /{number}"))
+        pool.expect_waiting(number + 1)
+    callers.pop(1).close()
+    pool.expect_waiting(2)
+    free = pool.members[1]
+    free.released.set()
+    assert [each.read_echo()["port"] for each in callers] == [free.port] * 2
+    assert free.requests == ["/hold", "/0", "/2"]
+    pool.expect_results(answered=3, cancelled=1)
+
+
+def test__member_that_works_for_a_caller_that_has_left__gets_no_second_request(make_pool):
+    pool = make_pool(max_wait_s=1)
+    pool.fill()[0].close()
+    answer = pool.send("GET /second").read()
+    assert (answer.status, answer.body) == (504, b"no member has taken the request within maxWaitSeconds (1 s)\n")
+    pool.members[0].released.set()
+    pool.expect_results(cancelled=1, expired_waiting=1)
+    assert pool.send("GET /third").read().status == 200
+    assert pool.members[0].requests == ["/hold", "/third"]
+
+
+def test__tokens__come_while_the_member_works__and_end_when_the_caller_leaves(pool):
+    caller = pool.send("GET /tokens")
+    answer = caller.read_head()
+    assert [answer.readline() for _ in range(3)] == [b"token\n"] * 3
+    caller.close()
+    wait_until(lambda: "/tokens" in pool.members[0].ended, what="the end of the stream")
+    assert pool.send("GET /").read().status == 200
+
+
+@pytest.mark.parametrize(("method", "size", "tries"), [("PUT", 9, 2), ("POST", 9, 1), ("PUT", 300_000, 1)])
+def test__request_that_a_member_has_dropped__is_repeated_once__if_idempotent_and_small(pool, method, size, tries):
+    target = f"/drop/{method}/{size}"
+    assert pool.send(f"{method} {target}", body=bytes(size)).read().status == 502
+    assert pool.members[0].requests.count(target) == tries
+
+
+@pytest.mark.long
+def test__request_that_no_member_has_received__goes_to_another(make_pool):
+    pool = make_pool(2)
+    gone, other = pool.members
+    _held = pool.fill()
+    caller = pool.send("POST /", body=bytes(300_000))
+    pool.expect_waiting(1)
+    gone.close()
+    wait_until(lambda: gone.ended, what="the free slot")
+    other.released.set()
+    assert caller.read_echo()["port"] == other.port
+    pool.expect_results(answered=3)
+
+
+def test__5xx__reaches_the_caller_once__and_counts_against_the_member(make_pool):
+    pool = make_pool()
+    assert [pool.send(f"GET /status/{each}").read().status for each in (404, 500, 503)] == [404, 500, 503]
+    pool.expect_results(answered=1, failed=2)
+    assert len(pool.members[0].requests) == 3
+
+
+def test__each_address__has_its_own_line__and_background_work_comes_last(make_pool):
+    pool = make_pool(service={"max_waiting_calls": 4})
+    _held = pool.fill()
+    requests = [("GET /background", "Quaestor-Background: 1"), *[("GET /bulk", "X-Forwarded-For: 10.0.0.1")] * 4]
+    for number, request in enumerate(requests, 1):
+        pool.send(*request)
+        pool.expect_waiting(number)
+    refused = pool.send(*requests[-1]).read()
+    assert (refused.status, refused.headers["Retry-After"]) == (503, "1")
+    pool.send("GET /single", source="127.0.0.2")
+    pool.expect_waiting(6)
+    pool.members[0].released.set()
+    pool.expect_results(answered=7, refused=1)
+    assert pool.members[0].requests == ["/hold", "/bulk", "/single", *["/bulk"] * 3, "/background"]
+
+
+@pytest.mark.long
+def test__gateway_and_python__share_the_slots(make_pool):
+    pool = make_pool()
+    with Balancers([pool.address]) as balancers, balancers.slot("Worker"):
+        caller = pool.send("GET /")
+        pool.expect_waiting(1)
+    assert caller.read().status == 200
+
+
+@pytest.mark.long
+def test__gateway_that_ends__answers_its_requests__and_its_successor_gets_the_new_ones(make_pool):
+    pool = make_pool()
+    old, (running,), waiting = pool.gateway, pool.fill(), pool.send("POST /waiting")
+    pool.expect_waiting(1)
+    pool.start_gateway(port=pool.port)
+    old.terminate()
+    later = [pool.send("POST /later") for _ in range(10)]
+    pool.members[0].released.set()
+    assert {each.read().status for each in (running, waiting, *later)} == {200}
+    assert old.wait() == 0
+    assert pool.send("GET /").read().status == 200
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("size", [300_000, 2_000_000])
+def test__caller_that_leaves_behind_its_unread_upload__costs_no_work(make_pool, size):
+    pool = make_pool()
+    _held, caller = pool.fill(), pool.send("POST /", body=bytes(size))
+    pool.expect_waiting(1)
+    caller.close()
+    pool.members[0].released.set()
+    pool.expect_results(answered=1, cancelled=1)
+    wait_until(lambda: pool.members[0].ended == pool.members[0].requests, what="the end of the request")
+    assert max(pool.members[0].body_sizes) < size
