@@ -165,7 +165,7 @@ class Balancers(BaseBalancers):
             DiscoveryTimeoutError: The timeout has passed before a balancer answered.
             OverrunError: In place of the block's exception, if the call has exceeded `maxCallSeconds`.
         """
-        return Slot(self._get_lender(service), timeout=timeout, background=background)
+        return Slot(self._get_lender(service), self, timeout=timeout, background=background)
 
     def find_xds(self, service: str) -> XdsTarget | None:
         """Ask the balancers for a service's xDS target. Return None if none offers one, or if they use TLS.

@@ -18,6 +18,8 @@ from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcS
 
 ChannelT = TypeVar("ChannelT")
 LocationT = TypeVar("LocationT", bound=Hashable)
+Credentials = grpc.ChannelCredentials | Callable[[], grpc.ChannelCredentials] | None
+"""A function is called for each new channel."""
 
 CHANNEL_OPTIONS = (
     # Balancers and locations are in the same network; the environment's proxy is for other traffic.
@@ -144,13 +146,11 @@ def open_channel(
     return api.secure_channel(address, credentials, options=all_options, compression=compression)
 
 
-def make_balancer_pool(
-    credentials: grpc.ChannelCredentials | None, api: ModuleType = grpc
-) -> ChannelPool[str, tuple[Any, Any]]:
+def make_balancer_pool(credentials: Credentials, api: ModuleType = grpc) -> ChannelPool[str, tuple[Any, Any]]:
     """Return a pool of channels to balancers, each with its stub, by address."""
 
     def connect(address: str) -> tuple[Any, Any]:
-        channel = open_channel(api, address, credentials)
+        channel = open_channel(api, address, credentials() if callable(credentials) else credentials)
         return channel, ServiceDiscoveryGrpcStub(channel)
 
     return ChannelPool(connect, idle_s=math.inf)

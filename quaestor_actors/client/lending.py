@@ -101,10 +101,11 @@ class Lender(BaseRouter):
 class BaseSlot:
     """What `Slot` shares with its asyncio twin."""
 
-    def __init__(self, lender: Lender, *, timeout: float | None, background: bool) -> None:
+    def __init__(self, lender: Lender, owner: object, *, timeout: float | None, background: bool) -> None:
+        """The lender's connections close with its `owner`, so the slot keeps that."""
         self.failed: bool | None = None
         """Set it in the block to say whether the member has failed. With None, it has if an exception leaves."""
-        self._lender, self._timeout_s, self._is_background = lender, timeout, background
+        self._lender, self._owner, self._timeout_s, self._is_background = lender, owner, timeout, background
         self._loan: Loan | None = None
         self._is_entered = False
 

@@ -25,7 +25,7 @@ from weakref import WeakValueDictionary
 import grpc
 
 from quaestor_actors.client.choice import Member, Picker
-from quaestor_actors.client.connections import make_balancer_pool
+from quaestor_actors.client.connections import Credentials, make_balancer_pool
 from quaestor_actors.client.errors import BalancerFailure
 from quaestor_actors.client.host_calls import HostCallTable
 from quaestor_actors.client.paths import Paths
@@ -66,9 +66,7 @@ class WatchState(Enum):
 class Watches:
     """The service watches of one `Balancers` object, and their connections. Thread-safe."""
 
-    def __init__(
-        self, addresses: tuple[str, ...], *, credentials: grpc.ChannelCredentials | None, timeout_s: float, scope: str
-    ) -> None:
+    def __init__(self, addresses: tuple[str, ...], *, credentials: Credentials, timeout_s: float, scope: str) -> None:
         self.loop: asyncio.AbstractEventLoop | None = None
         """The loop on which asyncio channels make their calls."""
         self.addresses = addresses

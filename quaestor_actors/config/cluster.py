@@ -57,7 +57,7 @@ from quaestor_actors.config.digest import compute_config_digest
 from quaestor_actors.config.env_files import EnvFileReader
 from quaestor_actors.config.etcd_data import EtcdDataLocator
 from quaestor_actors.config.files import ConfigFiles, open_config_files
-from quaestor_actors.config.gateway import build_gateway_agents
+from quaestor_actors.config.gateway import build_gateway_agents, refuse_gateways
 from quaestor_actors.config.hosts import ConfiguredHosts, is_ready_for_other_hosts, read_hosts
 from quaestor_actors.config.includes import IncludedFile, read_includes
 from quaestor_actors.config.keys.agents import AgentSection, check_unique_agent_types, read_agents
@@ -296,6 +296,8 @@ def _read_builtin_balancer(
     """
     agent = next((agent for agent in agents if agent.is_builtin_balancer), None)
     if agent is None:
+        if config is not None:
+            refuse_gateways(config, context.report)
         return None
     file = files.find_secondary_file(LOAD_BALANCER_FILE)
     report = ConfigReport(file=str(file), is_tolerant=context.report.is_tolerant, assumed_links=files.assumed_links)

@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING, Final
 
 import yaml
 
-from quaestor_actors.config.checks.certificate import check_client_tls
+from quaestor_actors.config.checks.certificate import check_client_tls, explain_refused_certificate
 from quaestor_actors.config.checks.registered_host import belongs_in_registry, is_wildcard
 from quaestor_actors.config.keys.agents import AgentSection
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.sections import ConfigSection
 from quaestor_actors.config.keys.value_rules import find_name_error
+from quaestor_actors.config.yaml.nodes import find_value
 from quaestor_actors.config.yaml.report import ConfigReport
 from quaestor_actors.core.gateway import GatewaySpec
 from quaestor_actors.core.keys.agent import AgentKeys
@@ -29,10 +30,12 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
     from pathlib import Path
 
+    from quaestor_actors.config.keys.entries import KeyEntry
     from quaestor_actors.core.keys.balancer import GatewayKeys
     from quaestor_actors.core.spec import BalancerSpec
 
 WATCHDOG_S: Final = 30.0
+LAST_ANSWER_S: Final = 45.0
 
 
 def build_gateway_agents(
@@ -54,7 +57,14 @@ def build_gateway_agents(
         if problem := _explain_bad_name(agent_type, agents):
             report.add_error(section.place, f"would be the agent {agent_type}, but {problem}")
             continue
+        if "{" in section.keys.host:
+            report.add_error(section.locate_key("host"), "takes no placeholder; write 0.0.0.0 for all addresses")
+            continue
+        if problem := explain_refused_certificate(balancer, host, report):
+            report.add_missing_prerequisite(section.place, f"could not connect to the balancer: {problem}")
         workers = [each for each in agents if belongs_in_registry(each) and name in _get_keys(each).service_names]
+        if not scope and not any(_get_keys(each).service_names for each in agents):
+            report.warn(section.place, f"no agent offers this service; give one serviceNames: [{service}]")
         if workers and all(_get_keys(each).probe is ProbeKind.GRPC for each in workers):
             report.warn(section.place, f"forwards only HTTP/1.1, but {workers[0].agent_type} has probe grpc")
         # The agent's own check reports the errors of these files.
@@ -67,6 +77,7 @@ def build_gateway_agents(
             GatewaySpec,
             section.keys,
             port=section.keys.port or 0,
+            max_call_s=min(filter(None, (_get_keys(each).max_call_seconds for each in workers)), default=None),
             service=service,
             scope=scope,
             balancer=join_address(host, balancer.port),
@@ -79,6 +90,13 @@ def build_gateway_agents(
             agent_type=agent_type,
             agent_name_position=section.place,
         )
+
+
+def refuse_gateways(config: KeyEntry, report: ConfigReport) -> None:
+    """For the `loadBalancerConfig` of a cluster without a balancer, which is not read otherwise."""
+    services = find_value(config.value_node, "services")
+    if isinstance(services, yaml.MappingNode) and any(find_value(each, "gateway") for _, each in services.value):
+        report.add_error(config.key_place, "a gateway needs the balancer; add `LoadBalancer: {}` to the agents")
 
 
 def _explain_bad_name(name: str, agents: Sequence[AgentSection]) -> str:
@@ -107,6 +125,8 @@ def _build_section(spec: GatewaySpec, gateway: ConfigSection[GatewayKeys]) -> Co
         probe=ProbeKind.NOTIFY,
         watchdog_seconds=WATCHDOG_S,
         startup_wait_seconds=WATCHDOG_S,
+        # Beside its successor, it still serves the requests that wait.
+        max_shutdown_time_seconds=spec.max_wait_s + (spec.max_call_s or 0) + LAST_ANSWER_S,
     )
     port = gateway.entries["port"]
     node = port.value_node

@@ -14,6 +14,8 @@ class GatewaySpec:
     host: str = "127.0.0.1"
     max_wait_s: float = 300.0
     max_body_bytes: int | None = 2_000_000_000
+    max_call_s: float | None = None
+    """That of the members."""
     service: str
     scope: str = ""
     balancer: str

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import select
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import closing
+from contextlib import asynccontextmanager, closing
 from dataclasses import asdict
 from http import HTTPStatus
 from time import monotonic
@@ -37,6 +38,8 @@ CALLER_PATIENCE_S = 30.0
 """The longest pause of a caller, while it sends a body or reads an answer."""
 MIN_UPLOAD_BYTES_PER_S = 1_000
 """Slower uploads use up that patience."""
+CALLER_SHARE = 0.5
+"""Of `maxCallSeconds`, for which a member may wait for its caller. At the whole, the member would be ended."""
 MAX_WIND_DOWN_S = 10.0
 """The longest that a slot is held for a member to notice that its stream has no reader."""
 
@@ -60,6 +63,8 @@ class Exchange:
         self._request, self._spec, self._lender, self._is_last = request, spec, lender, is_last
         self.has_caller = True
         self._loan: Loan | None = None
+        self._share_s = math.inf
+        """What is left of `CALLER_SHARE`."""
         self._upload_fault: _Refusal | None = None
         self._may_repeat = request.method in _IDEMPOTENT_METHODS
         # A target in absolute form names a host, which must not count.
@@ -72,6 +77,7 @@ class Exchange:
         return self._loan is not None
 
     async def run(self) -> web.StreamResponse:
+        """Cancel this only while the request is at no member."""
         request = self._request
         try:
             self._check_head()
@@ -80,12 +86,17 @@ class Exchange:
             tries = self._lender.begin(self._spec.max_wait_s, method=self._name, caller=self._caller)
             while True:
                 self._loan = await self._lender.lend_on_loop(tries, is_background=is_background)
+                self._share_s = CALLER_SHARE * (self._spec.max_call_s or math.inf)
                 if (response := await self._try_member(self._loan, tries, body)) is not None:
                     return response
         except ClientError as error:
             return self._refuse(self._explain_wait(error))
         except _Refusal as refusal:
             return self._refuse(refusal)
+        except asyncio.CancelledError:
+            if not self.has_caller:
+                raise
+            return self._refuse(_Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "the gateway stops"))
         finally:
             self._give_back(SlotRequest.ABANDONED, CallResult.CANCELLED)
 
@@ -120,7 +131,7 @@ class Exchange:
                 await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
             while not request.content.at_eof():
                 began = monotonic()
-                async with asyncio.timeout(patience_s):
+                async with self._wait_for_caller(patience_s):
                     piece = await request.content.readany()
                 earned_s = len(piece) / MIN_UPLOAD_BYTES_PER_S - (monotonic() - began)
                 patience_s = min(patience_s + earned_s, CALLER_PATIENCE_S)
@@ -137,6 +148,13 @@ class Exchange:
             self._upload_fault = _Refusal(HTTPStatus.BAD_REQUEST, "the body is incomplete")
         if self._upload_fault is not None:
             raise self._upload_fault
+
+    @asynccontextmanager
+    async def _wait_for_caller(self, limit_s: float) -> AsyncIterator[None]:
+        began = monotonic()
+        async with asyncio.timeout(min(limit_s, self._share_s) if self.is_at_member else limit_s):
+            yield
+        self._share_s -= monotonic() - began
 
     # The member
 
@@ -179,7 +197,8 @@ class Exchange:
         try:
             await self._stream(loan, member, response)
         except BrokenAnswerError as error:
-            self._log(self._blame(loan, f"{loan.member.location.address}: {error}"))
+            refusal = self._blame(loan, f"{loan.member.location.address}: {error}")
+            self._log("a cut answer", refusal.detail or refusal.text)
             # Only so can the caller tell.
             reset(self._request.transport)
         return response
@@ -204,9 +223,11 @@ class Exchange:
 
     async def _write(self, writing: Awaitable[object]) -> None:
         try:
-            async with asyncio.timeout(CALLER_PATIENCE_S):
+            async with self._wait_for_caller(CALLER_PATIENCE_S):
                 await writing
-        except OSError:
+        except OSError as error:
+            if isinstance(error, TimeoutError):
+                self._log("a cut answer", "the caller reads too slowly")
             self.has_caller = False
             reset(self._request.transport)
 
@@ -243,7 +264,7 @@ class Exchange:
         return _Refusal(HTTPStatus.SERVICE_UNAVAILABLE, text, str(error))
 
     def _refuse(self, refusal: _Refusal) -> web.StreamResponse:
-        self._log(refusal)
+        self._log(str(refusal.status.value), refusal.detail or refusal.text)
         response = web.Response(status=refusal.status, text=f"{refusal.text}\n", headers={hdrs.SERVER: headers.NAME})
         if refusal.status is HTTPStatus.SERVICE_UNAVAILABLE:
             response.headers[hdrs.RETRY_AFTER] = "1"
@@ -260,8 +281,8 @@ class Exchange:
             response.force_close()
         return response
 
-    def _log(self, refusal: _Refusal) -> None:
-        log.warning("%d for %s from %s: %s", refusal.status, self._name, self._caller, refusal.detail or refusal.text)
+    def _log(self, result: str, cause: str) -> None:
+        log.warning("%s for %s from %s: %s", result, self._name, self._caller, cause)
 
 
 def _has_hung_up(transport: asyncio.Transport | None) -> bool:

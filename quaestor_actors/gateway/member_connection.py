@@ -49,6 +49,8 @@ class MemberConnection(asyncio.Protocol):
         self._has_news, self._has_room = asyncio.Event(), asyncio.Event()
         self._has_room.set()
         self._upload: asyncio.Task[None] | None = None
+        self._spare: socket.socket | None = None
+        """A member may answer and hang up before it has read the body. The failed write then closes the transport."""
 
     @classmethod
     async def open(cls, method: str, location: ServiceLocation, tls: ssl.SSLContext | None) -> Self:
@@ -69,12 +71,16 @@ class MemberConnection(asyncio.Protocol):
         head = "\r\n".join([*lines, "\r\n"]).encode(errors="surrogateescape")
         if self.transport.is_closing():
             return
+        own = self.transport.get_extra_info("socket")
+        is_long = not isinstance(body, bytes) or len(body) > BUFFER_BYTES
+        if is_long and self.transport.get_extra_info("ssl_object") is None:
+            self._spare = own.dup()
         self.transport.write(head + body if isinstance(body, bytes) else head)
         if not isinstance(body, bytes):
             self._upload = asyncio.create_task(self._send_stream(body, is_chunked=is_chunked))
         # The error of a connection that has just ended.
         with suppress(OSError):
-            (own := self.transport.get_extra_info("socket")).setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            own.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             for option, value in _KEEP_ALIVE_OPTIONS:
                 own.setsockopt(socket.IPPROTO_TCP, option, value)
 
@@ -146,6 +152,10 @@ class MemberConnection(asyncio.Protocol):
         self._has_news.set()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        if self._spare is not None:
+            with self._spare, suppress(OSError):
+                while exc is not None and not self.is_complete and (data := self._spare.recv(BUFFER_BYTES)):
+                    self.data_received(data)
         self.is_complete |= exc is None and not self._failure and bool(self.status) and self.ends_with_connection
         self._failure = self._failure or "the connection has ended before the answer"
         self._has_news.set()

@@ -7,19 +7,23 @@ import logging
 import os
 import signal
 import time
+from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import asdict
 
+import grpc
 from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
 from quaestor_actors.adapters.connections.tls import load_channel_credentials
+from quaestor_actors.adapters.health.plain_probes import check_tcp_connect
 from quaestor_actors.adapters.machine.systemd import SystemdNotifier
 from quaestor_actors.client.errors import BalancersUnavailableError
 from quaestor_actors.client.lending import Lender
 from quaestor_actors.client.service_watch import ServiceWatch, Watches, WatchState
 from quaestor_actors.core.gateway import GatewaySpec
-from quaestor_actors.core.location import join_address
+from quaestor_actors.core.location import ClientTls, join_address
+from quaestor_actors.core.member.state import Health
 from quaestor_actors.errors import OperationError
 from quaestor_actors.gateway.exchange import Exchange
 from quaestor_actors.gateway.member_connection import BUFFER_BYTES
@@ -42,14 +46,14 @@ log = logging.getLogger(__name__)
 class Gateway:
     def __init__(self, spec: GatewaySpec, lender: Lender) -> None:
         self._spec, self._lender = spec, lender
-        self.running: set[asyncio.Task[web.StreamResponse]] = set()
+        self._running: dict[asyncio.Task[web.StreamResponse], Exchange] = {}
         self.is_ending = asyncio.Event()
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         """This is cancelled when the caller leaves. The exchange decides what that ends."""
         exchange = Exchange(request, self._spec, self._lender, self.is_ending.is_set)
-        self.running.add(task := asyncio.create_task(exchange.run()))
-        task.add_done_callback(self.running.discard)
+        self._running[task := asyncio.create_task(exchange.run())] = exchange
+        task.add_done_callback(self._running.pop)
         try:
             return await asyncio.shield(task)
         except asyncio.CancelledError:
@@ -58,10 +62,20 @@ class Gateway:
                 task.cancel()
             raise
 
+    async def finish(self) -> None:
+        """Without a successor, the cluster may be stopping. Requests would then wait in vain, so they are refused."""
+        while self._running:
+            successor = await check_tcp_connect(self._spec.host, self._spec.port, timeout_s=BALANCER_TIMEOUT_S)
+            for task, exchange in self._running.items():
+                if successor.health is Health.UNREACHABLE and not exchange.is_at_member:
+                    task.cancel()
+            if self._running:
+                await asyncio.wait(self._running, timeout=STATUS_INTERVAL_S)
+
 
 async def serve(spec: GatewaySpec) -> None:
     """Raise `OperationError` if the address or a certificate cannot be used."""
-    tls = None if spec.balancer_tls is None else load_channel_credentials(**asdict(spec.balancer_tls))
+    tls = None if spec.balancer_tls is None else _follow_files(spec.balancer_tls)
     logging.getLogger("aiohttp.server").addFilter(_shorten_bad_request)
     with closing(Watches((spec.balancer,), credentials=tls, timeout_s=BALANCER_TIMEOUT_S, scope=spec.scope)) as watches:
         lender = Lender(spec.service, watches)
@@ -83,9 +97,23 @@ async def serve(spec: GatewaySpec) -> None:
         listener.close()
         if server.connections:
             await asyncio.sleep(LAST_REQUESTS_S)
-        while gateway.running:
-            await asyncio.wait(gateway.running)
+        await gateway.finish()
         await server.shutdown(LAST_REQUESTS_S)
+
+
+def _follow_files(tls: ClientTls) -> Callable[[], grpc.ChannelCredentials]:
+    """Return a function that gives the credentials of the files as they were last usable."""
+    credentials = load_channel_credentials(**asdict(tls))
+
+    def reload() -> grpc.ChannelCredentials:
+        nonlocal credentials
+        try:
+            credentials = load_channel_credentials(**asdict(tls))
+        except OperationError as error:
+            log.warning("the previous certificates stay in use: %s", error)
+        return credentials
+
+    return reload
 
 
 async def _listen(server: web.Server, spec: GatewaySpec) -> asyncio.Server:
@@ -102,13 +130,15 @@ async def _listen(server: web.Server, spec: GatewaySpec) -> asyncio.Server:
 async def _report_until(is_ending: asyncio.Event, watch: ServiceWatch, spec: GatewaySpec) -> None:
     """Keep the list of members current, for a time without balancers, and tell the supervisor how things stand."""
     notifier = SystemdNotifier(os.environ)
-    told = usual = f"forwards http://{join_address(spec.host, spec.port)}"
+    told = logged = usual = f"forwards http://{join_address(spec.host, spec.port)}"
     notifier.notify_ready(told)
     while not is_ending.is_set():
         watch.keep_active(time.monotonic())
         status = str(BalancersUnavailableError(watch.failures)) if watch.state is WatchState.FAILING else usual
+        if status != logged:
+            log.warning("%s", logged := status)
         if status != told and notifier.notify_status(status):
-            log.warning("%s", told := status)
+            told = status
         notifier.ping_watchdog()
         with suppress(TimeoutError):
             await asyncio.wait_for(is_ending.wait(), STATUS_INTERVAL_S)

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
+import socket
+import struct
 import threading
 import time
 from contextlib import ExitStack, closing, suppress
@@ -69,6 +72,11 @@ class _Handler(BaseHTTPRequestHandler):
     def answer_drop(self):
         list(self.read_body())
 
+    def answer_early(self):
+        self.wfile.write(b"HTTP/1.1 401 Who\r\nContent-Length: 3\r\n\r\nwho")
+        self.connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        os.close(self.connection.detach())
+
     def answer_raw(self):
         self.wfile.write(b"".join(self.read_body()))
 
@@ -106,10 +114,10 @@ class WebMember(ThreadingHTTPServer):
 class WebPool(ExitStack):
     """The service `Worker`."""
 
-    def __init__(self, members=1, **service):
+    def __init__(self, members=1, *, balancer=None, **service):
         super().__init__()
         spec = ServiceSpec(**{"name": "Worker", "has_queue": True, "request_capacity": 1, **service})
-        self.running = self.enter_context(closing(RunningBalancer(services=(spec,))))
+        self.running = self.enter_context(closing(RunningBalancer(services=(spec,), **balancer or {})))
         self.address = f"127.0.0.1:{self.running.port}"
         self.members = [self.enter_context(closing(WebMember())) for _ in range(members)]
         registered = [registration(each.port) for each in self.members]

@@ -44,7 +44,7 @@ class Balancers(BaseBalancers):
 
     def slot(self, service: str, *, timeout: float | None = None, background: bool = False) -> AsyncSlot:
         """Wait for a free member: `async with balancers.slot("Ocr", timeout=30) as address:`."""
-        return AsyncSlot(self._get_lender(service), timeout=timeout, background=background)
+        return AsyncSlot(self._get_lender(service), self, timeout=timeout, background=background)
 
     async def find_xds(self, service: str) -> XdsTarget | None:
         """Return the xDS target of a service, or None if no balancer offers one or the balancers use TLS."""

@@ -7,6 +7,7 @@ An expired certificate is only a warning: clocks differ, and the peer's clock de
 
 from __future__ import annotations
 
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar, assert_never
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
     from quaestor_actors.core.keys.balancer import LoadBalancerKeys
     from quaestor_actors.core.keys.cluster import ApiKeys
+    from quaestor_actors.core.spec import BalancerSpec
     from quaestor_actors.util.pem import PemProblem
 
 KeysT = TypeVar("KeysT", bound=SectionKeys)
@@ -36,6 +38,9 @@ MAX_PEM_FILE_BYTES: Final = 4 * 1024 * 1024
 
 It is twenty times the size of a system's trusted roots. A larger file is probably the wrong one.
 """
+
+_OUT_OF_DATE_CODES: Final = 9, 10
+"""OpenSSL's for a certificate that is not valid yet, or no longer."""
 
 
 def check_server_certificate(
@@ -156,6 +161,38 @@ def check_client_tls(
     return ClientTls(
         ca_certificate_file=own or default_ca_file, client_certificate=certificate, client_private_key_file=key
     )
+
+
+def explain_refused_certificate(balancer: BalancerSpec, host: str, report: ConfigReport) -> str:
+    """Try TLS in memory, between a balancer and a client with the same files. Return the problem with its remedy."""
+    if balancer.certificate is None or balancer.private_key_file is None or report.errors:
+        return ""
+    import ssl
+
+    certificate, key = report.follow_links(balancer.certificate), report.follow_links(balancer.private_key_file)
+    client, server = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.verify_mode = ssl.CERT_REQUIRED if balancer.enforce_mutual_tls else ssl.CERT_NONE
+    try:
+        for context in (client, server):
+            context.load_cert_chain(certificate, key, password="")
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+            if balancer.ca_certificate_file is None:
+                context.load_default_certs()
+            else:
+                context.load_verify_locations(report.follow_links(balancer.ca_certificate_file))
+        up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+        for end in 2 * (client.wrap_bio(down, up, server_hostname=host), server.wrap_bio(up, down, server_side=True)):
+            with suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+    except ssl.SSLCertVerificationError as error:
+        if error.verify_code not in _OUT_OF_DATE_CODES:
+            use = ", allow clientAuth" if balancer.enforce_mutual_tls else ""
+            remedy = f"it must name {host}{use}, and have its CA in caCertificateFile of loadBalancerConfig"
+            return f"{balancer.certificate}: {error.verify_message.rstrip('.')}; {remedy}"
+    except OSError:
+        # The check of that file reports it.
+        return ""
+    return ""
 
 
 def _reject_windows_store_name(section: ConfigSection[Any], key: str, directory: Path, report: ConfigReport) -> bool:

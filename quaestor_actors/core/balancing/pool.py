@@ -668,7 +668,13 @@ class Pool:
             load = member.load
             for calls, is_given_up in (member.held, False), (load.given_up, True):
                 for call in calls:
-                    yield address, call.client.name, call.method, call.measure_work_s(now), is_given_up
+                    yield (
+                        address,
+                        call.caller_name or call.client.name,
+                        call.method,
+                        call.measure_work_s(now),
+                        is_given_up,
+                    )
             yield from ((address, "", "", None, False),) * (load.calls_without_slot - len(load.given_up))
 
     def measure_member(self, address: str, now: float) -> MemberPace:

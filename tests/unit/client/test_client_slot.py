@@ -78,6 +78,11 @@ def test__asyncio__waits_without_blocking__and_a_cancelled_task_loses_its_place(
     assert served == ["usual", "background"]
 
 
+def test__slot__keeps_balancers_that_nobody_else_has(pool):
+    with Balancers([pool.address]).slot("Worker", timeout=PATIENCE_S) as address:
+        assert address == f"localhost:{pool.members[0].port}"
+
+
 def test__service_without_a_queue__is_refused_with_the_remedy(pool):
     with pytest.raises(QueueError, match="set `queue: true`") as caught, pool.balancers.slot("Other"):
         pytest.fail("there is no member")

@@ -1,8 +1,10 @@
 """The `gateway` of a service becomes an agent."""
 
 import shlex
+from contextlib import nullcontext
 
 import pytest
+from support.certificates import Authority
 
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster, load_standalone_balancer
 from quaestor_actors.core.gateway import GatewaySpec
@@ -10,19 +12,20 @@ from quaestor_actors.errors import ConfigError
 from quaestor_actors.util import records
 
 
-def load(directory, service, *, probe="http", others=""):
-    agents = f"W: {{executablePath: sh, serviceNames: [Ocr], probe: {probe}}}, LoadBalancer: {{}}, {others}"
-    balancer = f"loadBalancerConfig: {{port: 5150, services: {{Ocr: {service}}}}}"
+def load(directory, service, *, probe="http", keys="", others="", beside=""):
+    agents = f"W: {{executablePath: sh, serviceNames: [Ocr], probe: {probe}, {keys}}}, LoadBalancer: {{}}, {others}"
+    balancer = f"loadBalancerConfig: {{port: 5150, {beside} services: {{Ocr: {service}}}}}"
     (directory / CLUSTER_FILE).write_text(f"clusterConfig: {{name: c}}\nagents: {{{agents}}}\n{balancer}\n")
     return load_cluster(directory, environ={"PATH": "/usr/bin:/bin"})
 
 
 def test__gateway__is_an_agent_on_loopback(tmp_path):
-    loaded = load(tmp_path, "{queue: true, gateway: {port: 8000}}")
+    loaded = load(tmp_path, "{queue: true, gateway: {port: 8000}}", keys="maxCallSeconds: 60")
     agent = loaded.spec.agents[-1]
     assert (agent.agent_type, agent.ports, loaded.warnings) == ("Ocr-gateway", (8000,), ())
+    assert agent.stop.deadline_s > 300 + 60, "its last request may wait and run for so long"
     assert records.loads(GatewaySpec, shlex.split(agent.arguments)[-1]) == GatewaySpec(
-        port=8000, host="127.0.0.1", service="Ocr", balancer="localhost:5150"
+        port=8000, host="127.0.0.1", max_call_s=60, service="Ocr", balancer="localhost:5150"
     )
 
 
@@ -31,6 +34,7 @@ def test__gateway__is_an_agent_on_loopback(tmp_path):
     [
         ("{gateway: {port: 8000}}", "", "gateway: needs the service's queue; add queue: true"),
         ("{queue: true, gateway: {}}", "", "write {port: 8000}"),
+        ("{queue: true, gateway: {port: 8000, host: '{HostName}'}}", "", "takes no placeholder"),
         ("{queue: true, gateway: {port: 5150}}", "", "5150"),
         ("{queue: true, gateway: {port: 8000}}", "Web: {executablePath: sh, ports: [8000]}", "8000"),
         ("{queue: true, gateway: {port: 8000}}", "Ocr-gateway: {executablePath: sh}", "another has that name"),
@@ -41,9 +45,34 @@ def test__gateway_that_could_not_work__is_refused(tmp_path, service, others, mes
         load(tmp_path, service, others=others)
 
 
+@pytest.mark.parametrize(
+    ("name", "trust", "problem"),
+    [
+        ("localhost", "caCertificateFile: root.pem, enforceMutualTls: true,", None),
+        ("localhost", "", "unable to get local issuer certificate; it must name localhost, and have its CA"),
+        ("other", "caCertificateFile: root.pem,", "not valid for 'localhost'"),
+    ],
+)
+def test__certificate_of_the_balancer__must_suit_the_gateway(tmp_path, name, trust, problem):
+    Authority(tmp_path).issue(name, file_name="own")
+    beside = f"certificate: own.pem, privateKeyFile: own.key, {trust}"
+    with pytest.raises(ConfigError, match=problem) if problem else nullcontext():
+        load(tmp_path, "{queue: true, gateway: {port: 8000}}", beside=beside)
+
+
 def test__gateway_before_grpc_servers__is_warned_of(tmp_path):
     (warning,) = load(tmp_path, "{queue: true, gateway: {port: 8000}}", probe="grpc").warnings
     assert "forwards only HTTP/1.1, but W has probe grpc" in warning
+
+
+def test__gateway_without_a_balancer_or_members__is_noticed(tmp_path):
+    load(tmp_path, "{queue: true, gateway: {port: 8000}}")
+    file = tmp_path / CLUSTER_FILE
+    file.write_text(file.read_text().replace("serviceNames: [Ocr], ", ""))
+    assert "give one serviceNames: [Ocr]" in load_cluster(tmp_path, environ={"PATH": "/bin"}).warnings[0]
+    file.write_text(file.read_text().replace("LoadBalancer: {}, ", ""))
+    with pytest.raises(ConfigError, match="a gateway needs the balancer; add `LoadBalancer"):
+        load_cluster(tmp_path, environ={"PATH": "/bin"})
 
 
 def test__balancer_without_a_cluster__refuses_a_gateway(tmp_path):

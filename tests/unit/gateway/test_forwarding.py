@@ -11,7 +11,7 @@ import pytest
 from support.certificates import Authority
 from support.grpc_servers import registration
 from support.web_members import WebMember
-from testbed.waiting import wait_until
+from testbed.waiting import PATIENCE_S, wait_until
 
 from quaestor_actors.core.location import ClientTls, Registration
 
@@ -118,6 +118,12 @@ def test__request_that_cannot_be_forwarded__is_refused_before_any_member(pool, g
     assert "xxx" not in pool.log
 
 
+@pytest.mark.parametrize("size", [250_000, 3_000_000])
+def test__answer_of_a_member_that_hangs_up_on_the_body__reaches_the_caller(pool, size):
+    answers = [pool.send("POST /early", body=bytes(size)).read() for _ in range(20)]
+    assert {(each.status, each.body) for each in answers} == {(401, b"who")}
+
+
 def test__caller_that_expects_100__gets_it(pool):
     caller = pool.send("PUT /", "Content-Length: 1", "Expect: 100-continue")
     assert caller.socket.recv(100) == b"HTTP/1.1 100 Continue\r\n\r\n"
@@ -154,6 +160,15 @@ def test__slow_bodies__get_408__and_a_small_one_holds_no_slot(pool):
         time.sleep(0.5)  # Far below the least rate.
     assert (small.read().status, large.read().status) == (408, 408)
     assert "/small" not in pool.members[0].requests
+
+
+@pytest.mark.long
+def test__slow_callers__lose_their_requests_before_a_member_would_be_taken_for_stuck(make_pool):
+    pool = make_pool(2, max_call_s=1)
+    began, _reader = time.monotonic(), pool.send("GET /zeros/200")
+    assert pool.send("POST /", "Content-Length: 1000000").read().status == 408
+    pool.expect_results(cancelled=2)
+    assert time.monotonic() < began + PATIENCE_S, "that is the limit for one pause"
 
 
 @pytest.mark.long

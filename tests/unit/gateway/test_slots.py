@@ -1,9 +1,15 @@
 """Which member gets a gateway's request, and when. e2e/pool/test_http.py has the gateway in a cluster."""
 
+import time
+from pathlib import Path
+
 import pytest
+from support.certificates import Authority
 from testbed.waiting import wait_until
 
 from quaestor_actors.client import Balancers
+from quaestor_actors.core.location import ClientTls
+from quaestor_actors.gateway.server import LAST_REQUESTS_S
 
 
 def test__requests__get_the_first_free_member__and_one_that_leaves_loses_its_place(make_pool):
@@ -102,10 +108,23 @@ def test__gateway_that_ends__answers_its_requests__and_its_successor_gets_the_ne
     pool.start_gateway(port=pool.port)
     old.terminate()
     later = [pool.send("POST /later") for _ in range(10)]
+    time.sleep(LAST_REQUESTS_S + 1)  # In which the old one must not give up.
     pool.members[0].released.set()
     assert {each.read().status for each in (running, waiting, *later)} == {200}
     assert old.wait() == 0
     assert pool.send("GET /").read().status == 200
+
+
+@pytest.mark.long
+def test__gateway_that_ends_without_a_successor__refuses_only_the_waiting_requests(make_pool):
+    pool = make_pool()
+    (running,), waiting = pool.fill(), pool.send("POST /waiting")
+    pool.expect_waiting(1)
+    pool.gateway.terminate()
+    answer = waiting.read()
+    assert (answer.status, answer.body) == (503, b"the gateway stops\n")
+    pool.members[0].released.set()
+    assert (running.read().status, pool.gateway.wait()) == (200, 0)
 
 
 @pytest.mark.long
@@ -119,3 +138,16 @@ def test__caller_that_leaves_behind_its_unread_upload__costs_no_work(make_pool, 
     pool.expect_results(answered=1, cancelled=1)
     wait_until(lambda: pool.members[0].ended == pool.members[0].requests, what="the end of the request")
     assert max(pool.members[0].body_sizes) < size
+
+
+@pytest.mark.long
+def test__gateway__follows_a_replaced_authority_of_its_balancer(make_pool, tmp_path):
+    authority = Authority(tmp_path)
+    certificate, key = authority.issue("127.0.0.1")
+    stranger = Authority(tmp_path, file_name="trusted.pem")
+    tls = ClientTls(ca_certificate_file=stranger.root_file)
+    pool = make_pool(service={"balancer": {"certificate": certificate, "private_key_file": key}}, balancer_tls=tls)
+    caller = pool.send("GET /")
+    wait_until(lambda: "no balancer" in pool.log, what="the refusal")
+    Path(stranger.root_file).write_bytes(authority.root_pem)
+    assert caller.read().status == 200
