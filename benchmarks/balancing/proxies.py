@@ -191,3 +191,25 @@ listen {SERVICE_NAME}
     file.write_text(text, encoding="utf-8")
     program = haproxy_program()
     return Launch(command=(str(program), "-db", "-f", str(file)), environment=_libraries(program))
+
+
+def web_haproxy(directory: Path, *, port: int, locations: Sequence[int]) -> Launch:
+    """Configure HAProxy with one queue for HTTP servers that take one request at a time."""
+    servers = "\n".join(f"    server at{each} {target(each)}" for each in locations)
+    file = directory / "haproxy.cfg"
+    text = f"""global
+    nbthread 1
+    maxconn 1000
+listen pool
+    bind {target(port)}
+    mode http
+    timeout connect 1s
+    timeout client 1m
+    timeout server 1m
+    balance leastconn
+    default-server maxconn 1 check inter {_CHECK_MS} downinter {_RECHECK_MS} rise 1
+{servers}
+"""
+    file.write_text(text, encoding="utf-8")
+    program = haproxy_program()
+    return Launch(command=(str(program), "-db", "-f", str(file)), environment=_libraries(program))

@@ -61,7 +61,7 @@ def build_gateway_agents(
             report.add_error(section.locate_key("host"), "takes no placeholder; write 0.0.0.0 for all addresses")
             continue
         if problem := explain_refused_certificate(balancer, host, report):
-            report.add_missing_prerequisite(section.place, f"could not connect to the balancer: {problem}")
+            report.add_error(section.place, f"could not connect to the balancer: {problem}")
         workers = [each for each in agents if belongs_in_registry(each) and name in _get_keys(each).service_names]
         if not scope and not any(_get_keys(each).service_names for each in agents):
             report.warn(section.place, f"no agent offers this service; give one serviceNames: [{service}]")

@@ -1,0 +1,18 @@
+"""LitServe with the work of `web_worker.py`, in its own environment: litserve_server.py PORT WORKERS."""
+
+import sys
+
+import litserve
+from web_worker import work
+
+
+class _Api(litserve.LitAPI):
+    def predict(self, call: dict[str, float]) -> dict[str, float]:
+        return work(call)
+
+
+if __name__ == "__main__":
+    port, workers = map(int, sys.argv[1:])
+    api = _Api(api_path="/do")
+    server = litserve.LitServer(api, accelerator="cpu", devices=1, workers_per_device=workers, restart_workers=True)
+    server.run(host="127.0.0.1", port=port, num_api_servers=1, log_level="warning", generate_client_file=False)

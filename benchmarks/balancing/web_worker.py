@@ -1,0 +1,48 @@
+"""An HTTP server that sleeps for one request at a time, and knows nothing of quaestor: web_worker.py PORT [RELEASE]."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+_in_use = threading.Lock()
+
+
+def work(call: dict[str, float]) -> dict[str, float]:
+    """Do what every contender's workers do."""
+    began = time.monotonic()
+    time.sleep(call["work_s"])
+    return {"pid": os.getpid(), "began": began, "ended": time.monotonic()}
+
+
+class _Handler(BaseHTTPRequestHandler):
+    protocol_version, wbufsize = "HTTP/1.1", -1
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+    def do_GET(self, body: bytes = b"") -> None:
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def do_POST(self) -> None:
+        call = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        with _in_use:
+            done = work(call)
+        self.do_GET(json.dumps(done).encode())
+
+    def do_PUT(self) -> None:
+        size, expected = 0, int(self.headers["Content-Length"])
+        while size < expected and (piece := self.rfile.read(min(expected - size, 100_000))):
+            size += len(piece)
+        self.do_GET(b"%d" % size)
+
+
+if __name__ == "__main__":
+    ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), _Handler).serve_forever()
