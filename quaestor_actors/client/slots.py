@@ -86,7 +86,7 @@ class Ticket:
     lapses_at: float = math.inf
     wants_receipt: bool = False
     has_receipt: bool = False
-    """Its own, or that of the call from which it has its slot."""
+    """Its own, or that of the call from which it has its slot. A gateway's call counts as having one."""
     used_at: float | None = None
     pass_on_s: float = 0.0
     """Not 0: its slot may go to the next call, which has so long to use it."""
@@ -188,7 +188,7 @@ class Slots:
         if ticket.wants_receipt:
             with self._lock:
                 self._send(self._describe(ticket))
-        if ticket.wants_receipt or ticket.has_receipt:
+        if ticket.wants_receipt or ticket.has_receipt or ticket.tries.caller:
             ticket.has_receipt, ticket.lapses_at = True, (ticket.used_at or 0.0) + RECEIPT_HOLDS_S
 
     def leave(self, ticket: Ticket, end: SlotRequest.End.ValueType, result: str, *, is_unreached: bool = False) -> None:

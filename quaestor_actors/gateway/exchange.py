@@ -122,6 +122,8 @@ class Exchange:
         size = self._request.content_length
         if self._request.body_exists and (size is None or size > SMALL_BODY_BYTES):
             return None
+        if self._request.content.is_eof():
+            return self._request.content.read_nowait()
         return b"".join([piece async for piece in self._read_body()])
 
     async def _read_body(self) -> AsyncIterator[bytes]:

@@ -388,6 +388,7 @@ class SlotRequest(google.protobuf.message.Message):
     caller: builtins.str
     """For a client that calls on behalf of others, such as a gateway. Each of them then has the turns and the limit of
     waiting calls that a client has. Give it with each request for the call, except that with `end`.
+    Such a client has no other work that could delay it, so it is asked for no receipt.
     """
     client_name: builtins.str
     """The rest is only for the figures of the service.

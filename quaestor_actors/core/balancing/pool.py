@@ -355,7 +355,7 @@ class Pool:
             _, call, member = min(bids, key=attrgetter("turn"))
             member.pool.waiting.remove(call)
             self._seat(call, member, now)
-            call.owes_receipt = call.client.sends_receipts and not member.load.counts_calls
+            call.owes_receipt = call.client.sends_receipts and not (member.load.counts_calls or call.caller_name)
             if may_pass_on := self._may_pass_on(call.client, now):
                 self._passing_on = call.client
             self._effects.append(Grant(call, member.address, may_pass_on))

@@ -257,6 +257,13 @@ def test__slot_at_a_member_that_does_not_count__lapses_without_its_receipt(recei
     assert (second.address == "a") == (receipt == "missing")
 
 
+def test__slot_of_a_gateway__needs_no_receipt():
+    queue = queue_of(a=1)
+    call = enter(queue, client=connect(queue, sends_receipts=True), caller_name="someone")
+    tick(queue, 0.5, times=3)
+    assert (call.owes_receipt, call.address) == (False, "a")
+
+
 def test__call_that_asks_again__keeps_its_place__and_gets_more_time():
     queue = queue_of(a=1)
     first, _ = enter(queue), enter(queue, 0.01)
