@@ -18,7 +18,7 @@ STUBS = ROOT / "tests" / "unit" / "worker" / "greeter"
 @pytest.mark.long
 def test__clients__call_and_find_the_service(cluster: Cluster, tmp_path: Path) -> None:
     service = tmp_path / "service.py"
-    (server,) = read_programs(REFERENCE / "servers.md")
+    server, _ = read_programs(REFERENCE / "servers.md")
     service.write_text(f"import sys\n{server.replace('5161', 'int(sys.argv[2])')}")
     config = tmp_path / "quaestor.cluster.config.yml"
     config.write_text(config.read_text().replace(str(WORKER), str(service)).replace("[Worker]", "[Greeter]"))

@@ -22,7 +22,7 @@ from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, pro
 from quaestor_actors.worker import CancellableRequests
 
 STUBS = Path(__file__).with_name("greeter")
-(SYNC,) = read_programs(REFERENCE / "servers.md")
+SYNC, _ = read_programs(REFERENCE / "servers.md")
 AIO, MACHINE, WATCHING, CANCELLABLE, COROUTINE, OWN = read_programs(
     EXAMPLES,
     "An asyncio server",
