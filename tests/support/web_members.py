@@ -106,9 +106,9 @@ class WebMember(ThreadingHTTPServer):
         """The balancer's checks end their connections early."""
 
     def close(self):
-        self.released.set()
         self.shutdown()
         self.server_close()
+        self.released.set()
 
 
 class WebPool(ExitStack):
