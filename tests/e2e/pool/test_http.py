@@ -16,6 +16,8 @@ from testbed.waiting import PATIENCE_S, wait_until
 
 from quaestor_actors.client import Balancers, OverrunError
 
+pytestmark = pytest.mark.long
+
 SERVER = """
 import os, sys, time
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -128,7 +130,6 @@ def test__deploy__costs_no_request__and_a_release_that_answers_500_is_rolled_bac
     assert {call(cluster)[1].split()[0] for _ in range(4)} == {"second"}
 
 
-@pytest.mark.long
 def test__restarts_of_the_balancer_the_gateway_and_quaestor__cost_no_request(cluster):
     configure(cluster, "first")
     launch(cluster)
@@ -145,7 +146,6 @@ def test__restarts_of_the_balancer_the_gateway_and_quaestor__cost_no_request(clu
     assert (set(answers), list_pids(cluster)) == ({(200, "first")}, pids)
 
 
-@pytest.mark.long
 def test__member__starts_for_a_request__outlives_its_checks_while_it_works__and_rests(cluster):
     checks = {"probeIntervalSeconds": 0.2, "probeTimeoutSeconds": 0.5, "failureThreshold": 1}
     configure(cluster, "first", minProcessCount=0, idleSeconds=1, **checks)
@@ -156,7 +156,6 @@ def test__member__starts_for_a_request__outlives_its_checks_while_it_works__and_
     assert "unhealthy" not in cluster.run("events", "W").stdout
 
 
-@pytest.mark.long
 def test__request_that_hangs__gets_504__and_costs_one_process(cluster):
     configure(cluster, "first", maxCallSeconds=1)
     launch(cluster)

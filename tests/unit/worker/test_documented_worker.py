@@ -21,6 +21,8 @@ from testbed.ports import free_port
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, process_admin_pb2, process_admin_pb2_grpc
 from quaestor_actors.worker import CancellableRequests
 
+pytestmark = pytest.mark.long
+
 STUBS = Path(__file__).with_name("greeter")
 SYNC, _ = read_programs(REFERENCE / "servers.md")
 AIO, MACHINE, WATCHING, CANCELLABLE, COROUTINE, OWN = read_programs(
