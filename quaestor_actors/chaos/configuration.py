@@ -18,6 +18,7 @@ from pathlib import Path
 import yaml
 
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, find_config_directory, load_cluster
+from quaestor_actors.config.gateway import find_gateways
 from quaestor_actors.config.keys.variables import expand_variables
 from quaestor_actors.config.locate import select_config_file, select_main_config_file
 from quaestor_actors.config.store import is_etcd_client_installed
@@ -218,10 +219,7 @@ class _ConfigurationEditor:
         self._make_paths_absolute(config)
         if self._balancer_port is not None:
             _set_yaml_value(config, "port", str(self._remap_port(self._balancer_port)))
-        named = find_value(config, "services")
-        services = [each for _, each in named.value] if isinstance(named, yaml.MappingNode) else []
-        gateways = [find_value(each, "gateway") for each in services]
-        for section in (find_value(config, "xds"), find_value(config, "dns"), *gateways):
+        for section in (find_value(config, "xds"), find_value(config, "dns"), *find_gateways(config)):
             if isinstance(section, yaml.MappingNode):
                 _set_yaml_value(section, "port", str(next(self._unused_ports)))
 

@@ -92,10 +92,16 @@ def build_gateway_agents(
         )
 
 
+def find_gateways(config: yaml.Node) -> list[yaml.Node]:
+    """Return the value of each `gateway` in a `loadBalancerConfig` that has not been checked."""
+    services = find_value(config, "services")
+    pairs = services.value if isinstance(services, yaml.MappingNode) else []
+    return [gateway for _, each in pairs if (gateway := find_value(each, "gateway")) is not None]
+
+
 def refuse_gateways(config: KeyEntry, report: ConfigReport) -> None:
     """For the `loadBalancerConfig` of a cluster without a balancer, which is not read otherwise."""
-    services = find_value(config.value_node, "services")
-    if isinstance(services, yaml.MappingNode) and any(find_value(each, "gateway") for _, each in services.value):
+    if find_gateways(config.value_node):
         report.add_error(config.key_place, "a gateway needs the balancer; add `LoadBalancer: {}` to the agents")
 
 

@@ -37,7 +37,7 @@ class _Handler(BaseHTTPRequestHandler):
             getattr(self, f"answer_{kind}", self.answer_echo)()
         member.ended.append(self.path)
 
-    do_GET = do_HEAD = do_POST = do_PUT = do_OPTIONS = answer  # noqa: N815
+    do_GET = do_HEAD = do_POST = do_PUT = do_OPTIONS = answer  # noqa: N815 - http.server's names
 
     def read_body(self):
         if self.headers["Transfer-Encoding"]:

@@ -65,7 +65,7 @@ class GatewayPool(WebPool):
     def start_gateway(self, *, port=None, patience_s=PATIENCE_S, **spec):
         self.port = port or free_port()
         spec = GatewaySpec(**{"port": self.port, "service": "Worker", "balancer": self.address, **spec})
-        self._log = self.enter_context(tempfile.TemporaryFile("a+"))  # noqa: SIM115
+        self._log = self.enter_context(tempfile.TemporaryFile("a+"))  # noqa: SIM115 - the stack closes it
         command = [sys.executable, "-c", WITH_PATIENCE.format(patience_s), records.dumps(spec)]
         self.gateway = self.enter_context(subprocess.Popen(command, stderr=self._log))
         self.callback(self.gateway.kill)
