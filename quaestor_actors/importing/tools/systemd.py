@@ -253,6 +253,8 @@ def _translate_restarts(agent: ImportedAgent, service: SourceSettings, unit_sett
         service.add_warning(
             "Restart", f"became {agent.get_key_value('restart')}, which also restarts after an exit code other than 0"
         )
+    # systemd's default of five starts would give a service up in an outage of a second.
+    has_limit = any(name.startswith(("StartLimitBurst", "StartLimitInterval")) for name in (*service, *unit_settings))
     delay, burst, period = service.consume_resolved_value("RestartSec", quantities.parse_duration_s, 0.1), 5, 10.0
     for settings in (service, unit_settings):
         burst = settings.consume_resolved_value("StartLimitBurst", quantities.parse_integer, burst)
@@ -265,7 +267,7 @@ def _translate_restarts(agent: ImportedAgent, service: SourceSettings, unit_sett
     if agent.get_key_value("restart") != "temporary":
         agent.set_backoff(delay, service.find_origin("RestartSec"))
         # With longer delays systemd never reaches its limit, either.
-        if burst and burst * delay < period:
+        if has_limit and burst and burst * delay < period:
             agent.set_key("intensity", burst, unit_settings.find_origin("StartLimitBurst"))
             agent.set_key("periodSeconds", period, unit_settings.find_origin("StartLimitIntervalSec"))
 

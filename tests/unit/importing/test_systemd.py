@@ -43,11 +43,21 @@ def test_a_service_with_its_drop_in() -> None:
         }
     )
     assert result.command("web") == ["/bin/web", "x", "y", "x y", "web.service A", "100%", "$"]
-    assert result.keys("web", "workingDirectory", "restart", "intensity", "periodSeconds") == ["/", "transient", 5, 10]
+    assert result.keys("web", "workingDirectory", "restart", "intensity", "periodSeconds") == [
+        "/",
+        "transient",
+        None,
+        None,
+    ]
     assert result.keys("web", "rlimits", "umask", "maxShutdownTimeSeconds") == [{"nofile": 512}, "027", 65]
     assert result.agents["web"]["environmentVariables"] == {"A": "x y", "B": "new"}
     assert "# The shop\n  - agentType: web" in result.text
     assert list(result.notes) == ["web.service:10 PrivateTmp"]
+
+
+def test_a_start_limit_that_the_unit_sets_becomes_the_intensity() -> None:
+    result = translated({"a.service": "[Unit]\nStartLimitBurst=3\n[Service]\nExecStart=/bin/a\nRestart=always\n"})
+    assert result.keys("a", "intensity", "periodSeconds") == [3, 10]
 
 
 def test_the_variables_of_a_file_are_split_by_the_import_and_inserted_by_a_shell(folder: Path) -> None:
