@@ -102,7 +102,7 @@ _FAILED_START = re.compile(
 )
 _SHUTDOWN = re.compile(
     r"\b(?:shut(?:ting)? ?down|exit(?:ing|ed|s)|will exit|stopp(?:ing|ed)|terminat(?:ing|ed)|finished server|"
-    rf"giving up|quitting|clean(?:ing|ed) up)\b|{_FAILED_START.pattern}",
+    rf"giving up|quitting|clean(?:ing|ed) up)\b|{_FAILED_START.pattern}|^Aborting\W*$",
     re.IGNORECASE,
 )
 """A program writes this after the error that made it end."""

@@ -455,3 +455,9 @@ def test__link_between_two_tracebacks__is_no_error() -> None:
     failed = ["Traceback (most recent call last):", '  File "a.py", line 1', "HaltServer: Worker failed to boot."]
     link = "During handling of the above exception, another exception occurred:"
     assert "During" not in find_error_line([*failed, "", link, "", *failed])
+
+
+def test__mariadb__names_its_error_above_aborting():
+    cause = "Can't start server: Bind on TCP/IP port. Got error: 98: Address already in use"
+    lines = [f"2027-01-02  8:15:02 0 [ERROR] {each}" for each in (cause, "Aborting")]
+    assert (find_error_line(lines), find_error_line(lines[1:])) == (cause, "Aborting")
