@@ -20,8 +20,10 @@ from quaestor_actors.adapters.keeper.hosts import LocalEtcd
 from quaestor_actors.adapters.keeper.program import execute_etcd
 from quaestor_actors.adapters.keeper.start import EtcdStartPlan, EtcdVersionCheck, prepare_etcd_start
 from quaestor_actors.adapters.members.etcd_start import EtcdStartOptions, pop_start_options
+from quaestor_actors.adapters.output.member_output import build_log_path
 from quaestor_actors.adapters.records import store_file
-from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_FILE_NAME
+from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_FILE_NAME, find_log_directory
+from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME
 from quaestor_actors.core.etcd.choice import EtcdProgram
 from quaestor_actors.core.etcd.exposure import parse_url
 from quaestor_actors.core.etcd.flags import (
@@ -64,7 +66,9 @@ def main(program: str, arguments: list[str]) -> None:
     start = EtcdStartPlan((), checks_corruption=False)
     if not has_initial_state_override(arguments):
         # Choosing a program runs programs, and writes into the data directory. Only etcd's own user may do that.
-        start = asyncio.run(_prepare_etcd_start(kept, flags, spec, choose_program if owner is None else lambda _: None))
+        check_version = choose_program if owner is None else lambda _: None
+        log = build_log_path(find_log_directory(os.environ, Path(options.directory)), ETCD_MEMBER_NAME)
+        start = asyncio.run(_prepare_etcd_start(kept, flags, spec, log, check_version))
     if kept.files.has_plaintext_peer_port:
         arguments.append(f"--listen-peer-urls={flags['listen-peer-urls'].replace('https:', 'http:')}")
     if uses_cookie_certificates(flags):
@@ -101,7 +105,7 @@ def _prepare_etcd_client_spec(kept: LocalEtcd, flags: Mapping[str, str], options
 
 
 async def _prepare_etcd_start(
-    kept: LocalEtcd, flags: Mapping[str, str], spec: StoreSpec, check_version: EtcdVersionCheck
+    kept: LocalEtcd, flags: Mapping[str, str], spec: StoreSpec, log: Path, check_version: EtcdVersionCheck
 ) -> EtcdStartPlan:
     url = parse_url(flags["listen-peer-urls"].partition(",")[0])
     if kept.other_hosts and url is not None:
@@ -112,6 +116,6 @@ async def _prepare_etcd_start(
         kept, spec, parse_upkeep_rules(flags), environ=os.environ, has_cookie=uses_cookie_certificates(flags)
     )
     try:
-        return await prepare_etcd_start(kept, others, check_version=check_version)
+        return await prepare_etcd_start(kept, others, log=log, check_version=check_version)
     finally:
         await others.close()

@@ -114,10 +114,10 @@ async def list_known_members(url: str, tls: EtcdPeerTlsFiles) -> tuple[ListedEtc
 async def fetch_cluster_version(url: str, tls: EtcdPeerTlsFiles) -> Version:
     """Fetch the version of an etcd server's cluster, or an empty tuple if it is unknown.
 
-    The version of a cluster is that of its oldest member.
+    The version of a cluster is that of its oldest member. A new one says 3.0 until all members have told theirs.
     """
     match await asyncio.to_thread(_get_json, url, "/version", tls):
-        case {"etcdcluster": str() as version}, _:
+        case {"etcdcluster": str() as version}, _ if not version.startswith("3.0."):
             return parse_version(version)
     return ()
 

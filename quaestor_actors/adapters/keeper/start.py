@@ -13,6 +13,7 @@ from quaestor_actors.adapters.etcd.first_start import LOST_LOG_REASON
 from quaestor_actors.adapters.joining.etcd_flag import REMOVAL_FLAG_FILE_NAME
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd, OtherHostsClient, fetch_host_reports
 from quaestor_actors.adapters.keeper.peer_port import fetch_cluster_version
+from quaestor_actors.adapters.output.log_parts import LogLineQuery, TimedLines, read_lines_in_order
 from quaestor_actors.core.etcd.choice import NoSuitableEtcdError
 from quaestor_actors.core.etcd.founding import (
     EtcdHostReport,
@@ -24,12 +25,12 @@ from quaestor_actors.core.etcd.known_bugs import Version
 from quaestor_actors.core.etcd.last_run import parse_last_run
 from quaestor_actors.core.etcd.membership import CannotJoinError
 from quaestor_actors.errors import OperationError
+from quaestor_actors.util import bounded
 
 STARTUP_RETRY_DELAY_S: Final = 0.2
 FORCE_NEW_CLUSTER_ARGUMENTS: Final = ("--force-new-cluster",)
 ETCD_START_LOG_LINE: Final = "starts etcd"
 OUTPUT_TAIL_BYTES: Final = 500_000
-_OWN_STDERR_PROC_PATH: Final = Path("/proc/self/fd/2")
 
 EtcdVersionCheck = Callable[[Version], object]
 """A function that checks whether an etcd program of this machine can join a cluster's version.
@@ -53,22 +54,21 @@ class EtcdStartPlan(NamedTuple):
 
 
 async def prepare_etcd_start(
-    local_etcd: LocalEtcd, others: OtherHostsClient, *, check_version: EtcdVersionCheck
+    local_etcd: LocalEtcd, others: OtherHostsClient, *, log: Path, check_version: EtcdVersionCheck
 ) -> EtcdStartPlan:
     """Wait until etcd can start, and return the arguments and options for its start.
-
-    This process's stderr must be etcd's log file, which is read to learn how etcd's previous run ended.
 
     Args:
         local_etcd: this host's member.
         others: the client for the other hosts.
+        log: gets this process's output, and tells how etcd's previous run ended.
         check_version: is called before this host becomes a member.
 
     Raises:
         OperationError: the data cannot be used, and no other host has it.
         OSError: the data directory cannot be written.
     """
-    last = parse_last_run(_read_previous_run_output())
+    last = parse_last_run(_read_previous_run_output(log))
     is_damaged = last.has_damaged_data(local_etcd.files.update_crash_count(has_crashed=last.has_crashed))
     # The data is moved aside only while the others serve without it.
     is_void = is_damaged or local_etcd.files.is_damaged or last.differs_from_majority(len(local_etcd.hosts))
@@ -182,13 +182,16 @@ async def _log_wait_reason_and_sleep(local_etcd: LocalEtcd, reason: str) -> None
     await asyncio.sleep(STARTUP_RETRY_DELAY_S)
 
 
-def _read_previous_run_output() -> str:
-    """Return the end of what etcd has written since its previous start."""
-    if not _OWN_STDERR_PROC_PATH.is_file():
+def _read_previous_run_output(log: Path) -> str:
+    """Return the end of what etcd has written since its previous start, or nothing if its log cannot be read."""
+    try:
+        blocks: list[TimedLines] = bounded.read_with_timeout(
+            log, list, read_lines_in_order(log, LogLineQuery(max_bytes=OUTPUT_TAIL_BYTES))
+        )
+    except (OSError, OperationError):
         return ""
-    with _OWN_STDERR_PROC_PATH.open("rb") as stream:
-        stream.seek(max(0, _OWN_STDERR_PROC_PATH.stat().st_size - OUTPUT_TAIL_BYTES))
-        return stream.read().decode(errors="replace").rpartition(f"quaestor: {ETCD_START_LOG_LINE}")[2]
+    text = b"\n".join(line for _, lines in blocks for line in lines).decode(errors="replace")
+    return text.rpartition(f"quaestor: {ETCD_START_LOG_LINE}")[2]
 
 
 def log_to_etcd_output(text: str) -> None:

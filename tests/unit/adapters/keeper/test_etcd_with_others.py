@@ -54,14 +54,15 @@ class Newcomer:
             token="c",  # noqa: S106 - no secret
         )
         self.command = [str(program("etcd")), *build_etcd_arguments(member), *HASTE]
-        self.log = folder / "new.log"
+        self.log = folder / "logs" / "c" / "KeyValueStore-1.log"
+        self.log.parent.mkdir(parents=True, exist_ok=True)
 
     @contextmanager
     def run(self) -> Iterator[subprocess.Popen[bytes]]:
         with self.log.open("ab") as log:
-            command, environment = build_etcd_start_command(
-                self.command, {**os.environ, "http_proxy": "x"}, EtcdStartOptions()
-            )
+            variables = {**os.environ, "http_proxy": "x", "QUAESTOR_LOG_DIR": str(self.log.parents[1])}
+            options = EtcdStartOptions(directory=str(self.data.with_name("c")))
+            command, environment = build_etcd_start_command(self.command, variables, options)
             process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
         try:
             yield process
