@@ -44,7 +44,7 @@ class HostRow:
     """Whether this host is the coordinator; None if the coordinator is unknown."""
 
     members: int | None
-    """The number of its members without jobs; None if it has never answered."""
+    """The number of its members without jobs, and those that rest or have completed; None if it has never answered."""
     serving: int | None
 
     def describe_state_reason(self, now: float) -> str:
@@ -123,7 +123,7 @@ def _build_row(host: HostView, coordinator: str | None) -> HostRow:
     states = (
         None
         if host.tree is None
-        else [each.state for each in host.tree.members if each.job is None and not each.is_resting]
+        else [each.state for each in host.tree.members if not (each.job or each.is_resting or each.completed)]
     )
     return HostRow(
         view=host,

@@ -146,3 +146,11 @@ def test__coordinator__without_a_store__is_the_first_host() -> None:
     in_memory = replace(IN_ETCD, store="memory")
     assert find_coordinator(replace(ON_HOSTS, tree=replace(SHOWN.tree, registry=in_memory))) == "a1"
     assert find_coordinator(replace(ON_HOSTS, tree=replace(SHOWN.tree, registry=IN_ETCD))) is None
+
+
+def test__hosts__a_step_that_is_done__is_not_counted() -> None:
+    view = host_with_cron("a1")
+    web, cron = view.tree.members
+    tree = replace(view.tree, members=(web, replace(cron, state="stopped", completed=True)))
+    (row,) = build_hosts_listing(replace(ON_HOSTS, hosts=(replace(view, tree=tree),))).rows
+    assert (row.serving, row.members) == (1, 1)
