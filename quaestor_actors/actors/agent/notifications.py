@@ -6,7 +6,7 @@ The supervisor and the standby both hold each socket, so the death of either los
 from __future__ import annotations
 
 import socket
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -60,9 +60,8 @@ class Notifications:
 
     def open_socket(self, tag: str, watchdog_s: float) -> Mapping[str, str]:
         """Return the variables that name it to a process that is about to start, or raise `OSError`."""
-        name = notify_standby.build_socket_name(tag)
-        self._new_sockets[tag] = notify_standby.bind_socket(name)
-        variables = {"NOTIFY_SOCKET": f"@{name}"}
+        bound = self._new_sockets[tag] = notify_standby.open_socket(notify_standby.build_socket_name(tag))
+        variables = {"NOTIFY_SOCKET": notify_standby.get_address(bound)}
         if watchdog_s:
             variables["WATCHDOG_USEC"] = str(max(1, round(watchdog_s * notifications.MICROSECONDS_PER_S)))
         return variables
@@ -86,7 +85,7 @@ class Notifications:
                 self._listeners[tag].member_id = member.member_id
             elif self._agent.find_spec(member).probe.kind is ProbeKind.NOTIFY:
                 self._listen(member)
-        self._close(ended)
+        self._close(ended, notify_standby.discard_socket)
         self._schedule()
 
     def read_last_messages(self, process: ProcessId) -> None:
@@ -99,17 +98,17 @@ class Notifications:
 
     def close(self) -> None:
         """The standby then reads the sockets of the processes that still run."""
-        self._close(set(self._listeners))
+        self._close(set(self._listeners), socket.socket.close)
 
-    def _close(self, tags: set[str]) -> None:
+    def _close(self, tags: set[str], close: Callable[[socket.socket], None]) -> None:
         for listener in map(self._listeners.pop, tags):
             for each in filter(None, (listener.bound, listener.standby)):
                 self._agent.unwatch(each.fileno())
-                each.close()
+                close(each)
             listener.bound = listener.standby = None
         while self._new_sockets:
             # Their starts have failed.
-            self._new_sockets.popitem()[1].close()
+            notify_standby.discard_socket(self._new_sockets.popitem()[1])
 
     def _tag(self, member: Member) -> str:
         return self._agent.tag_process(member.member_id, member.incarnation, member.port)
@@ -218,7 +217,7 @@ class Notifications:
         if listener.bound is None:
             # This works only if the standby has died together with the previous supervisor.
             with suppress(OSError):
-                self._watch(listener, notify_standby.bind_socket(listener.name))
+                self._watch(listener, notify_standby.reopen_socket(listener.name))
         try:
             listener.standby = notify_standby.connect(
                 str(self._agent.state_path.parent), listener.process, listener.name, listener.bound, self._reap_later

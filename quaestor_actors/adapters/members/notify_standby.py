@@ -1,7 +1,8 @@
 """The members' sockets for sd_notify(3), and the standby: a small process that keeps them open between supervisors.
 
-Each process has one socket. Its address is abstract, so members of any user can reach it, and it outlives the runtime
-directory. Every user of the machine can send to such a socket, so the sender of each message is checked.
+Each process has one socket. It has a path, as under systemd, because some programs take no abstract address. That is
+outside the runtime directory, which other users cannot enter, and which may be removed. A member may change to any
+user, so every user can send to the socket, and the sender of each message is checked.
 
 A program sends `READY=1` only once, and may stay connected for ever. So its socket must outlive the supervisor, and
 someone must read it, or the program would block. The standby belongs to no actor system, and ends with the last member.
@@ -26,6 +27,7 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 from quaestor_actors.adapters.machine import proc_stat, watched_process
 from quaestor_actors.adapters.members.membership import is_kin, is_shared_service
@@ -47,20 +49,71 @@ _KEPT_NAMES = frozenset(
 
 
 def build_socket_name(tag: str) -> str:
-    """Return the name of the abstract socket that belongs to a tag, without the leading NUL or `@`."""
+    """Return the name of the socket that belongs to a tag. It is also its abstract address, without the leading NUL."""
     return f"quaestor/notify/{hashlib.sha256(os.fsencode(tag)).hexdigest()[:32]}"
 
 
-def bind_socket(name: str) -> socket.socket:
-    """Raise `OSError` if another process has it."""
+def open_socket(name: str) -> socket.socket:
+    """Bind the socket of a new process, or raise `OSError`. Without a directory for it, it is abstract."""
+    path = _build_path(name)
+    try:
+        path.parent.mkdir(mode=0o711, exist_ok=True)
+        if _is_own_directory(path.parent):
+            path.parent.chmod(0o711)
+            return _bind(str(path))
+    except OSError as error:
+        if error.errno in {errno.EADDRINUSE, errno.EMFILE}:
+            raise
+    return _bind(f"\0{name}")
+
+
+def reopen_socket(name: str) -> socket.socket:
+    """Bind the socket of a running process again. Raise `OSError` if another process has it."""
+    path = _build_path(name)
+    # Versions up to 0.4.0 gave abstract addresses.
+    return _bind(str(path) if path.is_socket() and _is_own_directory(path.parent) else f"\0{name}")
+
+
+def get_address(bound: socket.socket) -> str:
+    """Return the value of NOTIFY_SOCKET."""
+    return os.fsdecode(bound.getsockname()).replace("\0", "@")
+
+
+def discard_socket(bound: socket.socket) -> None:
+    """Close the socket of a process that has ended. The last one to do so removes its file."""
+    address = get_address(bound)
+    bound.close()
+    _remove_if_unused(address)
+
+
+def _build_path(name: str) -> Path:
+    # Not below TMPDIR: the path must be short, and the same for each supervisor.
+    directory = f"/tmp/quaestor-{os.geteuid()}-notify" if os.geteuid() else "/run/quaestor-notify"  # noqa: S108 - its owner is checked
+    return Path(directory, name.rpartition("/")[2])
+
+
+def _is_own_directory(path: Path) -> bool:
+    return path.lstat().st_uid == os.geteuid() and not path.is_symlink()
+
+
+def _bind(address: str) -> socket.socket:
+    _remove_if_unused(address)
     bound = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
     try:
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
-        bound.bind(f"\0{name}")
+        bound.bind(address)
+        if address.startswith("/"):
+            Path(address).chmod(0o666)
     except OSError:
         bound.close()
         raise
     return bound
+
+
+def _remove_if_unused(address: str) -> None:
+    with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as probe:
+        if address.startswith("/") and probe.connect_ex(address) == errno.ECONNREFUSED:
+            Path(address).unlink()
 
 
 def read_message(bound: socket.socket, main_pid: int, *, is_main_only: bool, should_remove: bool) -> str | None:
@@ -198,7 +251,7 @@ class _HeldSocket:
         pid = self.only_speaker or self.watched.process.pid
         message = read_message(self.bound, pid, is_main_only=self.only_speaker is not None, should_remove=True)
         for line in (message or "").split("\n"):
-            if (name := line.partition("=")[0]) in _KEPT_NAMES:
+            if (name := line.partition("=")[0]) in _KEPT_NAMES and self.missed_lines.get(name) != "WATCHDOG=trigger":
                 self.missed_lines.pop(name, None)
                 self.missed_lines[name] = line
         return message is not None
@@ -209,7 +262,8 @@ class _HeldSocket:
             pass
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender:
             for name, line in list(self.missed_lines.items()):
-                with suppress(BlockingIOError):
+                # Somebody may have removed the socket's file.
+                with suppress(OSError):
                     sender.sendto(line.encode(), self.bound.getsockname())
                     del self.missed_lines[name]
 
@@ -261,7 +315,7 @@ class _Standby:
             return self._sockets.get(name)
         process = ProcessId(pid=int(pid), start_ticks=int(ticks))
         if name in self._sockets or (watched := watched_process.open_pidfd(process)) is None:
-            offered.close()
+            discard_socket(offered)
             return self._sockets.get(name)
         held = self._sockets[name] = _HeldSocket(offered, watched)
         self._watch(watched.pidfd, partial(self._release, name))
@@ -290,7 +344,7 @@ class _Standby:
         self._unwatch_reader(held)
         self._selector.unregister(held.watched.pidfd)
         watched_process.close_pidfd(held.watched)
-        held.bound.close()
+        discard_socket(held.bound)
 
 
 if __name__ == "__main__":

@@ -32,6 +32,7 @@ class NotifiedState:
     is_reloading: bool = False
     is_stopping: bool = False
     has_triggered_watchdog: bool = False
+    """No later message takes that back."""
     has_ignored_helper: bool = False
     status: str = ""
     watchdog_reset_at: float = 0.0
@@ -68,6 +69,7 @@ def restore_notified_state(member: Member, *, watchdog_s: float, now: float) -> 
         is_ready=member.state is not MemberState.STARTING,
         is_reloading=is_reloading,
         is_stopping=member.health is Health.UNREACHABLE,
+        has_triggered_watchdog=member.health is Health.NOT_SERVING and member.state is not MemberState.STARTING,
         status=status.partition(": ")[2] if is_reloading else status,
         watchdog_reset_at=now,
     )
@@ -88,7 +90,7 @@ def apply_notification(before: NotifiedState, message: str, now: float) -> Notif
             case "STATUS", "=", text:
                 state.status = text
             case "WATCHDOG", _, "1":
-                state.watchdog_reset_at, state.has_triggered_watchdog = now, False
+                state.watchdog_reset_at = now
             case "WATCHDOG", _, "trigger":
                 state.has_triggered_watchdog = True
     numbers = parse_announcement(message)

@@ -77,6 +77,8 @@ def app(cluster: Cluster) -> Iterator[App]:
 
 def test__messages__set_state_and_reason__and_a_stop_leaves_nothing(app: App) -> None:
     pid = app.launch("restart: transient")
+    address = Path(psutil.Process(pid).environ()["NOTIFY_SOCKET"])
+    assert address.is_socket()
     app.send("STATUS=loading 3 %")
     app.wait_for("starting", "loading 3 %")
     app.send("READY=1;STATUS=\x1b[2Jaccepting")
@@ -88,6 +90,7 @@ def test__messages__set_state_and_reason__and_a_stop_leaves_nothing(app: App) ->
     app.wait_for("stopped", "exited with code 0")
     assert app.cluster.member("App/1")["completed"]
     wait_until(lambda: not psutil.pid_exists(standby.pid), what="the standby to end, and to be reaped")
+    wait_until(lambda: not address.exists(), what="the removal of the socket")
 
 
 @pytest.mark.long
@@ -191,7 +194,7 @@ def test__rolling_restart__waits_for_the_ready_of_the_successor(app: App) -> Non
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can send as another user")
 def test__message_of_another_user__is_ignored(app: App) -> None:
     pid = app.launch()
-    address = psutil.Process(pid).environ()["NOTIFY_SOCKET"].replace("@", "\\0")
+    address = psutil.Process(pid).environ()["NOTIFY_SOCKET"]
     send = f"socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).sendto(b'READY=1', b'{address}')"
     subprocess.run([sys.executable, "-c", f"import os, socket; os.setuid({NOBODY}); {send}"], check=True)
     app.send("STATUS=still loading")

@@ -36,7 +36,7 @@ def hear(*messages: str, watchdog_s: float = 0.0) -> NotifiedState:
         (["READY=1", "RELOADING=1\nMONOTONIC_USEC=5"], Health.SERVING, "reloading"),
         (["READY=1", "RELOADING=1", "READY=1\nSTATUS=again"], Health.SERVING, "again"),
         (["READY=1", "STATUS=saving\nSTOPPING=1"], Health.UNREACHABLE, "saving; it has sent STOPPING=1"),
-        (["READY=1", "WATCHDOG=trigger"], Health.NOT_SERVING, "it has sent WATCHDOG=trigger"),
+        (["READY=1", "WATCHDOG=trigger", "WATCHDOG=1"], Health.NOT_SERVING, "it has sent WATCHDOG=trigger"),
     ],
 )
 def test__messages__give_health_and_detail(messages: list[str], health: Health, detail: str) -> None:
