@@ -82,7 +82,10 @@ async def _prepare_start_via_other_daemons(
     link.set_client_identity(identity)
     try:
         return await prepare_etcd_start(
-            local_etcd, LinkedEtcdHosts(link, local_etcd), check_version=partial(_choose_program, local_etcd)
+            local_etcd,
+            LinkedEtcdHosts(link, local_etcd),
+            log=Path(f"{plan.name}.log"),
+            check_version=partial(_choose_program, local_etcd),
         )
     finally:
         await link.close()

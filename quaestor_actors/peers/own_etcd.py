@@ -182,7 +182,7 @@ class DaemonManagedEtcd:
         """Rotate the log when it is large, and keep the data maintenance running. Call this each second."""
         # On a full disk the log is not rotated.
         with contextlib.suppress(LogRotationError):
-            rotate(self._log_file, max_bytes=MAX_LOG_BYTES, files=1)
+            rotate(self._log_file, max_bytes=MAX_LOG_BYTES, files=1, is_in_use=True)
         if self._maintenance_task is None and self._pid is not None:
             self._maintenance_task = asyncio.get_running_loop().create_task(self.maintainer.run())
         elif self._maintenance_task is not None and self._maintenance_task.done():

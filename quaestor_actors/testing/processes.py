@@ -404,6 +404,10 @@ class FakeProcesses:
         """Return the resident memory of a live process."""
         return None if self.start_ticks(pid) is None else self._processes_by_pid[pid].resident_bytes
 
+    def share_bytes(self, pid: int) -> int | None:
+        """Return the resident memory of a live process, because fake ones share none."""
+        return self.rss_bytes(pid)
+
     # The functions of `util.ports`
 
     def is_taken(self, host_name: str, port: int) -> bool:  # noqa: ARG002 - the interface of the real function

@@ -33,6 +33,9 @@ class ProcessStat:
         # No parent gets a signal at the end of a thread.
         self.is_alive = self.state not in "ZX" and fields[35] != b"-1"
         """False for a zombie, and for a thread, whose id /proc also has."""
+        # A reader without the right to it gets 0 for the status, and also for `wchan`.
+        self.wait_status = int(fields[49]) if self.state == "Z" and fields[32] != b"0" else None
+        """How a zombie has ended, as wait(2) will tell its parent."""
 
 
 def read_stat(process: int | str) -> ProcessStat | None:

@@ -33,6 +33,7 @@ from quaestor_actors.adapters.members import fencing_watchdog, output_relay, sta
 from quaestor_actors.adapters.members.fencing_watchdog import FloatingMemberKiller
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
+from quaestor_actors.adapters.records.host_faults import find_host_faults
 from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.balancing.live_view import (
     LiveLocation,
@@ -540,6 +541,7 @@ class World:
             output_relay.open_relay: lambda _: None,
             output_relay.adopt_relay: lambda *_: None,
             output_relay.find_readers: dict,
+            find_host_faults: lambda _: {},
             FloatingMemberKiller: partial(Marked, self),
             fencing_watchdog.ensure_watchdog: lambda _: self._start_warden(),
             PollableQueue: self._new_mailbox,

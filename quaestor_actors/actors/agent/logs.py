@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import signal
 import time
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Iterator
+from contextlib import contextmanager
 from functools import partial
 from math import floor
 from pathlib import Path
@@ -22,7 +23,7 @@ from quaestor_actors.adapters.output.member_output import (
     read_line_shapes,
     read_log_excerpt,
 )
-from quaestor_actors.adapters.output.output_file import MemberLogFile
+from quaestor_actors.adapters.output.output_file import LogRelay, MemberLogFile
 from quaestor_actors.adapters.output.rotation import LogRotationError, read_file_size
 from quaestor_actors.core.member.state import to_member_id, to_successor_id
 from quaestor_actors.core.process_id import ProcessId
@@ -33,8 +34,7 @@ POLL_INTERVAL_S = 1.0
 """Files are rotated only at a poll, so one may grow beyond its limit for this long."""
 POLLS_PER_IDLE_CHECK = 4
 """For an idle log that the kernel cannot watch."""
-ROTATION_RETRY_DELAY_S = 30.0
-"""Each try may fill the disk for a moment."""
+ROTATION_RETRY_DELAY_S = 3.0
 REPAIR_DELAY_S = 0.5
 LAST_OUTPUT_TIMEOUT_S = 0.5
 """How long all supervisors together wait for the last lines of the members that have ended at one moment."""
@@ -121,7 +121,7 @@ class Logs:
         name, path = to_member_id(member_id), self._get_path(member_id)
         if is_adopted := member_id not in self._offsets:
             self._relays.adopt(name, path, process)
-        file = self._files[member_id] = MemberLogFile(path, self._relays.get_reader(name) or process, status_at_start)
+        file = self._files[member_id] = MemberLogFile(path, process, status_at_start, partial(self._relays.find, name))
         if member_id == name:
             self._poll_again(member_id, file)
         if is_adopted:
@@ -136,15 +136,14 @@ class Logs:
             if process is None:
                 self.untrack(member_id)
             elif member_id in self._files:
-                self._files[member_id].set_writing_process(self._relays.get_reader(name) or process)
+                self._files[member_id].process = process
             else:
                 self.track(member_id, process)
 
     def untrack(self, member_id: str) -> None:
         self._maybe_unused_relays.add(to_member_id(member_id))
-        if (file := self._files.pop(member_id, None)) is not None:
-            file.close()
-            self._polled.pop(member_id, None)
+        self._files.pop(member_id, None)
+        self._polled.pop(member_id, None)
 
     def keep_only(self, members: Container[str]) -> None:
         for member_id in list(self._offsets):
@@ -157,7 +156,7 @@ class Logs:
                 self._host.unwatch_file(self._agent, build_log_path(self._directory, name))
 
     def take_last_output(self, member_id: str) -> LastOutput:
-        """Stop tracking the log of a process that has ended. The caller closes the result's file."""
+        """Stop tracking the log of a process that has ended."""
         file = self._files.pop(member_id)
         self._polled.pop(member_id, None)
         self._last_path = member_id, file.path
@@ -177,9 +176,8 @@ class Logs:
 
     def poll(self) -> None:
         """Repair killed relays and logs that were renamed or removed, and rotate those that are too large."""
-        for name, reader in self._relays.repair().items():
-            for member_id in self._files.keys() & {name, to_successor_id(name)}:
-                self.track(member_id, reader)
+        for name in self._relays.repair() & self._files.keys():
+            self.track(name, self._files[name].process)
         now, limits = self._agent.env.clock(), self._agent.plan.spec.output
         self._poll_count += 1
         if limits != self._limits:
@@ -246,7 +244,7 @@ class LastOutput:
         self, directory: Path, file: MemberLogFile, since: int, *, is_adopted: bool, foreign: frozenset[str] | None
     ) -> None:
         """`foreign` has the shapes of the lines of the member's other process, or is None if it has none."""
-        self._directory, self.file, self._is_adopted = directory, file, is_adopted
+        self._directory, self._is_adopted = directory, is_adopted
         self._is_shared, self._foreign = foreign is not None, foreign or frozenset()
         buffer = file.buffered_output_path
         self._path, self._since = (file.path, since) if buffer is None else (buffer, 0)
@@ -308,14 +306,20 @@ class _Relays:
     def get_path(self, name: str, log: Path) -> Path:
         return self._relays[name].path if name in self._relays else log
 
-    def get_reader(self, name: str) -> ProcessId | None:
-        """Return the process that reads the pipe, and so writes the log."""
-        relay = self._relays.get(name)
-        return None if relay is None or relay.reader is None else relay.reader.process
+    def find(self, name: str) -> LogRelay | None:
+        reader = relay.reader if (relay := self._relays.get(name)) else None
+        return None if reader is None else LogRelay(reader.process, partial(self._reopen, name, reader))
 
-    def repair(self) -> dict[str, ProcessId]:
-        """Start the readers that have been killed, and return them."""
-        return {name: reader for name in list(self._without_reader) if (reader := self._start_reader(name))}
+    @contextmanager
+    def _reopen(self, name: str, old: WatchedProcess) -> Iterator[None]:
+        with self._relays[name].replace_reader(old):
+            yield
+        self._let_go(old)
+        self._watch_reader(name)
+
+    def repair(self) -> set[str]:
+        """Start the readers that have been killed, and return their members."""
+        return set(filter(self._start_reader, list(self._without_reader)))
 
     def wait_until_written(self, name: str) -> None:
         if name in self._relays:
@@ -331,22 +335,25 @@ class _Relays:
         if (relay := self._relays.pop(name, None)) is not None:
             relay.close()
             if relay.reader is not None:
-                self._agent.unwatch(relay.reader.pidfd)
-                self._agent.get_shared_part(Reaper).reap_later(relay.reader)
+                self._let_go(relay.reader)
+
+    def _let_go(self, reader: WatchedProcess) -> None:
+        self._agent.unwatch(reader.pidfd)
+        self._agent.get_shared_part(Reaper).reap_later(reader)
 
     def _add(self, name: str, relay: output_relay.OutputRelay | None) -> None:
         if relay is not None:
             self._relays[name] = relay
             self._watch_reader(name)
 
-    def _start_reader(self, name: str) -> ProcessId | None:
+    def _start_reader(self, name: str) -> bool:
         self._without_reader.discard(name)
         try:
             self._relays[name].start_reader()
         except OSError as error:
             self._agent.log.warning("cannot start the output relay of %s: %s", name, error)
         self._watch_reader(name)
-        return self.get_reader(name)
+        return name not in self._without_reader
 
     def _watch_reader(self, name: str) -> None:
         if (reader := self._relays[name].reader) is not None:

@@ -61,7 +61,7 @@ class Processes:
         self._exits: list[Exit] = []
         self._held: dict[ProcessId, Callable[[], None]] = {}
         self._announced: set[ProcessId] = set()
-        """Named by `MAINPID`. Only their own parents learn their exit status."""
+        """Named by `MAINPID`."""
         self._new_logs: dict[str, tuple[ProcessId, os.stat_result | None]] = {}
         self._killed: set[ProcessId] = set()
         self._killed_groups: dict[str, tuple[int, float]] = {}
@@ -99,7 +99,8 @@ class Processes:
             self._killed_groups[to_member_id(member_id)] = watched.group, self._agent.env.clock()
         if process in self._announced:
             self._announced.remove(process)
-            ending = replace(ending, reason=f"pid {process.pid}, which it had named in MAINPID, has ended")
+            if ending.code is None:
+                ending = replace(ending, reason=f"pid {process.pid}, which it had named in MAINPID, has ended")
         if ending.code in spec.restart.normal_exit_codes:
             ending = replace(ending, normal=True)
         orphan = self._describe_orphan(member_id, incarnation) if ending.normal else ""
@@ -122,14 +123,11 @@ class Processes:
     ) -> ProcessExited:
         cause, mask = self._find_cause(process, ending), self._agent.specs.mask_secrets
         self._killed.discard(process)
-        try:
-            reason = output.add_disk_error(cause)
-            if event.is_normal and self._agent.plan.spec.job is None:
-                return replace(event, reason=reason)
-            error = "" if event.is_normal else output.find_error(cause, mask, now=self._agent.env.wall_clock())
-            return replace(event, reason=reason, error=error, output=output.read_last_line(cause, mask))
-        finally:
-            output.file.close()
+        reason = output.add_disk_error(cause)
+        if event.is_normal and self._agent.plan.spec.job is None:
+            return replace(event, reason=reason)
+        error = "" if event.is_normal else output.find_error(cause, mask, now=self._agent.env.wall_clock())
+        return replace(event, reason=reason, error=error, output=output.read_last_line(cause, mask))
 
     def _find_cause(self, process: ProcessId, ending: ProcessExit) -> str:
         """Return the reason of an exit, with the limit of memory or CPU time that may have caused it."""
@@ -284,10 +282,13 @@ class Processes:
     # Measurements
 
     def measure_memory(self) -> Iterator[ToMember]:
-        """Sum up each member's processes, as `top` does."""
+        """Sum up each member's processes. What they share counts once, where that matters."""
         for name, main in self.watched.items():
             if name in self._agent.state.members:
-                used = sum(self._system.rss_bytes(each.pid) or 0 for each in (main.process, *self._list_others(name)))
+                pids = [each.pid for each in (main.process, *self._list_others(name))]
+                sizes = [self._system.rss_bytes(pid) or 0 for pid in pids]
+                if (used := sum(sizes)) > max(*sizes, self._agent.rules.recycling_memory_bytes):
+                    used = max(*sizes, sum(self._system.share_bytes(pid) or 0 for pid in pids))
                 yield ToMember(name, MemoryMeasured(self._incarnations[name], used))
 
     def measure_cpu_waits(self) -> Iterator[ToMember]:

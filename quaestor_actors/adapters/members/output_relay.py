@@ -4,6 +4,8 @@ A program that opens `/dev/stderr` would truncate a file, and may lack the right
 is `cat`, below a shell. If `cat` fails, as on a full disk, the shell drops lines until it can write one behind a mark,
 and then starts `cat` again. Both end when the last writer has closed the pipe. Writers open it for reading too, so that
 no SIGPIPE can reach them.
+
+`cat` cannot change files, so a rotation replaces it. It must then hold nothing that it has read and not yet written.
 """
 
 from __future__ import annotations
@@ -13,10 +15,11 @@ import fcntl
 import functools
 import os
 import shutil
+import signal
 import termios
 import time
-from collections.abc import Mapping
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from quaestor_actors.adapters.machine import proc_stat, spawning
@@ -38,6 +41,7 @@ _VARIABLES = {"MARK": "quaestor: output may be missing here"}
 _PIPE_MODE = 0o666
 """Lets any user of the member open the pipe again, and tells it from other pipes. Only its holders can reach it."""
 _POLL_INTERVAL_S = 0.0002
+_SUSPEND_TIMEOUT_S = 0.2
 _LARGE_PIPE_BYTES = 1 << 20
 """Node.js never waits for a full pipe: it keeps the rest, which `process.exit` drops. Its children's writes fail."""
 _MAX_LARGE_PIPES = 32
@@ -61,10 +65,13 @@ class OutputRelay:
         self.path = PIPE_DIRECTORY / str(pipe)
         """The path by which this process opens the pipe."""
 
-    def start_reader(self) -> WatchedProcess:
+    def start_reader(self, *, has_gap: bool = False) -> WatchedProcess:
         """It appends to the file that is at the log's path now. A failure raises `OSError`."""
         with ExitStack() as stack:
             stack.callback(os.close, log := open_output(self._log))
+            if has_gap:
+                with suppress(OSError):
+                    bounded.write_with_timeout(self._log, os.write, log, f"{_VARIABLES['MARK']}\n".encode())
             stack.enter_context(pass_on_rlimit_tag(NO_MEMBER_TAG))
             command = [_find_program("sh"), "-c", _SCRIPT, _find_program("cat")]
             signals = prepare_spawning()
@@ -72,6 +79,16 @@ class OutputRelay:
             pid = spawning.spawn_holding_gil(command, _VARIABLES, source=source, output=log, default_signals=signals)
         self.reader = processes.watch_child(pid)
         return self.reader
+
+    @contextmanager
+    def replace_reader(self, old: WatchedProcess) -> Iterator[None]:
+        """Suspend the reader for the block, and then kill it and start the next. After an `OSError` it goes on."""
+        try:
+            has_gap = _suspend(old)
+            yield
+            self.start_reader(has_gap=has_gap)
+        finally:
+            processes.signal_group(old, signal.SIGCONT if self.reader is old else signal.SIGKILL)
 
     def writes_to(self, log: os.stat_result | None) -> bool:
         """Return whether the reader runs, and appends to this file. The log may have been removed or renamed."""
@@ -99,6 +116,38 @@ class OutputRelay:
         return stat is not None and stat.state in "RD"
 
 
+def _suspend(reader: WatchedProcess) -> bool:
+    """Suspend a reader at a moment at which it holds no output, and return whether it was dropping lines.
+
+    `cat` holds none if it has read nothing since it was seen asleep, or since the beginning of its last write.
+    """
+    deadline = time.monotonic() + _SUSPEND_TIMEOUT_S
+    while time.monotonic() < deadline:
+        pid = next(iter(proc_stat.list_children(reader.process.pid)), reader.process.pid)
+        (read, written), stat = _count_bytes(pid), read_stat(pid)
+        processes.signal_group(reader, signal.SIGSTOP)
+        if stat is None or stat.session == pid:
+            # The shell has no `cat`.
+            return True
+        while not (is_suspended := processes.is_stopped(pid)) and time.monotonic() < deadline:
+            time.sleep(_POLL_INTERVAL_S)
+        now_read, now_written = _count_bytes(pid)
+        if is_suspended and now_read == read and (stat.state == "S" or now_written > written):
+            return False
+        processes.signal_group(reader, signal.SIGCONT)
+        time.sleep(_POLL_INTERVAL_S)
+    raise TimeoutError(errno.ETIMEDOUT, "its output relay is busy")
+
+
+def _count_bytes(pid: int) -> tuple[int, int]:
+    """Return how much a process has read and written. Where the kernel does not tell, any moment counts as good."""
+    try:
+        words = proc_stat.read_small_file(f"/proc/{pid}/io").split()
+    except OSError:
+        return 0, time.monotonic_ns()
+    return int(words[1]), int(words[3])
+
+
 def open_relay(log: Path) -> OutputRelay | None:
     """Create a pipe and its reader, or return None if that fails. The member then has to write to the log itself."""
     try:
@@ -124,7 +173,10 @@ def adopt_relay(log: Path, process: ProcessId, readers: Mapping[int, int]) -> Ou
             stack.callback(os.close, handle := os.open(link, os.O_PATH))
             if inode := _read_pipe_inode(path := f"{PIPE_DIRECTORY}/{handle}"):
                 pipe = os.open(path, os.O_RDWR)
-                return OutputRelay(log, pipe, processes.watch_pid(readers[inode]) if inode in readers else None)
+                if reader := processes.watch_pid(readers[inode]) if inode in readers else None:
+                    # The last supervisor may have died during a rotation.
+                    processes.signal_group(reader, signal.SIGCONT)
+                return OutputRelay(log, pipe, reader)
     return None
 
 

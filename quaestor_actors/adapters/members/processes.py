@@ -55,7 +55,7 @@ class ProcessExit:
     reason: str
     """For people."""
     normal: bool
-    """It is known to have exited with code 0. Only a parent learns the code."""
+    """It is known to have exited with code 0."""
     peak_bytes: int | None = None
     """The peak resident memory of the process or one of its children, or None if it is unknown."""
     cpu_s: float | None = None
@@ -163,13 +163,17 @@ def reap(watched: WatchedProcess, *, ends_group: bool = True) -> ProcessExit:
         # the old one.
         if ends_group and start_ticks(watched.process.pid) is None:
             signal_group(watched, signal.SIGKILL)
-        return ProcessExit(reason=UNKNOWN_EXIT_REASON, normal=False)
+        known = watched_process.read_wait_status(watched)
+        return ProcessExit(reason=UNKNOWN_EXIT_REASON, normal=False) if known is None else _describe_exit(known)
     finally:
         forget(watched)
     if pid == 0:
         return ProcessExit(reason="ended", normal=False)
-    code, peak_bytes = os.waitstatus_to_exitcode(status), _compute_peak_bytes(usage)
-    if code >= 0:
+    return _describe_exit(status, _compute_peak_bytes(usage), cpu_s)
+
+
+def _describe_exit(status: int, peak_bytes: int | None = None, cpu_s: float | None = None) -> ProcessExit:
+    if (code := os.waitstatus_to_exitcode(status)) >= 0:
         return ProcessExit(reason=f"exited with code {code}", normal=code == 0, peak_bytes=peak_bytes, code=code)
     reason = f"killed by {format_signal_name(-code)}"
     return ProcessExit(reason=reason, normal=False, peak_bytes=peak_bytes, cpu_s=cpu_s, code=128 - code)
@@ -217,6 +221,14 @@ def rss_bytes(pid: int) -> int | None:
     except (FileNotFoundError, ProcessLookupError):
         return None
     return resident * _PAGE_BYTES or None
+
+
+def share_bytes(pid: int) -> int | None:
+    """Like `rss_bytes`, but each page is divided among the processes that share it. This takes far longer."""
+    try:
+        return int(proc_stat.read_small_file(f"/proc/{pid}/smaps_rollup").split(b"\nPss:")[1].split()[0]) * _KILOBYTE
+    except (OSError, IndexError):
+        return rss_bytes(pid)
 
 
 def is_stopped(pid: int) -> bool:

@@ -82,7 +82,7 @@ class LineBlock(NamedTuple):
 
 
 class RotatedAwayError(Exception):
-    """The remaining lines were deleted by a rotation while the log was being read."""
+    """A rotation has emptied the log while it was being read."""
 
 
 def read_lines_in_order(path: Path, wanted: LogLineQuery) -> Iterator[TimedLines]:
@@ -92,10 +92,8 @@ def read_lines_in_order(path: Path, wanted: LogLineQuery) -> Iterator[TimedLines
         OperationError: a file cannot be read.
     """
     with ExitStack() as files:
-        parts, rotated = _open_file_ranges(path, wanted, files)
-        yield from _split_into_lines(
-            _read_chunks_with_write_times(path, parts, rotated, wanted.read_block_bytes), wanted.max_line_bytes
-        )
+        chunks = _read_chunks_with_write_times(_open_file_ranges(path, wanted, files), wanted.read_block_bytes)
+        yield from _split_into_lines(chunks, wanted.max_line_bytes)
 
 
 def read_lines_newest_first(path: Path, wanted: LogLineQuery) -> Iterator[LineBlock]:
@@ -106,10 +104,8 @@ def read_lines_newest_first(path: Path, wanted: LogLineQuery) -> Iterator[LineBl
         RotatedAwayError: the older lines are gone.
     """
     with ExitStack() as files:
-        parts, rotated = _open_file_ranges(path, wanted, files)
-        yield from _split_backwards_into_lines(
-            _read_chunks_backwards(path, parts, rotated, wanted.read_block_bytes), wanted.max_line_bytes
-        )
+        chunks = _read_chunks_backwards(_open_file_ranges(path, wanted, files), wanted.read_block_bytes)
+        yield from _split_backwards_into_lines(chunks, wanted.max_line_bytes)
 
 
 def read_total_size(path: Path) -> int:
@@ -125,15 +121,15 @@ def read_inode(path: Path) -> int | None:
         return None
 
 
-def _open_file_ranges(path: Path, wanted: LogLineQuery, files: ExitStack) -> tuple[list[_FileRange], int | None]:
-    """Return the ranges of `_find_file_ranges`, and the inode of the newest rotated file that belongs to them."""
+def _open_file_ranges(path: Path, wanted: LogLineQuery, files: ExitStack) -> list[_FileRange]:
+    """Return the ranges of `_find_file_ranges`. Their files stay open, so a later rotation does not matter."""
     rotated = read_inode(build_rotated_path(path, 1))
     parts = _find_file_ranges(path, wanted, files)
-    if (after := read_inode(build_rotated_path(path, 1))) == rotated:
-        return parts, rotated
+    if read_inode(build_rotated_path(path, 1)) == rotated:
+        return parts
     # The files were renamed meanwhile. The next rotation is a second away at least.
     files.close()
-    return _find_file_ranges(path, wanted, files), after
+    return _find_file_ranges(path, wanted, files)
 
 
 def _find_file_ranges(path: Path, wanted: LogLineQuery, files: ExitStack) -> list[_FileRange]:
@@ -157,7 +153,8 @@ def _find_file_ranges(path: Path, wanted: LogLineQuery, files: ExitStack) -> lis
             # The very last byte ends the last line. Do not count it as the end of an earlier one.
             begin, missing = _find_tail_start(file, first, last if found else last - 1, missing)
         except FileNotFoundError:
-            break
+            # The log itself is missing for a moment of each rotation.
+            continue
         except OSError as error:
             raise build_read_error(name, error) from error
         if remaining_bytes is not None:
@@ -215,79 +212,41 @@ def _find_tail_start(file: BinaryIO, first: int, end: int, missing: int | None) 
 
 
 def _read_chunks_with_write_times(
-    path: Path, parts: Iterable[_FileRange], rotated: int | None, block_bytes: int
+    parts: Iterable[_FileRange], block_bytes: int
 ) -> Iterator[tuple[float | None, bytes]]:
     """Yield the bytes of log file ranges in pieces, each with the time at which it was written.
 
     That is the time of the lines that end in the piece.
     """
     for part in parts:
-        for offset, data in _read_blocks(path, part, rotated, block_bytes):
+        for offset, data in _read_blocks(part, block_bytes):
             if part.times is None:
                 yield None, data
             else:
                 yield from part.times.split_by_time(offset, data)
 
 
-def _read_chunks_backwards(
-    path: Path, parts: list[_FileRange], rotated: int | None, block_bytes: int
-) -> Iterator[tuple[float | None, bytes]]:
+def _read_chunks_backwards(parts: list[_FileRange], block_bytes: int) -> Iterator[tuple[float | None, bytes]]:
     """Yield the pieces of `_read_chunks_with_write_times`, the newest first."""
     for part in reversed(parts):
         for end in range(part.end, part.start_offset, -block_bytes):
             begin = max(part.start_offset, end - block_bytes)
-            blocks = _read_blocks(path, replace(part, start_offset=begin, end=end), rotated, block_bytes)
+            blocks = _read_blocks(replace(part, start_offset=begin, end=end), block_bytes)
             data = b"".join([block for _, block in blocks])
             if len(data) < end - begin:
                 raise RotatedAwayError
             yield from [(None, data)] if part.times is None else reversed(list(part.times.split_by_time(begin, data)))
 
 
-def _read_blocks(path: Path, part: _FileRange, rotated: int | None, block_bytes: int) -> Iterator[tuple[int, bytes]]:
-    """Yield the blocks of a log file range with their offsets, even if the log is rotated meanwhile.
-
-    Args:
-        path: the path of the log.
-        part: the range to read, in the log or in a rotated file.
-        rotated: the inode that the newest rotated file had at the beginning.
-        block_bytes: the greatest length of a piece, in bytes.
-    """
-    offset, file, is_live = part.start_offset, part.file, part.file.name == str(path)
-    with ExitStack() as opened:
-        try:
-            file.seek(offset)
-            while offset < part.end:
-                data = file.read(min(block_bytes, part.end - offset))
-                # During a rotation, the newest rotated file has no name for a moment.
-                if is_live and read_inode(build_rotated_path(path, 1)) not in {None, rotated}:
-                    # The log was emptied, so this data may be newer.
-                    is_live = False
-                    if (moved := _find_rotated_copy(path, rotated)) is None:
-                        return
-                    file = opened.enter_context(moved.open("rb"))
-                    file.seek(offset)
-                    continue
-                if not data:
-                    return
-                yield offset, data
-                offset += len(data)
-        except OSError as error:
-            raise build_read_error(Path(part.file.name), error) from error
-
-
-def _find_rotated_copy(path: Path, rotated: int | None) -> Path | None:
-    """Return the file to which a rotation has copied the log while it was being read, or None if it is gone.
-
-    `rotated` is the inode that the newest rotated file had before that rotation. The copy is the next newer file.
-    """
-    for name in _iter_log_and_rotated_files(path):
-        if name != path and read_inode(_get_next_older_path(path, name)) == rotated:
-            return name
-    return None
-
-
-def _get_next_older_path(path: Path, rotated: Path) -> Path:
-    return build_rotated_path(path, int(rotated.name.rpartition(".")[2]) + 1)
+def _read_blocks(part: _FileRange, block_bytes: int) -> Iterator[tuple[int, bytes]]:
+    """Yield the blocks of a log file range with their offsets."""
+    try:
+        offset = part.file.seek(part.start_offset)
+        while offset < part.end and (data := part.file.read(min(block_bytes, part.end - offset))):
+            yield offset, data
+            offset += len(data)
+    except OSError as error:
+        raise build_read_error(Path(part.file.name), error) from error
 
 
 def _split_into_lines(pieces: Iterable[tuple[float | None, bytes]], longest: int) -> Iterator[TimedLines]:

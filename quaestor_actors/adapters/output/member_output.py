@@ -36,7 +36,7 @@ _MAX_PARTIAL_LINE_BYTES = 1 << 20
 The limit exists because these bytes are part of the reader's position, which may be sent to another host and back.
 """
 _MAX_ROTATION_DURATION_S = 5.0
-"""The seconds after which a log rotation has certainly truncated the log file."""
+"""The seconds after which the writer of a log has certainly left the file that was rotated."""
 _EXCERPT_TAIL_BYTES = 8192
 """The number of bytes that `read_log_excerpt` reads from the end of a file."""
 _ERROR_SEARCH_TAIL_BYTES = 32768
@@ -236,15 +236,13 @@ class OutputPosition(WireMessage):
     rest: bytes = b""
     """The beginning of an unfinished line."""
     is_rotating: bool = False
-    rotated_end: int = 0
-    """The number of bytes that were read of the newest rotated file."""
 
 
 class LogTailReader:
     """Reads new lines of a member's log file like `tail -f`, across rotations and restarts of the member.
 
-    A rotation copies the log to `NAME.1` and truncates it. The reader then gets its unread lines from `NAME.1`, or from
-    an older file after several rotations. It misses only lines whose file was deleted before they were read.
+    After a rotation, it gets its unread lines from `NAME.1`, or from an older file after several rotations.
+    It misses only lines whose file was deleted before they were read.
     """
 
     def __init__(
@@ -268,10 +266,7 @@ class LogTailReader:
         self._max_read_bytes = max_read_bytes
         self._max_rest_bytes = min(max_line_bytes or max_read_bytes, _MAX_PARTIAL_LINE_BYTES)
         if position is None:
-            rotated = self._rotated_path
-            position = OutputPosition(
-                offset=_find_end_of_last_line(path), rotated=read_inode(rotated), rotated_end=_read_size(rotated)
-            )
+            position = OutputPosition(offset=_find_end_of_last_line(path), rotated=read_inode(self._rotated_path))
         self.start_offset = position.offset
         self.position = position
         """The current position in the log, from which another reader can continue."""
@@ -286,17 +281,11 @@ class LogTailReader:
         """Return the new lines. An unfinished line stays for the next call."""
         at = self.position
         self.has_missed_lines = False
-        data, offset, rotated_end = at.rest, at.offset, at.rotated_end
+        data, offset = at.rest, at.offset
         # During a rotation, the newest rotated file has no name for a moment.
         rotated = read_inode(self._rotated_path) or at.rotated
-        # A user has renamed the file, and `MemberLogFile` has restored its name: the content is in a copy now.
-        is_name_restored = at.rotated is not None and rotated != at.rotated == read_inode(self._path)
-        if is_name_restored and not at.is_rotating:
-            # This call may have come before the copy was complete.
-            self.position = replace(at, is_rotating=True)
-            return []
         if rotated != at.rotated:
-            number, is_gone = (1, False) if is_name_restored else self._find_rotation_number(at)
+            number, is_gone = self._find_rotation_number(at)
             if is_gone:
                 # Continue with the oldest content that is certainly new.
                 self.position = OutputPosition(
@@ -306,40 +295,46 @@ class LogTailReader:
                 return []
             if number > 1:
                 return self._read_from_older_rotated_file(number, at)
-            is_over = is_name_restored or self._was_log_truncated()
-            begin = rotated_end if is_name_restored else offset
-            missed = _read_at_offset(self._rotated_path, begin, max_bytes=self._max_read_bytes)
+            is_over = self._is_rotation_over()
+            missed = _read_at_offset(self._rotated_path, offset, max_bytes=self._max_read_bytes)
             data += missed
             if len(missed) == self._max_read_bytes or not is_over:
                 self.has_unread_output = len(missed) == self._max_read_bytes
-                return self._consume_newest_rotated_file_data(
-                    data, begin + len(missed), is_name_restored=is_name_restored
-                )
-            offset, rotated_end = 0, begin + len(missed)
+                self.last_write_at = _read_mtime(self._rotated_path)
+                lines, rest = self._split_whole_lines(data)
+                self.position = replace(at, offset=offset + len(missed), rest=rest, is_rotating=True)
+                return lines
+            offset = 0
         elif _read_size(self._path) < offset:
             # The file was truncated without a copy of its content.
             offset = 0
         new = _read_at_offset(self._path, offset, max_bytes=self._max_read_bytes)
+        if read_inode(self._rotated_path) not in {None, rotated}:
+            # The log was rotated in this moment.
+            self.has_unread_output = True
+            return []
         self.last_write_at = _read_mtime(self._path)
         self.has_unread_output = len(new) == self._max_read_bytes
         lines, rest = self._split_whole_lines(data + new)
-        self.position = OutputPosition(offset=offset + len(new), rotated=rotated, rest=rest, rotated_end=rotated_end)
+        self.position = OutputPosition(offset=offset + len(new), rotated=rotated, rest=rest)
         return lines
 
-    def _was_log_truncated(self) -> bool:
-        """Return whether a rotation has already truncated the log, which is its last step."""
+    def _is_rotation_over(self) -> bool:
+        """Return whether the log has new content. logrotate may have renamed it under its writer, or only copied it."""
         try:
             copy = self._rotated_path.stat()
         except FileNotFoundError:
             return False
-        if _read_size(self._path) < copy.st_size:
+        if time.time() - copy.st_ctime > _MAX_ROTATION_DURATION_S:
             return True
+        if (size := _read_size(self._path)) < copy.st_size:
+            return size > 0
         # A busy member has soon written as much again. Before, the file begins with the content of the copy.
         begin = max(0, copy.st_size - _EXCERPT_TAIL_BYTES)
         ends = {
             _read_at_offset(path, begin, max_bytes=copy.st_size - begin) for path in (self._path, self._rotated_path)
         }
-        return len(ends) > 1 or time.time() - copy.st_ctime > _MAX_ROTATION_DURATION_S
+        return len(ends) > 1
 
     def _find_rotation_number(self, at: OutputPosition) -> tuple[int, bool]:
         """Return the number N of the rotated file `NAME.N` that now holds a reader's position, and a flag.
@@ -370,14 +365,6 @@ class LogTailReader:
             self.position = replace(at, offset=at.offset + len(new), rest=rest)
         else:
             self.position = OutputPosition(offset=0, rotated=inode, rest=rest)
-        return lines
-
-    def _consume_newest_rotated_file_data(self, data: bytes, end: int, *, is_name_restored: bool) -> list[bytes]:
-        """Split data from the newest rotated file into lines, and advance the position past them."""
-        self.last_write_at = _read_mtime(self._rotated_path)
-        lines, rest = self._split_whole_lines(data)
-        at = replace(self.position, rest=rest, is_rotating=True)
-        self.position = replace(at, rotated_end=end) if is_name_restored else replace(at, offset=end)
         return lines
 
     def _split_whole_lines(self, data: bytes) -> tuple[list[bytes], bytes]:

@@ -230,19 +230,6 @@ class WriteTimeRecorder:
         else:
             self.has_failed_index_write, self._index_complete_until = False, inf
 
-    def on_log_emptied(self, *, is_moved: bool = False) -> None:
-        """Start a new index after a rotation, and pass the old index to the rotated file.
-
-        Args:
-            is_moved: whether there certainly is such a file; otherwise its size and time tell.
-        """
-        try:
-            if self._log_stat_at_creation is not None:
-                self._resume_existing_index(self._log_stat_at_creation)
-            self._start_new_index(self._index_header.inode, is_moved=is_moved, is_known=True)
-        except OSError:
-            self.has_failed_index_write = True
-
     def _append_write_to_index(self, log: os.stat_result) -> None:
         if self._log_stat_at_creation is not None:
             self._resume_existing_index(log)
@@ -325,17 +312,16 @@ class WriteTimeRecorder:
             else [last]
         )
 
-    def _start_new_index(self, inode: int, *, is_moved: bool = False, is_known: bool, since: float = -inf) -> None:
+    def _start_new_index(self, inode: int, *, is_known: bool, since: float = -inf) -> None:
         """Start the index of a log that is new or was emptied.
 
         Args:
             inode: the inode of the log.
-            is_moved: whether its previous content is certainly in the newest rotated file.
             is_known: whether the log was empty a moment ago.
             since: otherwise a time at which it was empty or before, in seconds since the boot.
         """
         rotated = _stat_or_none(build_rotated_path(self._log_path, 1)) if self._last_entry[1] else None
-        if rotated is not None and (is_moved or self._is_rotated_copy_of_log(rotated)):
+        if rotated is not None and self._is_rotated_copy_of_log(rotated):
             self._move_index_to_rotated_log(rotated)
         now = read_boot_clock()
         self._index_header = WriteTimeIndexHeader(

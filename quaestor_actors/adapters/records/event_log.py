@@ -26,6 +26,7 @@ from quaestor_actors.core.event import Event, decode_event, encode_event
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import paths, records
 
+ROOT_EVENTS_FILE_NAME = "cluster.events"
 MAX_EVENT_FILE_BYTES = 1_000_000
 _MAX_EVENT_BYTES = 16_384
 """The number of bytes that are read from the end of an event log to find its last event.

@@ -6,7 +6,6 @@ import atexit
 import contextlib
 import os
 import select
-import shutil
 import sys
 import time
 from collections.abc import Callable
@@ -18,7 +17,7 @@ import click
 
 from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.output import rotation
-from quaestor_actors.adapters.output.output_file import move_output_from_deleted_file, open_memory_log_buffer
+from quaestor_actors.adapters.output.output_file import move_output, open_memory_log_buffer
 from quaestor_actors.adapters.output.own_output import make_stream_nonblocking
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import LauncherLock
@@ -103,15 +102,15 @@ def open_log_stream(path: Path) -> TextIO:
 
 def _reopen_or_rotate_log(path: Path) -> None:
     # A full disk or a missing directory must not end the launcher; the next line tries again.
-    with contextlib.suppress(OSError, OperationError):
+    with contextlib.suppress(OSError, OperationError, rotation.LogRotationError):
         if _is_memfd(2):
             runtime_directory.make_private_directory(path.parent)
-            move_output_from_deleted_file(2, path)
+            move_output(2, path)
         elif not _is_stderr_file(path):
             runtime_directory.make_private_directory(path.parent)
             _redirect_output(_open_log(path))
-        if path.stat().st_size > MAX_LOG_BYTES:
-            _rotate_log(path)
+        # Other processes of the cluster have the same file open.
+        rotation.rotate(path, max_bytes=MAX_LOG_BYTES, files=1, is_in_use=True)
 
 
 def _is_memfd(descriptor: int) -> bool:
@@ -131,15 +130,6 @@ def _redirect_output(log: int) -> None:
     os.dup2(log, 2)
     if log not in {1, 2}:
         os.close(log)
-
-
-def _rotate_log(path: Path) -> None:
-    # Copied and emptied, not renamed: other processes of the cluster have the same file open, and may still write.
-    previous = path.with_name(f"{LOG_NAME}.1")
-    copy = os.open(previous, rotation.LOG_OPEN_FLAGS | os.O_CREAT | os.O_TRUNC, 0o600)
-    with os.fdopen(copy, "wb") as target, path.open("rb") as source:
-        shutil.copyfileobj(source, target)
-    os.truncate(path, 0)
 
 
 def _open_log(path: Path) -> int:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.disk_errors import find_write_error
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.output.output_file import LOG_IN_MEMORY_PROBLEM_LABEL, MemberLogFile
 from quaestor_actors.adapters.output.rotation import LogRotationError
 from quaestor_actors.core.process_id import ProcessId
@@ -30,6 +33,12 @@ class SystemLog:
         """
         self._path = path
         self._file = MemberLogFile(path, admin)
+        self._held = ExitStack()
+        # The last lines of actors that have crashed may be in a file without a name.
+        with suppress(OSError):
+            self._held.callback(os.close, held := os.open(f"/proc/{admin.pid}/fd/1", os.O_PATH))
+            self._file.process = ProcessId(pid=os.getpid(), start_ticks=read_start_ticks(os.getpid()) or 0)
+            self._file.descriptors = (held,)
         self._print_line = report
         self._next_rotation_at = 0.0
         self._has_last_rotation_failed = False
@@ -59,4 +68,4 @@ class SystemLog:
     def close(self) -> None:
         """Check and rotate the log file one last time after the actors have ended, and close it."""
         self.maintain()
-        self._file.close()
+        self._held.close()

@@ -58,8 +58,9 @@ def test__log_removed_or_renamed__output_continues_and_is_reported_once(cluster:
     events = json.loads(cluster.run("events", "-o", "json").stdout)["events"]
     told = [(each["subject"], each["after"]) for each in events if each["after"].startswith("log ")]
     assert sorted(told) == [("Talker/1", "log removed"), ("Talker/2", "log renamed")]
-    found = json.loads(cluster.run("doctor", "-o", "json").stdout)["findings"]
-    assert [each["where"] for each in found if each["check"] == "logs"] == [str(logs / "Talker-1.log")]
+    assert cluster.run("doctor").returncode == 0
+    written = ((logs / "kept").read_text() + (logs / "Talker-2.log").read_text()).split()[1::2]
+    assert written == [str(number + 1) for number in range(len(written))]
     assert cluster.stop() == 0
 
 

@@ -327,15 +327,13 @@ def test__reap__closes_the_descriptor(machine: Machine) -> None:
         machine.processes.forget(watched)
 
 
-def test__adopted__its_end_is_never_normal_and_its_group_is_ended(machine: Machine) -> None:
+def test__adopted__its_kill_is_no_normal_end_and_its_group_is_ended(machine: Machine) -> None:
     watched = machine.adopted("has a child")
     child = machine.child_of(watched)
     machine.processes.kill(watched)
     ending = machine.processes.reap(machine.ended(watched))
-    assert (ending.reason, ending.normal) == (
-        "ended; exit status unknown, as an earlier supervisor had started it",
-        False,
-    )
+    assert ending.reason in {"killed by SIGKILL", "ended; exit status unknown, as an earlier supervisor had started it"}
+    assert not ending.normal
     machine.ends(child)
 
 

@@ -129,7 +129,7 @@ def test__lines_that_come_before_the_start_returns__have_times(
         member.says("first")
         member.says("second")
         outputs.track(NAME, member.id, outputs.take_status_at_start(NAME))
-        outputs.take_last_output(NAME).file.close()
+        outputs.take_last_output(NAME)
     finally:
         member.end()
     found = read_lines_in_order(log, LogLineQuery(includes_times=True))

@@ -247,7 +247,7 @@ print(json.dumps([watched.process.pid, watched.process.start_ticks]))
 """
 
 
-def test__adopted_process__its_end_is_not_normal_and_its_group_is_ended(tmp_path: Path) -> None:
+def test__adopted_process__has_its_exit_code_if_the_kernel_tells__and_its_group_is_ended(tmp_path: Path) -> None:
     log = tmp_path / "log"
     script = "-c 'sleep 1000 & echo $!; trap \"exit 0\" TERM; wait'"
     command = [sys.executable, "-c", ADOPTED, script, str(log)]
@@ -257,9 +257,12 @@ def test__adopted_process__its_end_is_not_normal_and_its_group_is_ended(tmp_path
     grandchild = int(wait_until(lambda: log.exists() and log.read_text(), what="the grandchild's pid"))
     assert processes.start_ticks(grandchild) is not None
     os.kill(pid, signal.SIGTERM)
-    assert ending(adopted) == ProcessExit(
-        reason="ended; exit status unknown, as an earlier supervisor had started it", normal=False
-    )
+    known = ProcessExit(reason="exited with code 0", normal=True, code=0)
+    is_new_kernel = tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) >= (6, 15)
+    assert ending(adopted) in {
+        known,
+        known if is_new_kernel else ProcessExit(reason=processes.UNKNOWN_EXIT_REASON, normal=False),
+    }
     wait_until(lambda: processes.start_ticks(grandchild) is None, what="the grandchild to end")
 
 
@@ -511,3 +514,25 @@ def test__process_that_has_ended__has_not_waited() -> None:
     ended = subprocess.Popen(["/bin/true"], start_new_session=True)
     ended.wait()
     assert measure_longest_cpu_wait_s(ended.pid) == 0.0
+
+
+def test__zombie_of_another_parent__tells_its_exit_code_on_any_kernel():
+    program = "import os, time; print(os.fork() or os._exit(len(os.read(0, 9))), flush=True); time.sleep(60)"
+    with subprocess.Popen([sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as parent:
+        adopted = processes.watch_pid(int(parent.stdout.readline()))
+        parent.stdin.write(b"ab\n")
+        parent.stdin.flush()
+        try:
+            assert ending(adopted).reason == "exited with code 3"
+        finally:
+            parent.kill()
+
+
+def test__share__counts_the_memory_of_forked_processes_once():
+    program = (
+        "import os; x = b'x' * 40_000_000; os.fork(); os.fork(); os.write(1, b'%d\\n' % os.getpid()); os.read(0, 1)"
+    )
+    with subprocess.Popen([sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as parent:
+        pids = [int(parent.stdout.readline()) for _ in range(4)]
+        assert 40e6 < sum(map(processes.share_bytes, pids)) < 80e6
+        assert sum(map(processes.rss_bytes, pids)) > 160e6

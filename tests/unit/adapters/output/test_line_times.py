@@ -59,7 +59,6 @@ class Story:
 
     def another_supervisor(self) -> None:
         """Replace the supervisor."""
-        self.supervisor.close()
         self.supervisor = MemberLogFile(self.log, self.member.id)
 
     @property
@@ -79,7 +78,6 @@ class Story:
 def story(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Story]:
     made = Story(tmp_path / "Worker-1.log", monkeypatch)
     yield made
-    made.supervisor.close()
     made.member.end()
 
 
@@ -105,7 +103,9 @@ def test__rotations__change_no_time(story: Story) -> None:
 def test__rotation_of_a_log_far_beyond_its_limit__keeps_the_times_of_what_it_keeps(story: Story) -> None:
     lines = [str(number) * 999_999 for number in range(5)]
     story.follows(*lines)
-    story.supervisor.rotate(max_bytes=1, files=1)
+    story.member.end()
+    rotation.rotate(story.log, max_bytes=1, files=1)
+    story.starts()
     story.follows("new")
     assert [(at, line[0]) for at, line in story.told()] == [(3.5, "3"), (2.0, "4"), (0.5, "n")]
 
@@ -138,9 +138,10 @@ def test__renamed__times_go_with_the_content(story: Story) -> None:
     story.since_boot += 1
     story.member.says("c")
     os.utime(build_rotated_path(story.log, 1), (story.now, story.now))
-    story.looks()
+    story.member.end()
+    story.starts()
     story.follows("d")
-    assert story.told() == [(5.0, "a"), (3.5, "b"), (2.0, "c"), (0.5, "d")]
+    assert story.told() == [(4.5, "a"), (3.0, "b"), (1.5, "c"), (0.5, "d")]
 
 
 def test__removed__new_lines_have_times(story: Story) -> None:
@@ -177,7 +178,7 @@ def test__another_supervisor__after_a_rotation_or_a_start__knows_the_first_lines
 
 def test__supervisor_killed_during_a_rotation__its_successor_knows_the_first_lines(story: Story) -> None:
     story.follows("a long line")
-    rotation.rotate(story.log, max_bytes=1, files=9)
+    rotation.rotate(story.log, max_bytes=1, files=9, is_in_use=True)
     story.says("b")
     story.another_supervisor()
     story.follows("c")
@@ -251,7 +252,6 @@ def test__member_starts_again__only_new_lines_have_new_times(story: Story) -> No
     story.follows("a")
     story.since_boot += 3600
     story.member.end()
-    story.supervisor.close()
     story.starts()
     story.says("b")
     story.says("c")

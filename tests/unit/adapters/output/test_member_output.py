@@ -183,7 +183,7 @@ def test__last_words__begin_at_the_start_of_this_process(path: Path, member: App
 def test__last_words__after_a_rotation__begin_at_the_start(path: Path, member: AppendingProcess) -> None:
     member.says("a long line of an earlier process")
     since = path.stat().st_size
-    rotate(path, max_bytes=1, files=1)
+    rotate(path, max_bytes=1, files=1, is_in_use=True)
     member.says("short")
     assert read_log_excerpt(path, since=since) == "short"
 

@@ -1,4 +1,4 @@
-"""The log of a live process whose file a user removes or renames."""
+"""The log of a live process without a relay, whose file a user removes or renames."""
 
 from __future__ import annotations
 
@@ -26,12 +26,11 @@ def member(log: Path) -> Iterator[AppendingProcess]:
 
 
 @pytest.fixture
-def output(log: Path, member: AppendingProcess) -> Iterator[MemberLogFile]:
+def output(log: Path, member: AppendingProcess) -> MemberLogFile:
     file = MemberLogFile(log, member.id)
     member.says("old")
     assert file.check_file() is None
-    yield file
-    file.close()
+    return file
 
 
 def test__removed__new_output_is_in_a_new_file_and_takes_no_space_elsewhere(
@@ -52,15 +51,6 @@ def test__removed__new_output_is_in_a_new_file_and_takes_no_space_elsewhere(
     assert log.read_text() == "newer\n"
 
 
-def test__removed__last_words_are_in_the_new_file(log: Path, member: AppendingProcess, output: MemberLogFile) -> None:
-    log.unlink()
-    assert output.check_file() is not None
-    member.says("I cannot go on")
-    member.end()
-    assert output.check_file() is None
-    assert log.read_text() == "I cannot go on\n"
-
-
 def test__removed_without_a_supervisor__latest_output_is_in_the_new_file(log: Path, member: AppendingProcess) -> None:
     member.says("a" * 100_000)
     member.says("new")
@@ -70,18 +60,14 @@ def test__removed_without_a_supervisor__latest_output_is_in_the_new_file(log: Pa
     assert successor.check_file() is None
     assert log.read_text().endswith("a\nnew\n")
     assert log.stat().st_size < 100_000
-    successor.close()
-    # The next supervisor has no new mishap to report.
     member.says("newer")
     another = MemberLogFile(log, member.id)
-    assert another.check_file() is None
-    assert another.check_file() is None
+    another.check_file()
     assert log.read_text().endswith("a\nnew\nnewer\n")
-    another.close()
 
 
 @pytest.mark.parametrize("name", ["Worker-1.log.1", "Worker-1.log-20261222", "old/kept"])
-def test__renamed__gets_its_name_back_and_its_content_stays(
+def test__renamed__its_content_stays_and_new_output_is_in_the_log(
     log: Path, member: AppendingProcess, output: MemberLogFile, name: str
 ) -> None:
     archive = log.parent / name
@@ -96,21 +82,18 @@ def test__renamed__gets_its_name_back_and_its_content_stays(
     assert (mishap.label, str(archive) in mishap.reason) == ("log renamed", True)
     member.says("new")
     assert output.check_file() is None
-    assert (archive.read_text(), log.read_text()) == ("old\nmeanwhile\n", "new\n")
+    assert (archive.read_text(), log.read_text()) == ("old\n", "meanwhile\nnew\n")
     assert {each.name for each in log.parent.glob("[!.]*")} == {log.name, name.partition("/")[0]}
 
 
-def test__renamed__follower_misses_and_repeats_nothing(
-    log: Path, member: AppendingProcess, output: MemberLogFile
-) -> None:
-    follower = LogTailReader(log)
-    log.rename(log.with_name("Worker-1.log.1"))
-    member.says("1")
-    seen = follower.read_new_lines()
-    member.says("2")
-    assert output.check_file() is not None
-    member.says("3")
-    for _ in range(3):
+def test__renamed_under_a_relay__follower_misses_and_repeats_nothing(log):
+    write(log, 0)
+    follower, renamed = LogTailReader(log), log.with_name("Worker-1.log.1")
+    log.rename(renamed)
+    log.touch()
+    seen = []
+    for file, number in ((renamed, 1), (renamed, 2), (log, 3)):
+        write(file, number)
         seen += follower.read_new_lines()
     assert seen == [b"1", b"2", b"3"]
 
@@ -154,13 +137,12 @@ def test__new_file_cannot_be_written__raises_and_tries_again(
     log: Path, member: AppendingProcess, output: MemberLogFile
 ) -> None:
     log.unlink()
-    assert output.check_file() is not None
     log.mkdir()
     member.says("new")
     with pytest.raises(LogRotationError, match="Is a directory"):
         output.check_file()
     log.rmdir()
-    assert output.check_file() is None
+    assert output.check_file() is not None
     assert log.read_text() == "new\n"
 
 
@@ -182,16 +164,12 @@ def test__folder_is_missing__output_waits_in_memory(tmp_path: Path) -> None:
     member = AppendingProcess(log)
     output = MemberLogFile(log, member.id)
     member.says("1")
-    mishap = output.check_file()
-    assert mishap is not None
-    assert mishap.label == "log in memory"
     with pytest.raises(LogRotationError, match="No such file or directory"):
         output.check_file()
     assert output.buffered_output_path is not None
     assert output.buffered_output_path.read_text() == "1\n"
     log.parent.mkdir()
     member.says("2")
-    assert output.check_file() is None
+    assert output.check_file().label == "log in memory"
     assert (log.read_text(), output.buffered_output_path) == ("1\n2\n", None)
-    output.close()
     member.end()

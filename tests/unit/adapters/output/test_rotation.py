@@ -1,4 +1,4 @@
-"""The rotation of files to which live processes append."""
+"""The rotation of logs, with and without an output relay."""
 
 from __future__ import annotations
 
@@ -8,24 +8,29 @@ import pickle
 import subprocess
 import sys
 from collections.abc import Iterator
-from itertools import pairwise
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
 from support.appending_process import AppendingProcess
+from testbed.waiting import wait_until
 
+from quaestor_actors.adapters.members import output_relay, processes
 from quaestor_actors.adapters.output import rotation
+from quaestor_actors.adapters.output.member_output import LogTailReader
+from quaestor_actors.adapters.output.output_file import LogRelay, MemberLogFile
 from quaestor_actors.adapters.output.rotation import LogRotationError
 
 BUSY = """
-import os, select
-number = 0
+import os, select, sys
+number, size = 0, int(sys.argv[1])
 while not select.select([0], [], [], 0)[0]:
-    for number in range(number, number + 100):
-        os.write(1, b"%08d\\n" % number)
-    number += 1
+    os.write(1, b"".join(b"%08d\\n" % each for each in range(number, number + size)))
+    number += size
+print(number, file=sys.stderr)
 """
-"""Appends numbered lines without pause until its input ends."""
+"""Writes numbered lines without pause until its input ends, and then tells how many."""
 
 
 @pytest.fixture
@@ -48,11 +53,13 @@ def names_in(folder: Path) -> list[str]:
     return sorted(path.name for path in folder.iterdir())
 
 
-def test__rotate__under_a_live_process__moves_its_output_and_it_goes_on(log: Path, member: AppendingProcess) -> None:
+def test__rotate__under_a_process_without_a_relay__moves_its_output_and_it_goes_on(
+    log: Path, member: AppendingProcess
+) -> None:
     inode = log.stat().st_ino
     for word in ("one", "two", "three"):
         member.says(word)
-        assert rotation.rotate(log, max_bytes=1, files=5)
+        assert rotation.rotate(log, max_bytes=1, files=5, is_in_use=True)
     member.says("four")
     assert log.read_text() == "four\n"
     assert [rotated(log, number).read_text() for number in (1, 2, 3)] == ["three\n", "two\n", "one\n"]
@@ -65,7 +72,7 @@ def test__rotated_file__is_private(log: Path) -> None:
     log.write_text("secret")
     old_umask = os.umask(0)
     try:
-        rotation.rotate(log, max_bytes=1, files=1)
+        rotation.rotate(log, max_bytes=1, files=1, is_in_use=True)
     finally:
         os.umask(old_umask)
     assert rotated(log, 1).stat().st_mode & 0o777 == 0o600
@@ -112,65 +119,46 @@ def test__rotate__missing_file_or_folder__changes_nothing(log: Path) -> None:
         rotation.rotate(log, max_bytes=1, files=1)
 
 
-def test__rotate__output_during_the_copy__is_copied(log: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    log.write_text("before\n")
-    send, late = os.sendfile, ["and after\n", "during\n"]
+@pytest.mark.parametrize("lines_per_write", [1, 3000])
+def test__rotate__under_a_busy_writer_with_a_relay__loses_no_line(log, lines_per_write):
+    relay = output_relay.open_relay(log)
+    readers = [relay.reader]
+    with relay.path.open("wb") as pipe:
+        command = [sys.executable, "-c", BUSY, str(lines_per_write)]
+        writer = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=pipe, stderr=subprocess.PIPE)
 
-    def send_then_write(target: int, source: int, offset: int, count: int) -> int:
-        sent = send(target, source, offset, count)
-        if late:
-            with log.open("a") as writer:
-                writer.write(late.pop())
-        return sent
+    def find_relay():
+        return LogRelay(relay.reader.process, partial(relay.replace_reader, relay.reader))
 
-    monkeypatch.setattr(os, "sendfile", send_then_write)
-    rotation.rotate(log, max_bytes=1, files=1)
-    assert rotated(log, 1).read_text() == "before\nduring\nand after\n"
-    assert log.read_text() == ""
-
-
-def test__rotate__writer_as_fast_as_the_copy__comes_to_an_end(log: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    log.write_text("x")
-    send = os.sendfile
-
-    def send_then_write(target: int, source: int, offset: int, count: int) -> int:
-        with log.open("a") as writer:
-            writer.write("x")
-        return send(target, source, offset, count)
-
-    monkeypatch.setattr(os, "sendfile", send_then_write)
-    assert rotation.rotate(log, max_bytes=1, files=1)
-
-
-def test__rotate__under_a_busy_writer__keeps_order_without_duplicates(log: Path) -> None:
-    with log.open("ab") as output:
-        writer = subprocess.Popen([sys.executable, "-c", BUSY], stdin=subprocess.PIPE, stdout=output)
-    rotations = 0
-    while rotations < 50:
-        rotations += rotation.rotate(log, max_bytes=20_000, files=50)
-        assert writer.poll() is None
-    writer.communicate(timeout=10)
-    assert writer.returncode == 0
-    parts = [rotated(log, number).read_bytes() for number in range(rotations, 0, -1)]
-    lines = b"".join([*parts, log.read_bytes()]).splitlines()
-    numbers = [int(line) for line in lines if len(line) == 8]
-    assert numbers == sorted(set(numbers))
-    gaps = sum(after != before + 1 for before, after in pairwise(numbers))
-    assert gaps <= rotations, "lines may be lost at a truncation only"
+    file = MemberLogFile(log, None, find_relay=find_relay)
+    follower, followed = LogTailReader(log), []
+    while len(readers) <= 20:
+        file.check_file()
+        # On a busy machine, the relay may give no chance in time.
+        with suppress(LogRotationError):
+            readers += [relay.reader] if file.rotate(max_bytes=1000, files=1000) else []
+        followed += follower.read_new_lines()
+    written = [b"%08d" % each for each in range(int(writer.communicate(timeout=10)[1]))]
+    relay.close()
+    for reader in readers:
+        assert processes.wait(reader, timeout_s=10)
+        processes.reap(reader, ends_group=False)
+    parts = [*(rotated(log, number) for number in range(20, 0, -1)), log]
+    assert b"".join(each.read_bytes() for each in parts).split() == written
+    wait_until(lambda: followed.extend(follower.read_new_lines()) or len(followed) >= len(written), what="all lines")
+    assert followed == written
 
 
 def no_space(*_: object) -> int:
     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
-def test__rotate__no_space__raises_and_changes_nothing(log: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test__copy__no_space__raises_and_changes_nothing(log: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     log.write_text("content")
     rotated(log, 1).write_text("older")
     monkeypatch.setattr(os, "sendfile", no_space)
-    with pytest.raises(
-        LogRotationError, match=r"cannot rotate .*Worker-1\.log: No space left on device; free some space"
-    ) as caught:
-        rotation.rotate(log, max_bytes=1, files=2)
+    with pytest.raises(LogRotationError, match=r"cannot rotate .*Worker-1\.log: No space left on device") as caught:
+        rotation.rotate(log, max_bytes=1, files=2, is_in_use=True)
     assert caught.value.path == log
     assert log.read_text() == "content"
     assert rotated(log, 1).read_text() == "older"
@@ -180,7 +168,7 @@ def test__rotate__no_space__raises_and_changes_nothing(log: Path, monkeypatch: p
 def test__rotate__killed_half_way__is_repaired_by_the_next(log: Path) -> None:
     log.write_text("all of it")
     log.with_name(f"{log.name}.new").write_text("a longer rest of the rotation that was killed")
-    rotation.rotate(log, max_bytes=1, files=1)
+    rotation.rotate(log, max_bytes=1, files=1, is_in_use=True)
     assert rotated(log, 1).read_text() == "all of it"
     assert names_in(log.parent) == [log.name, f"{log.name}.1"]
 

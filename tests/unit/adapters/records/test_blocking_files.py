@@ -30,7 +30,7 @@ from quaestor_actors.adapters.machine.file_watch import FileChangeDetector, read
 from quaestor_actors.adapters.members import launching, processes
 from quaestor_actors.adapters.members.start_prerequisites import describe_missing_prerequisite
 from quaestor_actors.adapters.output.member_output import read_last_lines, read_log_excerpt
-from quaestor_actors.adapters.output.output_file import move_output_from_deleted_file
+from quaestor_actors.adapters.output.output_file import move_output
 from quaestor_actors.adapters.output.own_output import make_stream_nonblocking
 from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
 from quaestor_actors.adapters.output.write_times import WriteTimeRecorder
@@ -120,9 +120,9 @@ def test__pipes_in_place_of_the_other_files_in_the_log_directory__block_nothing(
     (log := tmp_path / "Web-1.log").write_text("output\n")
     WriteTimeRecorder(log).record_write(log.stat())
     with pytest.raises(LogRotationError):
-        rotate(log, max_bytes=1, files=1)
+        rotate(log, max_bytes=1, files=1, is_in_use=True)
     with log.open() as removed, pytest.raises(OSError, match="No such device"):
-        move_output_from_deleted_file(removed.fileno(), tmp_path / "Web-2.log")
+        move_output(removed.fileno(), tmp_path / "Web-2.log")
     assert (
         JobHistoryFile(tmp_path, "Job", runtime=tmp_path / "run").load().runs,
         alert_file.load_alerts(tmp_path).receivers,
