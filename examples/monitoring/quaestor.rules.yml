@@ -48,6 +48,27 @@ groups:
             It has failed too often, and is not started again. `quaestor explain {{ $labels.member }}` shows why, with its
             last output. When the cause is gone, `quaestor start {{ $labels.member }}` tries again.
 
+      - alert: QuaestorMemberCrashed
+        expr: >-
+          quaestor_member_problem == 1 and on (job, instance, member) quaestor_member_state{state="stopped"} == 1
+          unless on (job, instance, agent) quaestor_job_failing
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.member }} at {{ $labels.instance }} has failed, and is not restarted"
+          description: >-
+            It has `restart: temporary`. `quaestor explain {{ $labels.member }}` shows why it has ended, and
+            `quaestor start {{ $labels.member }}` starts it again.
+
+      - alert: QuaestorHostProblem
+        expr: quaestor_host_problem == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.part }} of the cluster at {{ $labels.instance }} has a problem"
+          description: >-
+            A disk is full or cannot be written, or the launcher was killed. `quaestor doctor` on the host says what to do.
+
       - alert: QuaestorMemberNotServing
         expr: >-
           max by (job, instance, agent, member)

@@ -8,6 +8,7 @@ from enum import Enum, auto
 from quaestor_actors.actors.messages.view import ActorView, AgentView, CoordinationView, MemberView, TreeView
 from quaestor_actors.actors.services import ServiceView
 from quaestor_actors.core.balancing.service_health import Cause
+from quaestor_actors.core.changes.request import ChangeOrigin
 from quaestor_actors.core.configuration import join_release, parse_release_name
 from quaestor_actors.core.states import CONFIG_OUTCOMES_DURING_TRIAL, ActorState, AgentPhase, DisplayState, MemberState
 from quaestor_actors.util.data_classes import dataclass
@@ -51,7 +52,7 @@ class Problem:
 
     @property
     def is_harmless(self) -> bool:
-        """Whether it is worth knowing, but needs nobody: a failed one-off step that holds nobody back."""
+        """Whether it is worth knowing, but needs nobody: a one-off step that holds nobody back."""
         return self.member is not None and self.member.is_excused
 
     @property
@@ -131,7 +132,7 @@ def is_withheld(one: MemberView, agent: AgentView | None) -> bool:
     return one.state == MemberState.SERVING and one.withheld_at is not None and expects_calls
 
 
-def _judge_member(  # noqa: C901, PLR0911 - a table
+def _judge_member(  # noqa: C901, PLR0911, PLR0912 - a table
     one: MemberView, agent: AgentView | None, *, is_agent_serving: bool
 ) -> tuple[ProblemKind, float, str] | None:
     since, cause = one.failing_since or one.since, one.last_failure or one.reason
@@ -142,6 +143,10 @@ def _judge_member(  # noqa: C901, PLR0911 - a table
             return ProblemKind.UNKNOWN, since, one.reason
         case _ if one.job is not None and one.failed_at is not None:
             return ProblemKind.JOB_FAILED, one.failed_at, one.last_failure
+        case _ if one.job is not None and one.job.waits_for:
+            return ProblemKind.BLOCKED, since, f"waits for {', '.join(one.job.waits_for)}"
+        case MemberState.STARTING | MemberState.SERVING if one.is_excused and not one.failures:
+            return ProblemKind.LATE, since, f"has not completed yet: {one.check or one.reason}"
         case MemberState.PENDING if agent and (obstacle := find_obstacle(one, agent)):
             return (ProblemKind.BLOCKED, since, obstacle) if should_serve or not agent.waits_for else None
         case MemberState.DEGRADED:
@@ -197,7 +202,16 @@ def find_release_differences(trees: Mapping[str, TreeView]) -> dict[str, str]:
     settled = {host: each for host, each in releases.items() if trees[host].configuration and each not in tried}
     wanted = max(recorded or settled.values(), key=list(settled.values()).count, default="")
     right = {host: trees[host] for host, each in settled.items() if each == wanted}
-    whose, remedy = "the cluster" if recorded else ", ".join(right), _advise(right)
+    whose = "the cluster" if recorded else ", ".join(right)
+    others = {host: trees[host] for host in settled if host not in right}
+    if record and record.deploy:
+        remedy = f"wait for {record.deploy}"
+    elif ahead := {host: tree for host, tree in others.items() if _is_ahead(tree, right.values(), record)}:
+        remedy = f"{_advise(ahead)} to give its release to all"
+        if not any(map(_has_rolled_back, ahead.values())):
+            remedy += ", or `quaestor rollback --hosts all` to take it back"
+    else:
+        remedy = _advise(right)
     lacks = {host: tree.change.lack for host, tree in trees.items() if tree.change and tree.change.lack}
     return {
         host: f"{host} runs another release than {whose}: {each}, not {wanted}; {lacks.get(host, remedy)}"
@@ -206,9 +220,27 @@ def find_release_differences(trees: Mapping[str, TreeView]) -> dict[str, str]:
     }
 
 
-def _advise(right: Mapping[str, TreeView]) -> str:
-    """Return how all hosts get the release of these. After a rollback, their files still have another one."""
-    host = max(right, key=lambda name: bool(right[name].release), default="")
-    if host and (change := right[host].change) and change.differs and change.former:
+def _is_ahead(tree: TreeView, others: Iterable[TreeView], record: CoordinationView | None) -> bool:
+    """Return whether a person has changed a host after the others, so that the others' release would undo that.
+
+    It might also run an old migration on newer data.
+    """
+    is_behind = record and tree.coordination and tree.coordination.host in record.behind
+    if (change := tree.change) is None or change.number == 1 or is_behind:
+        return False
+    if record and record.releases and not _has_rolled_back(tree):
+        return bool(tree.release) and tree.release not in record.releases
+    return all(each.change is None or each.change.at < change.at for each in others)
+
+
+def _has_rolled_back(tree: TreeView) -> bool:
+    return tree.change is not None and tree.change.how.startswith(ChangeOrigin.ROLLBACK)
+
+
+def _advise(sources: Mapping[str, TreeView]) -> str:
+    """Return how all hosts get the release of these. One to which they have gone back must run no migration."""
+    host = max(sources, key=lambda name: bool(sources[name].release), default="")
+    change = sources[host].change if host else None
+    if change and change.former and (change.differs or _has_rolled_back(sources[host])):
         return f"run `quaestor rollback {change.former} --hosts all` on {host}"
     return f"run `quaestor apply --hosts all --carry` on {host or 'a host with the right one'}"

@@ -158,6 +158,12 @@ class HealthCheckStatus(StrEnum):
     UNREACHABLE = "unreachable"
 
 
+WAITING_FILES_PREFIX = "the files have changed since configuration "
+"""Begins the reason why files are not in force, if they only wait for `apply`."""
+ESSENTIAL_STOP_PREFIX = "the essential "
+"""Begins the reason for which a cluster stops without anybody's wish. Stored events have it."""
+
+
 class ClusterPhase(StrEnum):
     """The states that events report for a host's supervision tree as a whole."""
 

@@ -187,7 +187,7 @@ def test__supervisor_that_dies_at_any_point_of_a_start__starts_no_run_twice(simu
     assert outcomes(cluster)[1:] == ["succeeded"]
 
 
-def test__run_that_outlives_the_cluster__is_adopted__or_has_ended_without_a_failure(simulate):
+def test__run_that_outlives_the_cluster__is_adopted__or_its_unknown_result_is_a_problem(simulate):
     cluster = simulate(job(NEVER_SOON, clusterShutdownAction="None"))
     cluster.command("run-now Backup --no-wait")
     down_for(cluster, 20)
@@ -198,7 +198,7 @@ def test__run_that_outlives_the_cluster__is_adopted__or_has_ended_without_a_fail
     cluster.terminate()
     cluster.exit(JOB)
     cluster.launch()
-    assert (outcomes(cluster)[1], cluster.member(JOB)["failed_at"]) == ("unknown", None)
+    assert (outcomes(cluster)[1], "may have failed" in cluster.findings[0]) == ("unknown", True)
 
 
 def test__commands__pause_resume_and_run_the_job(simulate):
@@ -335,3 +335,35 @@ def test__lost_lease__kills_the_run__does_not_repeat_it__and_runs_the_next_time(
     assert (cluster.running, len(cluster.started())) == ({}, 1)
     work(cluster, 4, step_s=2)
     assert [run["outcome"] for run in read_stored_runs(cluster)] == ["failed", "succeeded"]
+
+
+@pytest.mark.parametrize(
+    ("missed", "away_s", "expected"), [("skip", 20, "running"), ("skip", 100, "missed"), ("catch_up", 150, "running")]
+)
+def test__run_falls_due_while_its_dependency_is_away__waits_by_the_rule(simulate, missed, away_s, expected):
+    cluster = simulate(agent("Db", count=1), job(dependsOn=["Db"], missedRuns=missed))
+    cluster.command("stop Db")
+    cluster.advance(110)
+    assert (outcomes(cluster), cluster.member(JOB)["reason"]) == ([], "a run waits for Db (serving)")
+    assert "see why Db is not ready" in cluster.findings[0]
+    cluster.advance(away_s)
+    cluster.command("start Db")
+    assert outcomes(cluster) == [expected]
+
+
+def test__run_now__does_not_wait_for_a_dependency(simulate):
+    cluster = simulate(agent("Db", count=1), job(dependsOn=["Db"]))
+    cluster.command("stop Db")
+    cluster.command("run-now Backup --no-wait")
+    assert outcomes(cluster) == ["running"]
+
+
+def test__result_is_lost_in_an_upgrade__is_a_problem_and_an_alert(simulate):
+    cluster = simulate(job(clusterShutdownAction="None"), notify=NOTIFY)
+    cluster.advance(105)
+    cluster.terminate()
+    cluster.exit(JOB, 2)
+    cluster.launch()
+    cluster.advance(20)
+    assert (outcomes(cluster), cluster.receivers.heard) == (["unknown"], ["trigger: Backup/1 has failed"])
+    assert "unknown result" in cluster.findings[0]

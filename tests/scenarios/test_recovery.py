@@ -434,3 +434,28 @@ def test__cluster_that_has_ended_itself__its_incident_ends_only_when_its_members
     recover(cluster)
     cluster.advance(60)
     assert cluster.receivers.actions == ["trigger", "resolve"]
+
+
+@pytest.mark.parametrize("command", ["", "stop Migrate"])
+def test__step_that_has_succeeded_hangs_at_a_boot__holds_nobody_back_for_long(simulate, command):
+    cluster = simulate(STEP, APP)
+    end_step(cluster, 0)
+    reboot(cluster)
+    cluster.advance(10)
+    assert cluster.states["Web/1"] == "pending"
+    if command:
+        cluster.command(command)
+    else:
+        cluster.advance(6)
+        assert (cluster.states["Migrate/1"], "has not completed yet" in cluster.findings[0]) == ("serving", True)
+    assert cluster.states["Web/1"] == "serving"
+
+
+def test__agent_waits_for_a_step__only_a_start_of_it_alone_ends_the_wait(simulate):
+    cluster = simulate(STEP, APP)
+    cluster.command("start all --no-wait")
+    cluster.advance(100)
+    assert cluster.states["Web/1"] == "pending"
+    cluster.forget_order_of_starts()
+    assert "Web starts without waiting for Migrate (completed)" in cluster.run("start Web").err
+    assert cluster.states["Web/1"] == "serving"

@@ -302,3 +302,12 @@ def test__memory_of_children__counts_for_recycling(simulate):
     child.resident_bytes = 200_000_000
     cluster.advance(25)
     assert (child.is_alive, "recycled: it uses" in cluster.member("App/1")["reason"]) == (False, True)
+
+
+def test__memory_that_children_share__counts_once_for_recycling(simulate, monkeypatch):
+    cluster = simulate(app(recyclingMemoryMegabytes=100))
+    monkeypatch.setattr(cluster.processes, "share_bytes", lambda _: 20_000_000)
+    for _ in range(3):
+        cluster.processes.fork(cluster.process("App/1")).resident_bytes = 45_000_000
+    cluster.advance(25)
+    assert len(cluster.started()) == 1

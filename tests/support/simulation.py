@@ -96,6 +96,10 @@ class Simulation:
 
     # What users do
 
+    def forget_order_of_starts(self) -> None:
+        """Accept that a member starts before its dependencies."""
+        self._machine.bystander.knows_gates(())
+
     def configure(self, *agents: Document, **keys: Any) -> None:
         """Save the configuration, with these agents and keys of `clusterConfig`. What is not named stays.
 
@@ -107,7 +111,7 @@ class Simulation:
         if self._balancer is not None:
             content["agents"].append({"agentType": "LoadBalancer"})
             content["loadBalancerConfig"] = self._balancer
-        self._machine.bystander.knows_gates(())
+        self.forget_order_of_starts()
         self._machine.bystander.has_changed |= self.file.exists()
         self._machine.write(yaml.safe_dump(json.loads(json.dumps(content)), sort_keys=False).encode())
 

@@ -172,6 +172,7 @@ class JobRuns:
             totals=tuple(sorted(job.history.totals.items())),
             awaits_record=bool(self._read_error) or self._current is None,
             is_held=self._rules.is_held,
+            waits_for=self._agent.state.dependencies.unmet if job.history.due and job.history.due.at else (),
         )
 
     def add_status(self, member: MemberView) -> MemberView:
@@ -195,4 +196,4 @@ class JobRuns:
         if (job := self._current) is None:
             return "waits for its record" + (" in etcd" if self._rules.is_floating else f": {self._read_error}")
         next_run = "" if job.next_run_at is None else runs.format_schedule_time(job.next_run_at, self._rules.zone)
-        return formatting.describe_idle_job(job.history, next_run)
+        return formatting.describe_idle_job(job.history, next_run, self.view.waits_for)

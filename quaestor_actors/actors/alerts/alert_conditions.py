@@ -34,7 +34,7 @@ from quaestor_actors.actors.problems import (
 from quaestor_actors.actors.services import merge_services
 from quaestor_actors.core.alerts.crashes import CrashSeries, describe_crash_loop, update_crash_series
 from quaestor_actors.core.alerts.incidents import CRASH_LOOP_STAGE, SERVICE_PREFIX, AlertCondition
-from quaestor_actors.core.alerts.message import WHOLE_CLUSTER_SUBJECT
+from quaestor_actors.core.alerts.message import HOST_PART_PREFIX, WHOLE_CLUSTER_SUBJECT
 from quaestor_actors.core.hosts.membership import HOST_LEFT_REASON
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.member_name import MemberName
@@ -564,6 +564,20 @@ def find_lost_host_conditions(
             yield _assign_reporters(condition, reporters)
         elif host.state == HostConnectionState.JOINED and at < host.since + RECOVERY_PERIOD_S:
             yield format_host_subject(name)
+
+
+def find_fault_conditions(faults: Mapping[str, str], *, own: str, at: float) -> Iterator[AlertCondition]:
+    """Yield an alert condition for each part of this host that has a fault."""
+    for part in filter(faults.get, faults):
+        yield AlertCondition(
+            subject=HOST_PART_PREFIX + part,
+            kind=IncidentKind.UNHEALTHY,
+            since=at,
+            reason=faults[part],
+            host=own,
+            has_grace_period=True,
+            is_per_host=True,
+        )
 
 
 def find_release_conditions(hosts: Mapping[str, HostView], *, own: str, at: float) -> ConditionsOrUncertainSubjects:

@@ -35,6 +35,7 @@ from quaestor_actors.actors.tree_versions import TreeCopy, apply_hosts_reply, li
 from quaestor_actors.adapters.alerts.sender_process import DELIVERY_ATTEMPT_TIMEOUT_S, DeliveryAttempt
 from quaestor_actors.adapters.output.member_output import build_log_path, read_log_excerpt
 from quaestor_actors.adapters.records import alert_file, kept_secrets, refused_configuration
+from quaestor_actors.adapters.records.host_faults import find_host_faults
 from quaestor_actors.core.alerts import delivery, incidents
 from quaestor_actors.core.alerts.delivery import DeliveryOutcome, NotificationOutbox, PendingNotification
 from quaestor_actors.core.alerts.incidents import AlertCondition, ConditionsObserved, IncidentState, SendAlert
@@ -56,7 +57,7 @@ EVENT_LOG_FILE_NAME = "notifier.events"
 CONDITION_POLL_INTERVAL_S = 5.0
 """The seconds between two polls of the alert sources that send no updates.
 
-These are other hosts, balancers, refused configuration files and the clock.
+These are other hosts, balancers, disks, refused configuration files and the clock.
 """
 PENDING_ALERT_POLL_INTERVAL_S = 1.0
 """The seconds between two polls while an alert condition is waiting to be reported."""
@@ -97,6 +98,7 @@ class NotifierActor(ProcessActor):
         self._expected_hosts: frozenset[str] = frozenset()
         """The names of the hosts that are expected to be up."""
         self._certificate_conditions: tuple[AlertCondition, ...] = ()
+        self._faults: dict[str, str] = {}
         self._next_certificate_check_at = 0.0
         """The monotonic time of the next check of the certificates."""
         self._next_poll_at = math.inf
@@ -183,6 +185,7 @@ class NotifierActor(ProcessActor):
 
     def _poll(self) -> None:
         self._next_poll_at = math.inf
+        self._faults = self.env.create_adapter(find_host_faults, self._start_message.directory)
         self._request_host_states()
         self._check_alert_conditions()
 
@@ -219,6 +222,7 @@ class NotifierActor(ProcessActor):
             ),
             *alert_conditions.find_lost_host_conditions(self._views.hosts, self._expected_hosts, own=host, at=at),
             *alert_conditions.find_release_conditions(self._views.hosts, own=host, at=at),
+            *alert_conditions.find_fault_conditions(self._faults, own=host, at=at),
             *self._list_expiring_certificates(at),
             *alert_conditions.list_unreported_subjects(self._views, self._list_open_subjects()),
         ]

@@ -249,6 +249,7 @@ class CoordinatorActor(ProcessActor):
         is_cut_off = bool(error) and not coordination.has_lease_to_run_floating_members(
             state, self.env.boot_clock(), self._rules
         )
+        deploy = state.entries.get(cluster_keys.build_deploy_key(self._rules.cluster))
         view = CoordinationView(
             host=self._rules.host,
             coordinator="" if is_cut_off else coordination.find_coordinator(state, self._rules) or "",
@@ -262,6 +263,7 @@ class CoordinatorActor(ProcessActor):
             releases=roles.releases.releases,
             is_rollback=roles.releases.is_rollback,
             behind=tuple(sorted(roles.releases.behind)),
+            deploy="" if deploy is None else deploy.value,
         )
         if view != before:
             self._reported_view = view

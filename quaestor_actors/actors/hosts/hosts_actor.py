@@ -32,7 +32,7 @@ from quaestor_actors.actors.messages.hosts import (
 from quaestor_actors.actors.messages.loads import ALL_EJECTED_ADDRESSES, LoadsReply, LoadsRequest, merge_loads
 from quaestor_actors.actors.messages.observer import ObservationReply, UsageReply
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest, merge_not_offered_reasons
-from quaestor_actors.actors.messages.operator import CommandReply, ScaleReply, XdsClientsReply
+from quaestor_actors.actors.messages.operator import CommandReply, ReloadReply, ScaleReply, XdsClientsReply
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, OutputReply, OutputRequest
 from quaestor_actors.actors.messages.signals import SignalReply
 from quaestor_actors.actors.messages.silences import SilenceRequest
@@ -143,6 +143,7 @@ class HostsActor(ProcessActor):
             case (
                 CommandReply()
                 | ScaleReply()
+                | ReloadReply()
                 | LoadsReply()
                 | ConfigurationReply()
                 | OffersReply()

@@ -12,6 +12,7 @@ from quaestor_actors.util.data_classes import dataclass
 if TYPE_CHECKING:
     from quaestor_actors.core.changes.plan import ChangePlan
     from quaestor_actors.core.hosts.grants import FinishedDeploy
+    from quaestor_actors.core.process_id import ProcessId
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,3 +60,14 @@ class RecordDeployRequest:
 
     request_id: str
     deploy: FinishedDeploy
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeployClaim:
+    """A command asks its own root to record in etcd that it changes several hosts. It gets a `MaintenanceReply`."""
+
+    request_id: str
+    text: str
+    """For people, and unique."""
+    process: ProcessId | None
+    """The claim ends with it. None ends it now."""

@@ -42,7 +42,7 @@ class JobView(WireMessage):
     runs: tuple[JobRun, ...] = ()
     """The recent ones, oldest first."""
     verdict: JobRun | None = None
-    """The last run that succeeded, failed or was missed."""
+    """The last run that succeeded, failed, was missed, or has an unknown result."""
     succeeded_at: float | None = None
     totals: tuple[tuple[str, int], ...] = ()
     """Of runs, for each outcome."""
@@ -50,6 +50,8 @@ class JobView(WireMessage):
     """Whether the job's history cannot be read yet, from its file or from etcd, so that its runs are not known."""
     is_held: bool = False
     """Whether no scheduled run may begin, because the job is about to move, or its host is drained."""
+    waits_for: tuple[str, ...] = ()
+    """The dependencies that keep a due run from starting."""
 
     @property
     def is_held_and_idle(self) -> bool:
@@ -105,7 +107,7 @@ class MemberView(WireMessage):
     """The time at which a process that had served last ended abnormally, or None if none is known."""
     is_step: bool = False
     is_excused: bool = False
-    """Whether a one-off step has failed with settings that have succeeded before, so that nothing waits for it."""
+    """Whether nothing waits for a one-off step that fails or takes long, because it has succeeded before."""
     will_restart: bool = False
     """Whether the member's process is ending, and another one follows."""
     withheld_at: float | None = None
@@ -308,6 +310,8 @@ class CoordinationView(WireMessage):
     releases: tuple[str, ...] = ()
     is_rollback: bool = False
     behind: tuple[str, ...] = ()
+    deploy: str | None = None
+    """The `DeployClaim.text` of the deploy that runs, or empty. A host of 0.4.0 has None."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -348,6 +352,8 @@ class ConfigurationView(WireMessage):
     """A digest of the configuration's files, which is the same on all hosts, or empty if it is not known."""
     lack: str = ""
     """Why the host cannot catch up with the cluster's release, if it has tried."""
+    unrecorded: str = ""
+    """Why the history on the disk lacks it, so that a reboot would undo it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

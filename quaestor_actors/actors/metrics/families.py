@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import field
 
 from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, HostView, LoadView, MemberView, TreeView
+from quaestor_actors.actors.problems import find_problems
 from quaestor_actors.adapters.machine.host_usage import HostUsage
 from quaestor_actors.adapters.members.usage import Usage
 from quaestor_actors.core.agent.events import RESTART_KINDS
@@ -74,6 +75,7 @@ class HostMeasurements:
     member_usage_by_pid: Mapping[int, Usage] = field(default_factory=dict)
     """The CPU and memory usage of the members, by pid."""
     host_resource_usage: HostUsage | None = None
+    host_faults: Mapping[str, str] = field(default_factory=dict)
     certificates: Mapping[str, tuple[float, float]] = field(default_factory=dict)
     """The start and the end of each certificate's validity, in seconds since the epoch, by file."""
 
@@ -139,6 +141,12 @@ def _build_member_metrics(tree: TreeView, read_counters: CounterFileReader) -> I
         "The current state of a member; the value is always 1.",
         [((*_build_member_labels(member), ("state", member.state)), 1) for member in members],
     )
+    troubled = {each.subject for each in find_problems(members, tree.agents) if not each.is_mild}
+    yield gauge(
+        "quaestor_member_problem",
+        "Whether a member has failed, or cannot start: 1 or 0. One that was stopped by hand has 0.",
+        [(_build_member_labels(member), member.member in troubled) for member in members],
+    )
     counters = {
         agent: read_counters(build_restart_counter_file_name(agent)) for agent in {member.agent for member in members}
     }
@@ -171,7 +179,7 @@ def _build_job_metrics(tree: TreeView) -> Iterator[MetricFamily]:
     )
     ended = {labels: next((run for run in job.runs[::-1] if run.duration_s is not None), None) for labels, job in jobs}
     gauges: dict[tuple[str, str], list[tuple[Labels, float | None]]] = {
-        ("failing", "Whether a run has failed or was missed since the last one that succeeded: 1 or 0."): [
+        ("failing", "Whether a run has failed, was missed or has an unknown result since the last success: 1 or 0."): [
             (labels, job.verdict is not None and job.verdict.has_failed) for labels, job in jobs
         ],
         ("last_success_timestamp_seconds", "When the last successful run ended, in seconds since the epoch."): [
@@ -303,6 +311,11 @@ def _build_cluster_metrics(tree: TreeView, measurements: HostMeasurements) -> It
             for host in measurements.hosts
             if host.state != HostConnectionState.HERE
         ],
+    )
+    yield gauge(
+        "quaestor_host_problem",
+        "Whether a `disk` of the cluster cannot be written, or its `launcher` was killed: 1 or 0.",
+        [((("part", part),), bool(fault)) for part, fault in measurements.host_faults.items()],
     )
     if tree.change is not None:
         yield gauge(

@@ -26,6 +26,7 @@ from quaestor_actors.adapters.machine.host_usage import measure_host_usage
 from quaestor_actors.adapters.machine.package_version import get_package_version
 from quaestor_actors.adapters.members.usage import UsageMeter
 from quaestor_actors.adapters.records.counter_file import read_counters
+from quaestor_actors.adapters.records.host_faults import find_host_faults
 from quaestor_actors.core.diagnosis.certificates import CertificateFiles
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.metrics.exposition import CONTENT_TYPE, render_metrics
@@ -188,6 +189,7 @@ class MetricsActor(ProcessActor):
                 each.pid for each in tree.members if each.pid is not None
             ),
             host_resource_usage=measure_host_usage(),
+            host_faults=find_host_faults(self._start_message.directory.parent),
             certificates=_read_certificate_validities(self._start_message.certificates),
         )
         directory = self._start_message.directory

@@ -7,7 +7,9 @@ Configurations may hold secrets, so only their user can read the files.
 
 from __future__ import annotations
 
+import errno
 import json
+import os
 import time
 from collections.abc import Container, Mapping
 from contextlib import suppress
@@ -22,7 +24,7 @@ from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded, paths, records
-from quaestor_actors.util.atomic_file import write_atomically
+from quaestor_actors.util.atomic_file import sync_directory, write_atomically
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.data_classes import dataclass
 
@@ -30,6 +32,9 @@ HISTORY_DIRECTORY_NAME = "history"
 """The name of the history's directory, which is in the cluster's log directory."""
 _UNWRITTEN_ENTRIES_FILE_NAME = "history.unwritten"
 MAX_HISTORY_ENTRIES = 100
+_SPARE_FILES = 6
+"""Each change writes its entry twice, so these last for three changes on a full disk."""
+_SPARE_MARGIN_BYTES = 4096
 FORMAT_VERSION = 1
 
 
@@ -45,8 +50,8 @@ class _UnwrittenEntries:
 class ConfigurationHistoryStore:
     """A cluster's history of configurations, stored in a directory.
 
-    An entry that cannot be written stays in memory, and is written later. So a full disk prevents neither a change of a
-    cluster nor a rollback.
+    On a full disk, an entry overwrites a spare file, which needs no new space. One that cannot be written even so
+    stays in the runtime directory until it can, and `write_error` keeps commands from reporting success.
     """
 
     def __init__(self, directory: Path, *, runtime: Path | None = None) -> None:
@@ -227,9 +232,39 @@ class ConfigurationHistoryStore:
         written = self._list_files()
         for each in entries:
             if each.number not in self._guessed_entry_numbers or each.number not in written:
-                write_atomically(self._directory / f"{each.number}.json", serialize_entry(each), is_synced=True)
+                self._write_file(self._directory / f"{each.number}.json", serialize_entry(each))
                 self._guessed_entry_numbers.discard(each.number)
+        sync_directory(self._directory)
         self._remove_old_entries()
+        self._fill_spare_files()
+
+    def _write_file(self, path: Path, text: str) -> None:
+        try:
+            write_atomically(path, text, is_synced=True)
+        except OSError as error:
+            spare = next(self._directory.glob(".spare-?"), None)
+            if spare is None or error.errno not in {errno.ENOSPC, errno.EDQUOT}:
+                raise
+            with spare.open("r+b") as file:
+                file.write(text.encode().ljust(spare.stat().st_size))
+                file.flush()
+                os.fsync(file)
+            spare.replace(path)
+
+    def reserve_space(self) -> None:
+        """Write the spare files, which an earlier version has not done."""
+        with suppress(OSError):
+            bounded.write_with_timeout(self._directory, self._fill_spare_files)
+
+    def _fill_spare_files(self) -> None:
+        # The disk may be full, or the history empty.
+        with suppress(OSError, ValueError):
+            largest = max(self._list_files().values(), key=lambda each: each.stat().st_size)
+            # It may end with the blanks of a spare file.
+            size = len(paths.read_regular_file(largest).rstrip()) + _SPARE_MARGIN_BYTES
+            for spare in (self._directory / f".spare-{number}" for number in range(_SPARE_FILES)):
+                if not spare.exists() or spare.stat().st_size < size:
+                    write_atomically(spare, b" " * (size * 3 // 2))
 
     def _remove_old_entries(self) -> None:
         files = self._list_files()

@@ -39,7 +39,7 @@ _DEFAULT_ADDRESS = "127.0.0.1"
 LOG_DIRECTORY_ERROR_FILE_NAME = "logs.error"
 """The name of the file that says why the launcher cannot write the log directory.
 
-Commands read this file instead of testing the log directory themselves, which could hang for ever.
+Commands and actors read this file instead of testing the log directory themselves, which could hang for ever.
 """
 COOKIE_COPY_FILE_NAME = "groups.cookie"
 """The name of the runtime directory's copy of the cookie that several hosts share.

@@ -40,3 +40,5 @@ def add_successful_runs(path: Path, runs: Iterable[str]) -> None:
 def _append(path: Path, text: str) -> None:
     with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NONBLOCK, 0o600), "w") as file:
         file.write(text)
+        file.flush()
+        os.fsync(file)

@@ -25,6 +25,7 @@ from quaestor_actors.operations.actions.host_rollout import (
     ask_for_plans,
 )
 from quaestor_actors.operations.actions.release_rollout import begin_host_rollout
+from quaestor_actors.operations.actions.trial import PromoteOrAbortDecision
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
     ConfigurationReadResult,
@@ -187,7 +188,9 @@ def read_running_configuration(
         ) from error
 
 
-def build_rollout(cluster: RunningCluster, hosts: str | None, *, carry: bool, promotes: bool = False) -> HostRollout:
+def build_rollout(
+    cluster: RunningCluster, hosts: str | None, *, carry: bool, promotion: PromoteOrAbortDecision | None = None
+) -> HostRollout:
     """Return the `HostRollout` that applies the configuration to the hosts named in `--hosts`, one at a time.
 
     If `carry` is True (option `--carry`), this host's configuration files are copied to those hosts.
@@ -196,7 +199,7 @@ def build_rollout(cluster: RunningCluster, hosts: str | None, *, carry: bool, pr
         raise click.UsageError("--carry needs --hosts: say --hosts all, or name some")
     files = _list_files_to_copy_to_hosts(read_running_configuration(cluster).configuration) if carry else ()
     return begin_host_rollout(
-        cluster, hosts, ConfigurationRequest(request_id="", by=find_user_name(), files=files), promotes=promotes
+        cluster, hosts, ConfigurationRequest(request_id="", by=find_user_name(), files=files), promotion
     )
 
 

@@ -43,9 +43,9 @@ _COLUMNS: tuple[Column[Finding], ...] = (
 def doctor(config_directory: Path | None, host: str | None, output: OutputOptions) -> int:
     """Find problems with the clusters on this machine. Change nothing.
 
-    Each finding says what is wrong, where, and how to fix it. The command looks for leftovers of killed clusters,
-    clusters that do not answer, outdated libraries, and problems in the groups that local services have joined. With a
-    configuration it also checks ports, secrets, etcd, clocks and limits. It exits with 3 if it finds a problem. The
+    Each finding says what is wrong, where, and how to fix it. The command looks for clusters that have died or
+    do not answer, their leftovers, outdated libraries, and problems in the groups that local services have joined. With
+    a configuration it also checks ports, secrets, etcd, clocks and limits. It exits with 3 if it finds a problem. The
     known bugs of an etcd that works do not count as one.
 
     Example: quaestor doctor -c conf
@@ -66,7 +66,7 @@ def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Findi
         )
         return build_doctor_listing([found], remarks=("nothing else was checked",))
     reading, config_finding = _try_read_configuration(directory, host)
-    from quaestor_actors.cli.doctor.clusters import check_clusters
+    from quaestor_actors.cli.doctor.clusters import check_clusters, check_dead_clusters
     from quaestor_actors.cli.doctor.etcd_program import check_etcd_programs
     from quaestor_actors.cli.doctor.installation import check_installation, check_running_code
     from quaestor_actors.cli.doctor.peers import check_peers
@@ -84,6 +84,7 @@ def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Findi
         *check_peers(),
     ]
     findings += (found for each in (base, *others) for found in check_running_code(each))
+    findings += check_dead_clusters((base, *others), None if reading is None else reading.spec.name)
     remarks: tuple[str, ...] = ()
     if config_finding is not None:
         findings.append(config_finding)
@@ -100,7 +101,15 @@ def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Findi
     if not findings and not any(map(list_running_clusters, (base, *others))):
         remarks += ("no cluster of yours is running, so no members were checked",)
     # Groups may use the etcd of the configuration.
-    return build_doctor_listing(list(dict.fromkeys(findings)), remarks=remarks)
+    return build_doctor_listing(_drop_etcd_of_silent_hosts(list(dict.fromkeys(findings))), remarks=remarks)
+
+
+def _drop_etcd_of_silent_hosts(findings: list[Finding]) -> list[Finding]:
+    """That a host does not answer says it all."""
+    silent = {at.rpartition(":")[0] for each in findings if each.check == "members" for at in each.where.split(", ")}
+    unreached = (each for each in findings if each.check == "etcd" and each.severity is Severity.ERROR)
+    needless = {each for each in unreached if ":" in each.where and each.where.rpartition(":")[0] in silent}
+    return [each for each in findings if each not in needless]
 
 
 def _try_read_configuration(

@@ -30,6 +30,7 @@ from quaestor_actors.daemon.launcher.service_unit import find_systemctl_start_co
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import RunningCluster
+from quaestor_actors.operations.queries.past_clusters import record_down
 from quaestor_actors.operations.waiting.shutdown import ClusterShutdown
 from quaestor_actors.transport.running_clusters import (
     find_live_cluster,
@@ -94,16 +95,8 @@ def _stop_cluster(name: str | None, wait: _ShutdownWaitProgress, *, with_members
     try:
         directory = find_live_cluster(os.environ, name)
     except NotRunningError:
-        orphans = find_orphans_by_runtime_directory(os.environ, name) if with_members else {}
-        stopped = list(orphans) or (list_stopped_clusters(os.environ, name) if with_members else [])
-        if not orphans and not (len(stopped) == 1 and _end_helpers(stopped[0])):
+        if not _clean_up_stopped_cluster(name, wait, with_members=with_members, force=force):
             raise
-        if len(orphans) > 1:
-            names = ", ".join(each.name for each in orphans)
-            raise OperationError(f"several clusters have left members: {names}; name one with --cluster") from None
-        for runtime_path, members in orphans.items():
-            _stop_orphans(runtime_path, members, wait, force=force)
-            _end_helpers(runtime_path)
         return
     hints = _collect_hints_to_print_after_stop(directory)
 
@@ -120,6 +113,8 @@ def _stop_cluster(name: str | None, wait: _ShutdownWaitProgress, *, with_members
         on_shutdown_accepted=on_stop_requested,
     )
     has_left = ending.stop_and_wait()
+    # A cluster that hangs is killed, and records nothing itself.
+    record_down(directory.name)
     wait.progress_reporter.clear()
     click.echo(f"down {directory.name}: stopped")
     for hint in hints:
@@ -136,6 +131,23 @@ def _stop_cluster(name: str | None, wait: _ShutdownWaitProgress, *, with_members
         _end_helpers(directory)
     if running := {pid: member for pid, member in members.items() if pid not in due}:
         click.echo(f"quaestor: {describe_leftover_members(running, directory.name)}", err=True)
+
+
+def _clean_up_stopped_cluster(
+    name: str | None, wait: _ShutdownWaitProgress, *, with_members: bool, force: bool
+) -> bool:
+    """Return whether any process was left to end."""
+    orphans = find_orphans_by_runtime_directory(os.environ, name) if with_members else {}
+    if len(orphans) > 1:
+        names = ", ".join(each.name for each in orphans)
+        raise OperationError(f"several clusters have left members: {names}; name one with --cluster") from None
+    if dead := record_down(next((each.name for each in orphans), name)):
+        click.echo(f"quaestor: {dead} had died; `quaestor doctor` no longer reports that", err=True)
+    for runtime_path, members in orphans.items():
+        _stop_orphans(runtime_path, members, wait, force=force)
+        _end_helpers(runtime_path)
+    stopped = list_stopped_clusters(os.environ, name) if with_members and not orphans else []
+    return bool(orphans) or (len(stopped) == 1 and _end_helpers(stopped[0]))
 
 
 def _collect_hints_to_print_after_stop(directory: Path) -> list[str]:

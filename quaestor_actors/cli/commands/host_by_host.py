@@ -19,6 +19,7 @@ from quaestor_actors.operations.actions.host_rollout import (
     HostRollout,
     OutdatedPlanError,
     check_confirmed_plan_digest,
+    claim_deploy,
     fetch_plans,
     finish_rollout,
     request_host_config_change,
@@ -28,7 +29,7 @@ from quaestor_actors.operations.actions.release_rollout import take_back
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
-from quaestor_actors.operations.views.changes import format_config_change_lines
+from quaestor_actors.operations.views.changes import describe_unrecorded, format_config_change_lines
 from quaestor_actors.operations.views.plan import (
     describe_empty_plan,
     format_plan_steps,
@@ -87,13 +88,16 @@ def run_rollout(rollout: HostRollout, options: ChangeOptions, *, local: Configur
     if has_actions and not (options.skips_confirmation or options.digest):
         ask_for_confirmation()
     pending = [host for host in rollout.host_order if host != LOCAL_HOST_PLACEHOLDER]
-    with _report_other_hosts_on_failure(rollout, pending, options):
-        for change in roll_out(rollout, lambda host: _begin_change(rollout, host, plans[host], options, file)):
-            if not options.skips_waiting_for_completion:
-                wait_for_config_change(change, rollout.cluster, options.timeout_s)
-            if pending and change.configuration is not None:
-                click.echo(f"{pending.pop(0)}: configuration {change.configuration.number} is in force")
-    finish_rollout(rollout)
+    with claim_deploy(rollout):
+        with _report_other_hosts_on_failure(rollout, pending, options):
+            for change in roll_out(rollout, lambda host: _begin_change(rollout, host, plans[host], options, file)):
+                if not options.skips_waiting_for_completion:
+                    wait_for_config_change(change, rollout.cluster, options.timeout_s)
+                elif unrecorded := describe_unrecorded(rollout.cluster.fetch_tree().change):
+                    raise OperationError(unrecorded)
+                if pending and change.configuration is not None:
+                    click.echo(f"{pending.pop(0)}: configuration {change.configuration.number} is in force")
+        finish_rollout(rollout)
 
 
 def _print_plans(rollout: HostRollout, plans: Mapping[str, ChangePlan], file: str) -> None:

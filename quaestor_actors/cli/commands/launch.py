@@ -41,6 +41,7 @@ from quaestor_actors.operations.queries.configuration import (
     read_cluster_config,
     read_load_balancer_config,
 )
+from quaestor_actors.operations.queries.past_clusters import describe_undone_stops
 from quaestor_actors.util import bounded, paths, running_code
 from quaestor_actors.util.directory_names import (
     find_current_directory,
@@ -146,6 +147,8 @@ def _read_config_and_launch(
     else:
         file = f"{reading.watched_files[0]}{_explain_fallback_to_sample_config(reading, directory)}"
         console(ConsoleLine(text=f"{LOGGER_NAME}: running {reading.spec.name} from {file}"))
+    for remark in describe_undone_stops(reading.spec):
+        launch.print_warning(remark)
     # Later readings use the directory by its name, not by where its links lead today: that may become the next release.
     place = make_absolute_keeping_symlinks(reading.watched_files[0].parent)
     here = _find_launch_directory(place)

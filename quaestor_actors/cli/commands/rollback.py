@@ -18,7 +18,7 @@ from quaestor_actors.operations.queries.history import (
     list_changed_files,
     load_cluster_history,
     require_history_entry,
-    require_previous_good_entry,
+    require_rollback_entry,
 )
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 
@@ -34,8 +34,9 @@ def rollback(
 ) -> None:
     """Roll back to a previous configuration, and wait until it is in force.
 
-    NUMBER is a number from `quaestor history`. The default is the last good configuration before the current one. The
-    command shows the changes and asks for confirmation. It does not change the files, but names those that differ.
+    NUMBER is a number from `quaestor history`. The default is the last good configuration before the current one, so
+    after a rollback only a NUMBER goes further. The command shows the changes and asks for confirmation. It does not
+    change the files, but names those that differ.
 
     With --hosts all, every host returns to the same release: the one before the last deploy, or that of NUMBER. Hosts
     that you name each roll back to their own last good configuration before the current one.
@@ -53,7 +54,7 @@ def rollback(
         run_rollout(begin_host_rollout(cluster, hosts, request), options)
         return
     _, past = load_cluster_history(cluster.name)
-    entry = require_previous_good_entry(past) if number is None else require_history_entry(past, number)
+    entry = require_rollback_entry(past) if number is None else require_history_entry(past, number)
     click.echo(f"the rollback returns to configuration {entry.number} ({entry.how} by {entry.by})", err=True)
     request = ConfigurationRequest(request_id="", by=find_user_name(), entry=entry.number)
     change_local_configuration(cluster, request, options, previous=entry.configuration)

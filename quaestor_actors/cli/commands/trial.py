@@ -34,12 +34,13 @@ def promote(
     another. By default, the cluster rolls back to the last good configuration if one fails. The command then exits with
     1.
 
-    The default timeout is 300 seconds. Without --hosts, the command changes only this host.
+    The default timeout is 300 seconds. Without --hosts, the command changes only this host. With --hosts all, the
+    canary may run on any host.
 
     Example: quaestor promote --yes
     """
     cluster = find_running_cluster(name)
-    decision = prepare_promotion(cluster)
+    decision = prepare_promotion(cluster, on_any_host=hosts is not None and not carry)
     change = decision.change
     whom = format_member_list(decision.affected_members) if decision.affected_members else "no further member"
     click.echo(f"configuration {change.number} replaces {change.former} for {whom}")
@@ -50,7 +51,7 @@ def promote(
         if no_wait:
             raise click.UsageError("--hosts waits for each host before the next one: leave out --no-wait")
         options = ChangeOptions(command_name="promote", skips_confirmation=yes, timeout_s=timeout_s)
-        run_rollout(build_rollout(cluster, hosts, carry=carry, promotes=True), options)
+        run_rollout(build_rollout(cluster, hosts, carry=carry, promotion=decision), options)
         return
     begun = submit_decision(cluster, decision, by=find_user_name(), confirm=None if yes else ask_for_confirmation)
     if not no_wait:

@@ -5,12 +5,13 @@ from __future__ import annotations
 import os
 import resource
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.actors.problems import find_release_differences
+from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.members.output_relay import find_log_writer, find_readers
 from quaestor_actors.adapters.members.processes import is_stopped
@@ -27,6 +28,7 @@ from quaestor_actors.operations.queries.cookies import describe_unfinished_cooki
 from quaestor_actors.operations.queries.disks import find_disk_errors
 from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.queries.loads import fetch_status_with_loads
+from quaestor_actors.operations.queries.past_clusters import describe_death
 from quaestor_actors.operations.views.status import ClusterStatus, list_problems
 from quaestor_actors.transport.host_endpoint import COOKIE_FILE_NAME
 from quaestor_actors.transport.running_clusters import (
@@ -90,6 +92,30 @@ def check_clusters(base: Path) -> Iterator[Finding]:
             )
 
 
+def check_dead_clusters(bases: Iterable[Path], name: str | None) -> Iterator[Finding]:
+    """Yield a finding for the named cluster, or for each one, if it has ended although nobody has asked for that."""
+    logs = runtime_directory.find_default_log_directory(os.environ, "any").parent
+    # Another user's logs cannot be read, and other checks report a disk that does not answer.
+    with suppress(OSError):
+        remote_disks.require_responsive_disk(logs)
+        for each in sorted(logs.iterdir()) if name is None else [logs / name]:
+            is_own = each.is_dir() and each.stat().st_uid == os.geteuid()
+            directories = [base / each.name for base in bases]
+            if is_own and not any(map(_is_alive_or_starting, directories)) and (death := describe_death(each)):
+                yield Finding(
+                    check="cluster",
+                    severity=Severity.ERROR,
+                    what=f"{death}; it does not run",
+                    where=str(each),
+                    remedy="start it with `quaestor cluster`, which `quaestor install-service` does at each boot; "
+                    f"or, if it is meant to be down: {_format_down_command(each)}",
+                )
+
+
+def _is_alive_or_starting(directory: Path) -> bool:
+    return is_cluster_alive(directory) or runtime_directory.find_launcher_pid(directory) is not None
+
+
 def _check_disks_and_logs(directory: Path) -> Iterator[Finding]:
     """Yield problems with the disks and output files of a cluster."""
     logs = runtime_directory.find_log_directory(os.environ, directory)
@@ -117,7 +143,7 @@ def _check_disks_and_logs(directory: Path) -> Iterator[Finding]:
                         "quaestor copies its output there"
                     ),
                     where=str(output),
-                    remedy=f"quaestor restart {member.member_id}; in future, truncate logs (logrotate: copytruncate)",
+                    remedy=f"quaestor restart {member.member_id}; first make the log directory writable, if it is not",
                 )
 
 
@@ -253,15 +279,28 @@ def _report_problems(status: ClusterStatus) -> Iterator[Finding]:
     for name, line in find_release_differences(status.current_trees).items():
         what, _, remedy = line.rpartition("; ")
         yield Finding(check="release", severity=Severity.ERROR, what=what, where=name, remedy=remedy)
-    for host in status.hosts:
-        if not host.is_current:
-            yield Finding(
-                check="members",
-                severity=Severity.ERROR,
-                what=f"the members of {cluster} on {host.name} are unknown: {host.reason}",
-                where=host.address,
-                remedy=f"look at that machine and its network; `quaestor doctor` on {host.name} checks its cluster",
-            )
+    yield from _report_silent_hosts(status)
+
+
+def _report_silent_hosts(status: ClusterStatus) -> Iterator[Finding]:
+    cluster, silent = status.tree.cluster, [host for host in status.hosts if not host.is_current]
+    if len(silent) == len(status.hosts) - 1 > 1:
+        yield Finding(
+            check="members",
+            severity=Severity.ERROR,
+            what=f"{status.own_host} reaches no other host of {cluster}, so their members are unknown",
+            where=", ".join(host.address for host in silent),
+            remedy="look at this machine's network and firewall; if those are fine, see whether the other hosts run",
+        )
+        return
+    for host in silent:
+        yield Finding(
+            check="members",
+            severity=Severity.ERROR,
+            what=f"the members of {cluster} on {host.name} are unknown: {host.reason}",
+            where=host.address,
+            remedy=f"look at that machine and its network; `quaestor doctor` on {host.name} checks its cluster",
+        )
 
 
 def _check_suspended_members(tree: TreeView) -> Iterator[Finding]:

@@ -2,8 +2,8 @@
 
 A one-off step is an agent on which others depend with `completed`. In a change, the root actor tells it when to run,
 and if it fails, the change fails. Outside a change, a failed run is repeated while others wait for it, or fail.
-Nothing waits for one whose settings have succeeded before: after a rollback, a migration may refuse the newer data for
-good.
+Nothing waits long for one whose settings have succeeded before: after a rollback, a migration may refuse the newer data
+for good, and after a power cut it may wait for its own lock.
 
 A running step is never replaced by a newer one. A rollback never runs the step, because the older version may not
 understand what the newer one has done to the data.
@@ -40,6 +40,8 @@ if TYPE_CHECKING:
     from quaestor_actors.core.agent.transition import Transition
 
 DEFAULT_ONE_OFF_TIMEOUT_S = MemberRules().max_run_s
+PATIENCE_S = 15.0
+"""How long others wait for a step that has succeeded before, outside a change."""
 
 _HeldStart = StartDeferred | SpawnFailed | CompletedOnOtherHost
 
@@ -85,19 +87,25 @@ def advance(step: Transition) -> None:
 
 
 def _judge_runs(step: Transition) -> None:
-    """Remember the runs that have succeeded, and excuse their later failures, except in a change."""
+    """Remember the runs that have succeeded, and excuse their later failures and delays, except in a change."""
     state, members = step.state, step.members
     if step.rules.is_rolled_back:
         good = [replace(members[name], fingerprint=each) for name, each in state.configured.items() if name in members]
     else:
         good = [each for each in members.values() if each.completed and each.failed_at is None]
     state.successful_runs |= {identify_run(each, state) for each in good}
-    for name, member in members.items():
-        has_failed = member.failed_at is not None and not member.completed and not _is_awaited(state.trial)
-        is_current = member.fingerprint == state.configured.get(name)
-        is_excused = has_failed and is_current and identify_run(member, state) in state.successful_runs
+    for member in members.values():
+        is_late = member.state in LIVE_STATES and (member.is_excused or step.now >= member.since + PATIENCE_S)
+        is_excused = (member.failed_at is not None or not member.should_run or is_late) and _is_repeat(member, state)
         if is_excused != member.is_excused:
             step.put(replace(member, is_excused=is_excused))
+
+
+def _is_repeat(member: Member, state: AgentState) -> bool:
+    """Return whether a member has yet to complete a run that has succeeded before, and that no change waits for."""
+    is_current = member.fingerprint == state.configured.get(member.member_id)
+    is_open = is_current and not member.completed and not _is_awaited(state.trial)
+    return is_open and identify_run(member, state) in state.successful_runs
 
 
 def _judge_trial(step: Transition) -> None:
@@ -122,11 +130,17 @@ def _stop_late_runs(step: Transition) -> None:
     state = step.state
     is_running = any(each.state in LIVE_STATES for each in step.members.values())
     state.has_time_limit = _is_awaited(state.trial) or (state.has_time_limit and is_running)
-    late = [name for name, at in list_deadlines(step).items() if at <= step.now]
+    late = [name for name, at in _list_run_limits(step).items() if at <= step.now]
     step.dispatch(late, StopRequested(describe_run_timeout(step.rules.max_run_s)))
 
 
-def list_deadlines(step: Transition) -> dict[str, float]:
+def find_next_deadline(step: Transition) -> float | None:
+    awaited = (each for each in step.members.values() if each.state in LIVE_STATES and not each.is_excused)
+    ends = (each.since + PATIENCE_S for each in awaited if _is_repeat(each, step.state))
+    return min((*_list_run_limits(step).values(), *(at for at in ends if at > step.now)), default=None)
+
+
+def _list_run_limits(step: Transition) -> dict[str, float]:
     running = (each for each in step.members.values() if each.should_run and each.state in LIVE_STATES)
     return {each.member_id: each.since + step.rules.max_run_s for each in running if step.state.has_time_limit}
 

@@ -119,7 +119,7 @@ def schedule(step: Transition) -> None:
     state = step.state
     state.delay_ends_at = min(_list_delays(step).values(), default=None)
     if step.rules.is_one_off:
-        state.settles_at = min(one_off.list_deadlines(step).values(), default=None)
+        state.settles_at = one_off.find_next_deadline(step)
     else:
         at = state.trial.find_settle_time(step.members, step.successors, step.rules.settle_time_s)
         # After the settle time, only the balancers' answer is missing.

@@ -41,6 +41,8 @@ class Dependencies:
     """Another agent cannot start until this one has completed."""
     is_suspected: bool = False
     """An agent that needs this one, directly or not, is failing."""
+    unmet: tuple[str, ...] = ()
+    """Of a job: the conditions that do not hold now, such as `Db (serving)`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,7 +155,7 @@ class AgentState:
     must_stop_first: Annotated[bool, NOT_STORED] = False
     """Members get no successors, because one has needed the port, the socket or the memory of the old process."""
     settles_at: Annotated[float | None, NOT_STORED] = None
-    """When a new process will have served for the settle time, or a one-off step has run for too long."""
+    """When a new process will have served for the settle time, or a one-off step has run or waited for too long."""
     delay_ends_at: Annotated[float | None, NOT_STORED] = None
     """When the next member will have served for the rollout's delay."""
 

@@ -17,6 +17,8 @@ from quaestor_actors.core.spec import IncidentKind
 from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
 
+HOST_PART_PREFIX: Final = "the host's "
+"""Begins the subject of an alert about a disk or the launcher."""
 WHOLE_CLUSTER_SUBJECT: Final = "the cluster"
 """The subject of an alert condition that stops the whole cluster."""
 MAX_OUTPUT_LINES: Final = 10
@@ -215,6 +217,8 @@ def _suggest_command(subject: str, kind: IncidentKind, cluster: str) -> str:
     )
     if subject == WHOLE_CLUSTER_SUBJECT:
         words = ["events"]
+    elif subject.startswith(HOST_PART_PREFIX):
+        words = ["doctor"]
     return shlex.join(("quaestor", *words, "--cluster", cluster))
 
 

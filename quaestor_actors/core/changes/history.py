@@ -82,14 +82,21 @@ class ConfigurationHistory:
 
     @property
     def previous_good_entry(self) -> HistoryEntry | None:
-        """The last good entry before the one in force, or None if there is none or it was removed as too old.
+        """The last good entry before the one in force, or None if there is none or it was removed as too old."""
+        return None if (current := self._last_deploy) is None else self.find_entry(current.former or 0)
 
-        A rollback keeps a command's edit of the list of hosts, so that is no step to take back.
-        """
+    @property
+    def rollback_entry(self) -> HistoryEntry | None:
+        """The entry to which a plain rollback goes. After a rollback it goes no further, and never back again."""
+        return self.entry_in_force if self.has_rolled_back else self.previous_good_entry
+
+    @property
+    def _last_deploy(self) -> HistoryEntry | None:
+        """A rollback keeps a command's edit of the list of hosts, so that is no step to take back."""
         current = self.entry_in_force
         while current is not None and current.how.startswith(ChangeOrigin.HOST_LIST):
             current = self.find_entry(current.former or 0)
-        return None if current is None else self.find_entry(current.former or 0)
+        return current
 
     @property
     def release(self) -> str:
@@ -104,7 +111,7 @@ class ConfigurationHistory:
     @property
     def has_rolled_back(self) -> bool:
         """Whether a rollback has brought the configuration in force."""
-        return self.entry_in_force is not None and self.entry_in_force.how.startswith(ChangeOrigin.ROLLBACK)
+        return (current := self._last_deploy) is not None and current.how.startswith(ChangeOrigin.ROLLBACK)
 
     def find_release(self, release: str) -> HistoryEntry | None:
         """Return the last entry in which a release has proven itself, if any."""
@@ -169,13 +176,23 @@ def explain_unapplied_files(history: ConfigurationHistory) -> str:
     again = "" if good is None else f", and {good.number} is in force again"
     ran = [name for step in entry.steps or () if step.kind is ChangeStepKind.RUN for name in step.agents]
     stays = f"; a rollback does not undo what {format_member_list(ran)} may have done" if ran else ""
+    link = _advise_on_link(history)
     if entry.result is ConfigurationOutcome.ROLLED_BACK:
-        return f"configuration {entry.number} failed{again}: {entry.reason}{stays}"
+        return f"configuration {entry.number} failed{again}: {entry.reason}{stays}{link}"
     if entry.result is ConfigurationOutcome.ABORTED:
-        return f"configuration {entry.number} was {entry.reason}{again}{stays}"
+        return f"configuration {entry.number} was {entry.reason}{again}{stays}{link}"
     if entry.result is ConfigurationOutcome.PAUSED:
         return f"configuration {entry.number} failed, and the change is paused: {entry.reason}"
     if files is None:
         return ""
     why = "which failed" if files.result is ConfigurationOutcome.ROLLED_BACK else f"but {entry.by} has rolled it back"
-    return f"the files still have configuration {files.number}, {why}"
+    return f"the files still have configuration {files.number}, {why}{link}"
+
+
+def _advise_on_link(history: ConfigurationHistory) -> str:
+    left, kept = history.rolled_back_entry, history.entry_in_force
+    if left is None or kept is None or not (link := kept.configuration.release_link):
+        return ""
+    target = kept.configuration.links[link]
+    is_elsewhere = left.configuration.links.get(link) != target
+    return f"; point the link {link} at {target}, or at a new release" if is_elsewhere else ""

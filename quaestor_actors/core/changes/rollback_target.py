@@ -56,7 +56,7 @@ def has_gone_back(histories: Histories) -> bool:
     A rollback then ends on the base release. So a killed one can be repeated, and brings no bad release back.
     """
     latest = filter(None, (each.latest_entry for each in histories.values()))
-    return any(
+    return any(each.has_rolled_back for each in histories.values()) or any(
         each.how.startswith(ChangeOrigin.ROLLBACK) != (each.result is ConfigurationOutcome.ROLLED_BACK)
         for each in latest
     )

@@ -156,6 +156,10 @@ _CLUSTER_REMEDIES = (
         "run {agent} by hand if that work is still needed; `missedRuns: catch_up` makes up for missed times by itself",
     ),
     (
+        r"^run \d+ ended with an unknown result",
+        "see in the output of {agent} whether it has done its work; the next run that succeeds ends this problem",
+    ),
+    (
         r"there is no envFile",
         "create that file with mode 600, or correct `envFile` of {agent}; it then starts by itself",
     ),
@@ -333,7 +337,10 @@ _EXIT_REMEDIES = (
     ),
     (
         r"^exited with code 0",
-        "if {agent} starts a daemon, have it stay in the foreground; if its work is done, set `restart: transient`",
+        (
+            "if {agent} ends after some tasks to be started again, set its `stableSeconds` below the time that takes; "
+            "if it starts a daemon, have it stay in the foreground; if its work is done, set `restart: transient`"
+        ),
     ),
     (
         r"^exited with code",

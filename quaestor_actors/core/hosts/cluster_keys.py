@@ -4,6 +4,7 @@
     quaestor/clusters/{cluster}/coordinator              the host that coordinates; under its lease
     quaestor/clusters/{cluster}/agreement                the hosts and floating agents: `core.hosts.agreement`
     quaestor/clusters/{cluster}/release                  the wanted release and its predecessors: `core.hosts.releases`
+    quaestor/clusters/{cluster}/deploy                   the deploy to several hosts that runs; under its host's lease
     quaestor/clusters/{cluster}/slots/{agent}/{number}   the host on which a floating member is to run
     quaestor/clusters/{cluster}/claims/{agent}/{number}  the host that runs the member; under its lease
     quaestor/clusters/{cluster}/jobs/{agent}/{number}    the record of a floating job
@@ -45,6 +46,11 @@ def build_agreement_key(cluster: str) -> str:
 def build_release_key(cluster: str) -> str:
     """Return the key of the record of the cluster's releases."""
     return f"{build_cluster_prefix(cluster)}release"
+
+
+def build_deploy_key(cluster: str) -> str:
+    """Return the key that exists while a command changes several hosts."""
+    return f"{build_cluster_prefix(cluster)}deploy"
 
 
 def build_host_key(cluster: str, host: str) -> str:

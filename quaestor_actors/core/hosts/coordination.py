@@ -550,6 +550,7 @@ def _plan_next_etcd_write(
         (None if state.is_leaving else roles.plan_write_announcing_this_host(lease))
         or (None if has_role else roles.plan_write_withdrawing_this_host(lease))
         or (roles.plan_write_withdrawing_this_host(lease, keeps_members=True) if rules.is_drained else None)
+        or roles.plan_deploy_claim(lease)
         or _plan_job_record_writes(state, rules)
         or _build_one_off_step_claim_planner(state, rules).plan_storing_run_result(state.steps)
         or _plan_claim_release(state, rules)

@@ -195,3 +195,5 @@ class HostRelease:
     is_on_trial: bool = False
     is_rollback: bool = False
     deploy: FinishedDeploy | None = None
+    claim: str = ""
+    """The `DeployClaim.text` of the command on this host whose turn it is, if any."""

@@ -121,6 +121,14 @@ class PlacementPlanner:
         conditions = build_unchanged_conditions(self.entries, *(each.key for each in operations))
         return (operations, conditions) if operations else None
 
+    def plan_deploy_claim(self, lease: int) -> EtcdOperationsAndConditions | None:
+        """Return the etcd write that records this host's deploy if no other runs, or that deletes it afterwards."""
+        key, text = cluster_keys.build_deploy_key(self.cluster), self.release.claim
+        unchanged = build_unchanged_conditions(self.entries, key)
+        if (found := self.entries.get(key)) is None:
+            return ([Put(key=key, value=text, lease=lease)], unchanged) if text else None
+        return ([Delete(key=key)], unchanged) if found.lease == lease and found.value != text else None
+
     def plan_write_withdrawing_this_host(
         self, lease: int, *, keeps_members: bool = False
     ) -> EtcdOperationsAndConditions | None:

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from quaestor_actors.core.job.record import JobHistory
 
 _OUTCOME_PHRASES: Final[dict[str, str]] = {
-    JobRunOutcome.UNKNOWN: "ended",
+    JobRunOutcome.UNKNOWN: "ended with an unknown result",
     JobRunOutcome.SUCCEEDED: "succeeded",
     JobRunOutcome.FAILED: "failed",
 }
@@ -32,14 +32,17 @@ def summarize_run(run: JobRun, *, with_output: bool = True) -> str:
     return f"run {run.number} {phrase}{took}{why}{output}"
 
 
-def describe_idle_job(record: JobHistory, next_run: str) -> str:
+def describe_idle_job(record: JobHistory, next_run: str, waits_for: tuple[str, ...] = ()) -> str:
     """Return the status text of a job that is not running, with its next and its last run.
 
     Args:
         record: the record of the job.
         next_run: the next time of its schedule, for people; empty: there is none.
+        waits_for: the dependencies that hold up a due run.
     """
-    if record.due is not None or record.current_run is not None:
+    if waits_for:
+        coming = f"a run waits for {', '.join(waits_for)}"
+    elif record.due is not None or record.current_run is not None:
         coming = "a run is about to start"
     elif record.paused:
         coming = f"{record.paused}: no run until `quaestor start`"

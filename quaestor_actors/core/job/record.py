@@ -34,10 +34,7 @@ class JobRunOutcome(StrEnum):
     STOPPED = "stopped"
     """An operator, the next run or the stop of the cluster has stopped the run."""
     UNKNOWN = "unknown"
-    """The exit code is unknown, because the run has outlived the supervisor that started it.
-
-    Only that supervisor could learn the exit code.
-    """
+    """The run has outlived the supervisor that started it, and the kernel has not told the next one its exit code."""
     SKIPPED = "skipped"
     """The run did not start, because the previous one was not over."""
     MISSED = "missed"
@@ -75,8 +72,8 @@ class JobRun(WireMessage):
 
     @property
     def has_failed(self) -> bool:
-        """Whether the run has failed or was missed."""
-        return self.outcome in {JobRunOutcome.FAILED, JobRunOutcome.MISSED}
+        """Whether the run has failed, was missed, or is not known to have succeeded."""
+        return self.outcome in {JobRunOutcome.FAILED, JobRunOutcome.MISSED, JobRunOutcome.UNKNOWN}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,7 +100,7 @@ class JobHistory:
     paused: str = ""
     """The readable reason why the job is paused, or "" if it is not."""
     last_succeeded_or_failed_run: Annotated[JobRun | None, Key("verdict")] = None
-    """The last run that has succeeded or failed, or was missed."""
+    """The last run that has succeeded, or of which `has_failed` is true."""
     last_success_at: Annotated[float | None, Key("succeeded_at")] = None
     """When the last successful run ended."""
     totals: Mapping[str, int] = field(default_factory=dict)

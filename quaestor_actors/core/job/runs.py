@@ -418,6 +418,7 @@ class _JobTransitionBuilder:
     def start_due_run(self) -> None:
         """Record a due run in the job's history, and start its process once the history is safely stored."""
         due, can_start = self._history.due, self.agent_state.phase is AgentPhase.RUNNING and not self._has_live_process
+        unmet = () if due is None or due.at is None else self.agent_state.dependencies.unmet
         if due is not None and due.at is not None and self._rules.is_held:
             # A run that stays due begins on the next host, or after the drain.
             if not (self._rules.is_floating or due.is_patient):
@@ -426,12 +427,12 @@ class _JobTransitionBuilder:
         elif due is not None and self._history.current_run is None:
             is_late = due.at is not None and not due.is_patient and self._inputs.wall_time >= due.at + MAX_START_DELAY_S
             if is_late:
-                why = self.agent_state.reason or "its dependencies were not met"
+                why = self.agent_state.reason or f"it has waited for {', '.join(unmet) or 'its dependencies'}"
                 self._add_run(JobRunOutcome.MISSED, due, f"{due.reason}, but could not start: {why}")
-            elif can_start:
+            elif can_start and not unmet:
                 self._add_run(JobRunOutcome.RUNNING, due, due.reason)
                 self.job = replace(self.job, is_awaiting_process_start=True)
-            if is_late or can_start:
+            if is_late or (can_start and not unmet):
                 self._history = replace(self._history, due=None)
         run = self._history.current_run
         is_safe = not self._rules.is_floating or self.job.run_stored_in_etcd == run

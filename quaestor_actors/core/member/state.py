@@ -174,7 +174,7 @@ class Member:
     has_failed_run: bool = False
     """The member is stopped because its process has failed, and its restart type is `temporary`."""
     is_excused: Annotated[bool, NOT_STORED] = False
-    """A one-off step has failed with settings that have succeeded before, so nothing waits for it."""
+    """A one-off step has failed, or takes long, with settings that have succeeded before, so nothing waits for it."""
     load_unknown: bool = False
     """The member has left discovery without a load report, so only time ends its drain."""
     watchdog_s: Annotated[float | None, Key("watchdog")] = None

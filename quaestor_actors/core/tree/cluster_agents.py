@@ -15,9 +15,10 @@ from typing import assert_never
 from quaestor_actors.core.agent.report import AgentReport
 from quaestor_actors.core.agent.state import Dependencies
 from quaestor_actors.core.chunked_map import ChunkedMap
+from quaestor_actors.core.dependencies import format_wait, skips_dependencies
 from quaestor_actors.core.restart import AutoShutdown, Intensity, Strategy
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec, Condition
-from quaestor_actors.core.states import AgentPhase
+from quaestor_actors.core.states import ESSENTIAL_STOP_PREFIX, AgentPhase
 from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
 from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.drafts import draft, draftable, freeze
@@ -73,7 +74,14 @@ class StoreReported:
     is_away: bool
 
 
-Event = AgentReported | ClusterReconfigured | StoreReported
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StartedByHand:
+    """These agents wait no longer, except for each other."""
+
+    agents: Collection[str]
+
+
+Event = AgentReported | ClusterReconfigured | StoreReported | StartedByHand
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -124,6 +132,8 @@ class _Transition:
                 self.update_dependencies(self.cluster.dependents.get(KEY_VALUE_STORE, ()))
             case ClusterReconfigured():
                 self.reconfigure(event.spec)
+            case StartedByHand():
+                self.release(event.agents)
             case _:
                 assert_never(event)
 
@@ -150,13 +160,22 @@ class _Transition:
         cluster = self.cluster
         what = f"agent {name} gave up" if agent.kind == "agent" else f"actor {name} was given up"
         if agent.is_essential:
-            self.stop(f"the essential {what}: {agent.report.reason}", is_failure=True)
+            self.stop(f"{ESSENTIAL_STOP_PREFIX}{what}: {agent.report.reason}", is_failure=True)
             return
         cluster.restart_times = (*cluster.intensity.recent(cluster.restart_times, self.now), self.now)
         if len(cluster.restart_times) <= cluster.intensity.limit:
             reason = f"{what} and is started afresh: {agent.report.reason}"
             companions = cluster.strategy.list_companions(name, cluster.agents)
             self.effects += (RestartAgent(agent=each, reason=reason) for each in (name, *companions))
+
+    def release(self, names: Collection[str]) -> None:
+        cluster = self.cluster
+        for name in names:
+            if (agent := cluster.agents.get(name)) and skips_dependencies(agent.waits_for, names):
+                free = replace(agent, waits_for=(), dependencies=replace(agent.dependencies, are_met=True))
+                cluster.agents = cluster.agents.with_entries({name: free})
+                self.effects.append(SendDependencies(agent=name))
+                self.update_dependencies(other for other, _ in agent.depends_on)
 
     def stop(self, reason: str, *, is_failure: bool) -> None:
         self.cluster.is_stopping = True
@@ -224,11 +243,12 @@ def _judge_dependencies(cluster: ClusterAgents, name: str) -> TrackedAgent:
     needed = [(other, condition, agents[other]) for other, condition in agent.depends_on if other in agents]
     # An agent that runs without this root's permission has adopted its members.
     were_met = agent.dependencies.are_met or agent.report.phase is AgentPhase.RUNNING
-    waits_for = tuple(
-        f"{other} ({condition.value})"
+    unmet = tuple(
+        format_wait(other, condition.value)
         for other, condition, found in needed
-        if not were_met and condition not in found.report.met_conditions
+        if condition not in found.report.met_conditions
     )
+    waits_for = () if were_met else unmet
     away = [
         other
         for other, _, found in needed
@@ -244,6 +264,7 @@ def _judge_dependencies(cluster: ClusterAgents, name: str) -> TrackedAgent:
             not each.dependencies.are_met and (name, Condition.COMPLETED) in each.depends_on for each in dependents
         ),
         is_suspected=any(each.report.is_failing or each.dependencies.is_suspected for each in dependents),
+        unmet=unmet if agent.spec and agent.spec.job else (),
     )
     if (dependencies, waits_for) == (agent.dependencies, agent.waits_for):
         return agent

@@ -21,7 +21,7 @@ from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.changes.verdict import ChangeVerdict, ConfigurationChange
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ApplyChanges, ClusterSpec, FailedChange
-from quaestor_actors.core.states import ConfigurationOutcome
+from quaestor_actors.core.states import WAITING_FILES_PREFIX, ConfigurationOutcome
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.daemon.launcher.saved_secrets import SavedSecrets
 
@@ -94,6 +94,7 @@ class ConfigurationTracker(EventSource):
         if (files := spec.origin) is None:
             return spec
         self._secrets.restore_after_boot()
+        self.store.reserve_space()
         past = self._secrets.fill_in(self.store.read())
         for problem in past.unreadable_files:
             self._print_line(f"a part of the history cannot be read: {problem}")
@@ -208,12 +209,12 @@ class ConfigurationTracker(EventSource):
     def find_earlier_entry(self, number: int, release: str = "") -> HistoryEntry | None:
         """Return the history entry with a given number, or None if there is none.
 
-        Number 0 means the last good entry of `release`, or without that the last good one before the one in force.
+        Number 0 means the last good entry of `release`, or without that the one to which a plain rollback goes.
         """
         past = self._secrets.fill_in(self.store.read())
         if number:
             return past.find_entry(number)
-        return past.find_release(release) if release else past.previous_good_entry
+        return past.find_release(release) if release else past.rollback_entry
 
     def needs_manual_apply(self, spec: ClusterSpec) -> bool:
         """Return whether configuration files that were just saved have to wait until an operator applies them."""
@@ -242,7 +243,7 @@ class ConfigurationTracker(EventSource):
     def _record_waiting_files(self) -> None:
         entry = self.history.entry_in_force or self.history.entries[-1]
         stays = ", which stays in force" if entry.result is ConfigurationOutcome.GOOD or self.change is None else ""
-        self._waiting_files_remark = f"the files have changed since configuration {entry.number}{stays}"
+        self._waiting_files_remark = f"{WAITING_FILES_PREFIX}{entry.number}{stays}"
 
     def choose_rollback_target(self, *, is_any_serving: bool) -> ConfigurationChange | None:
         """Return the change on trial, with the configuration to roll back to set as its `previous_spec`.
@@ -428,7 +429,7 @@ class ConfigurationTracker(EventSource):
 
     def _report_store_error(self) -> None:
         if self.store.write_error not in {"", self._last_store_error}:
-            self._print_line(f"{self.store.write_error}; the history of the configuration is kept in memory")
+            self._print_line(f"{self.store.write_error}; until that works again, a reboot undoes the last change")
         self._last_store_error = self.store.write_error
 
     @property
@@ -449,4 +450,5 @@ class ConfigurationTracker(EventSource):
             differs=self.why_config_files_are_not_applied,
             digest=latest.configuration.digest,
             lack=self.lack,
+            unrecorded=self.store.write_error,
         )

@@ -123,6 +123,7 @@ class DeployManager(EventSource):
         self._members: dict[str, MemberView] = {}
         self._completed_agents: set[str] = set()
         self._is_stopping = False
+        self._sent_write_error = ""
 
     def choose_start_spec(self, running_agents: Collection[str]) -> None:
         """Choose whether the cluster starts with the configuration files or with an earlier configuration.
@@ -171,6 +172,11 @@ class DeployManager(EventSource):
                 self._apply_trial_decision(lambda: self.changes.apply_verdict(message.verdict, self.spec))
             case ForwardedRequest(request=ScaleRequest()):
                 self._send_reply(message, self._scale(message.request))
+
+    def tick(self) -> None:
+        """Tell the root when the history has been written at last."""
+        if self.changes.store.write_error != self._sent_write_error:
+            self._send_configuration_view()
 
     def _track_members(self, changed: TreeChanged) -> None:
         self._members.update((member.member, member) for member in changed.members)
@@ -422,6 +428,7 @@ class DeployManager(EventSource):
         self._send_configuration_view()
 
     def _send_configuration_view(self) -> None:
+        self._sent_write_error = self.changes.store.write_error
         if (view := self.changes.view) is not None:
             self._launcher.send_to_root(UpdateConfigurationView(view=view))
 

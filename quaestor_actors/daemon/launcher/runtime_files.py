@@ -32,7 +32,6 @@ from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.mounts import is_on_root_disk
 
 DISK_CHECK_INTERVAL_S = 3.0
 
@@ -185,7 +184,7 @@ class RuntimeFiles(EventSource):
                     f"{disk_error}; members are kept, but their output and events may be lost or come later"
                 )
         of_logs = next((each for each in self._disk_errors if str(self._log_directory) in each), "")
-        if of_logs and not is_on_root_disk(str(self._log_directory)):
+        if of_logs:
             self.write_and_maintain(LOG_DIRECTORY_ERROR_FILE_NAME, os.fsencode(of_logs))
         else:
             self.remove(LOG_DIRECTORY_ERROR_FILE_NAME)

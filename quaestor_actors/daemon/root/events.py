@@ -15,12 +15,11 @@ from quaestor_actors.actors.messages.view import (
     RegistryView,
     SilenceView,
 )
+from quaestor_actors.adapters.records.event_log import ROOT_EVENTS_FILE_NAME
 from quaestor_actors.core.changes.plan import ChangePlan, summarize_actions
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.states import ActorState, ClusterPhase, LocationEventState
-
-EVENT_LOG_FILE_NAME = "cluster.events"
 
 _LOCATION_STATES_BEFORE: dict[str, str] = {
     LocationEventState.WITHHELD: LocationEventState.OFFERED.value,
@@ -33,7 +32,7 @@ _ENDED_STATES = frozenset({ActorState.CRASHED, ActorState.BACKING_OFF, ActorStat
 
 class RootEvents(EventRecorder):
     def __init__(self, owner: TreeActor, *, cluster: str, log_directory: Path) -> None:
-        super().__init__(owner, log_directory / EVENT_LOG_FILE_NAME)
+        super().__init__(owner, log_directory / ROOT_EVENTS_FILE_NAME)
         self._cluster = cluster
         self._phase: str | None = None
 

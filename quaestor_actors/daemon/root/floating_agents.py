@@ -20,10 +20,10 @@ from quaestor_actors.core.hosts.floating import (
     parse_floating_member_names,
 )
 from quaestor_actors.core.hosts.grants import (
-    FinishedDeploy,
     FloatingMemberGrant,
     HostLeaving,
     HostOneOffSteps,
+    HostRelease,
     MemberMove,
     OneOffRunAnswer,
     OneOffRunPermission,
@@ -228,9 +228,9 @@ class FloatingAgents:
         self._set_moves({})
         self._configure_coordinator()
 
-    def record_deploy(self, deploy: FinishedDeploy) -> None:
-        """Have the coordinator write a command's result as soon as it can, unless this host changes before that."""
-        self._plans.release = replace(self._plans.release, deploy=deploy)
+    def set_release(self, release: HostRelease) -> None:
+        """Have the coordinator write a command's claim or result as soon as it can."""
+        self._plans.release = release
         self._configure_coordinator()
 
     def leave(self) -> None:

@@ -17,6 +17,7 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.core.tree.cluster_agents import RestartOrder, RestartProgress
+from quaestor_actors.daemon.root import agent_order
 from quaestor_actors.daemon.root.child_plans import format_supervisor_name
 from quaestor_actors.daemon.root.context import RootContext
 
@@ -58,6 +59,11 @@ class MemberCommands:
                 command=command, members=tuple(members), requested_by=request.by, backup_job_history=record
             )
         self._send_in_order(command, messages)
+        if command in {MemberCommand.START, MemberCommand.RUN_NOW}:
+            # A job runs with `run-now`. `start` only resumes its schedule.
+            specs, is_run = self._root.plans.agents, command is MemberCommand.RUN_NOW
+            started = {each for each in messages if is_run or specs[format_supervisor_name(each)].job is None}
+            agent_order.decide(self._root, cluster_agents.StartedByHand(agents=started))
         return CommandReply(request_id=request.request_id, members=chosen.members, unknown=chosen.unknown_selectors)
 
     def restart_etcd(self, reason: str) -> None:
@@ -107,6 +113,8 @@ class MemberCommands:
         members = [known[each] for each in message.members if each in known and not known[each].failures]
         if any(each.state in {MemberState.DRAINING, MemberState.STOPPING} for each in members):
             return RestartProgress.BEGUN
+        # In a rolling restart the dependants serve meanwhile, so they can wait for any step.
+        members = [each for each in members if is_rolling or not each.is_excused]
         if any(each.state in {MemberState.PENDING, MemberState.STARTING} or each.is_running_step for each in members):
             return RestartProgress.ENDED
         return RestartProgress.OVER

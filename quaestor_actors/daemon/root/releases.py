@@ -1,10 +1,18 @@
-"""Compares this host's release with the one that etcd names, and holds back the one-off steps of an older one."""
+"""Compares this host's release with the one that etcd names, and holds back the one-off steps of an older one.
+
+It also holds the claims of the commands on this host that deploy to several hosts, for as long as they live.
+"""
 
 from __future__ import annotations
 
+from dataclasses import replace
+from functools import partial
+
 from quaestor_actors.actors.messages.agent import MemberCommand, MemberCommandMessage
+from quaestor_actors.actors.messages.configuration import DeployClaim
 from quaestor_actors.actors.messages.launcher import CatchUp
 from quaestor_actors.actors.messages.view import CoordinationView
+from quaestor_actors.adapters.machine.watched_process import WatchedProcess
 from quaestor_actors.core.agent.one_off import StepHold
 from quaestor_actors.core.changes.host_list import have_same_hosts
 from quaestor_actors.core.changes.request import ChangeOrigin
@@ -28,6 +36,8 @@ class Releases:
         self._is_confirmed = self._is_overdue = False
         self._missed_rollback: str | None = None
         """The release to which the cluster has gone back while this host was away."""
+        self._claims: dict[str, WatchedProcess] = {}
+        """By their texts, oldest first."""
         last = root.start.configuration
         root.plans.release = HostRelease(is_rollback=last is not None and last.how.startswith(ChangeOrigin.ROLLBACK))
         self._update_release()
@@ -56,6 +66,17 @@ class Releases:
             self._root.launcher.send(catch_up)
         self._send_hold()
 
+    def on_claim(self, claim: DeployClaim) -> None:
+        root = self._root
+        if watched := self._claims.pop(claim.text, None):
+            root.unwatch(watched.pidfd)
+            root.env.processes.forget(watched)
+        if claim.process and (watched := root.env.processes.watch(claim.process)):
+            self._claims[claim.text] = watched
+            root.watch(watched.pidfd, partial(self.on_claim, replace(claim, process=None)))
+        if root.floating:
+            root.floating.set_release(replace(root.plans.release, claim=next(iter(self._claims), "")))
+
     def _stop_waiting(self) -> None:
         self._is_overdue = True
         self._send_hold()
@@ -66,6 +87,7 @@ class Releases:
             release=self._root.changes.desired.release,
             is_on_trial=self._root.changes.last_good is not None,
             is_rollback=plans.release.is_rollback if change is None else change.is_rollback,
+            claim=plans.release.claim,
         )
 
     @property

@@ -16,6 +16,7 @@ The launcher creates it, and replaces it if it ends or hangs. The members keep r
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from itertools import count
 
 from thespian.actors import ActorAddress
@@ -23,7 +24,7 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentChanged, ConfigureAgent, RegistryAvailable
 from quaestor_actors.actors.messages.balancer import BalancerChanged
-from quaestor_actors.actors.messages.configuration import ConfigurationRequest, RecordDeployRequest
+from quaestor_actors.actors.messages.configuration import ConfigurationRequest, DeployClaim, RecordDeployRequest
 from quaestor_actors.actors.messages.coordinator import CoordinationReported
 from quaestor_actors.actors.messages.host_drain import DrainRequest, RunningCallsRequest
 from quaestor_actors.actors.messages.hosts import (
@@ -181,7 +182,10 @@ class RootSupervisor(RootContext):
             case ReloadRequest() | ConfigurationRequest() | ScaleRequest() | LauncherRequest():
                 requests.forward_to_launcher(self, message, sender)
             case RecordDeployRequest() if self.floating:
-                self.floating.record_deploy(message.deploy)
+                self.floating.set_release(replace(self.plans.release, deploy=message.deploy))
+                self.send(sender, MaintenanceReply(request_id=message.request_id))
+            case DeployClaim():
+                self._releases.on_claim(message)
                 self.send(sender, MaintenanceReply(request_id=message.request_id))
             case DrainRequest():
                 self.note_change()

@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import field, replace
 
-from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest, RecordDeployRequest
+from quaestor_actors.actors.messages.configuration import (
+    ConfigurationReply,
+    ConfigurationRequest,
+    DeployClaim,
+    RecordDeployRequest,
+)
 from quaestor_actors.actors.messages.hosts import MaintenanceReply
 from quaestor_actors.actors.messages.view import ConfigurationView, TreeView
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.core.changes.confirmation import (
     compute_plan_digest,
     explain_digest_mismatch,
@@ -19,12 +27,13 @@ from quaestor_actors.core.changes.request import ChangeOrigin
 from quaestor_actors.core.changes.rollback_target import Histories
 from quaestor_actors.core.changes.verdict import try_parse_canary
 from quaestor_actors.core.hosts.grants import FinishedDeploy
+from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import (
     ConfigurationOutcome,
     PlanActionKind,
 )
-from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.actions.trial import PromoteOrAbortDecision, submit_decision
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
 from quaestor_actors.operations.remarks import emit_remark
@@ -42,6 +51,8 @@ CONFIG_READ_TIMEOUT_S = 35.0
 """The seconds within which a launcher reads its configuration, or gives up."""
 RECORD_TIMEOUT_S = 15.0
 """The seconds for which a deploy waits until etcd names its release."""
+OTHER_CLAIM_GRACE_S = 1.0
+"""The seconds for which a deploy waits for the claim of another, which may just have ended."""
 MAX_CHANGE_REQUEST_ATTEMPTS = 3
 """The maximum number of attempts to start a change on a host that keeps answering that its plan is outdated.
 
@@ -80,7 +91,9 @@ class HostRollout:
     base_release: str = ""
     """In a deploy to all hosts: the release to which they return if it fails."""
     promotion: PromoteOrAbortDecision | None = None
-    """What this host does instead of the request."""
+    """What the first host does instead of the request."""
+    wanted_release: str = ""
+    """The one that etcd named at the start, if any."""
 
     @property
     def release(self) -> str:
@@ -123,6 +136,47 @@ def check_confirmed_plan_digest(rollout: HostRollout, plans: Mapping[str, Change
     for (host, plan), confirmed in zip(plans.items(), digests, strict=True):
         if reason := explain_digest_mismatch(plan, confirmed):
             raise OutdatedPlanError(plans, host, reason)
+
+
+@contextmanager
+def claim_deploy(rollout: HostRollout) -> Iterator[None]:
+    """Have etcd record a rollout to named hosts, or to all, for the block. Without etcd, nothing keeps another out.
+
+    Raises:
+        ConflictError: another one runs, or has ended since this one was planned.
+    """
+    cluster, request = rollout.cluster, rollout.request
+    view = None if LOCAL_HOST_PLACEHOLDER in rollout.host_order else cluster.fetch_tree().coordination
+    if view is None or view.deploy is None:
+        yield
+        return
+    what = f"{'rollback' if request.goes_back else 'deploy'} {os.urandom(3).hex()}"
+    text = f"{what}{request.release and f' to release {request.release}'} by {request.by}"
+    process = ProcessId(pid=os.getpid(), start_ticks=read_start_ticks(os.getpid()) or 0)
+    try:
+        cluster.ask(DeployClaim(request_id="", text=text, process=process), MaintenanceReply)
+        _await_claim(rollout, text)
+        yield
+    finally:
+        with suppress(NotRunningError):
+            cluster.ask(DeployClaim(request_id="", text=text, process=None), MaintenanceReply)
+
+
+def _await_claim(rollout: HostRollout, text: str) -> None:
+    began = time.monotonic()
+    for look in watch_hosts(lambda: rollout.cluster, began + RECORD_TIMEOUT_S, only_here=True):
+        tree = look.hosts[LOCAL_HOST_PLACEHOLDER].tree if look.hosts else None
+        if tree is None or (view := tree.coordination) is None:
+            continue
+        if view.trouble:
+            break
+        if view.deploy == text:
+            if rollout.wanted_release and view.releases[-1:] not in {(rollout.wanted_release,), (rollout.release,)}:
+                raise ConflictError(f"the hosts have got release {view.releases[-1]} meanwhile; nothing was done")
+            return
+        if view.deploy and time.monotonic() >= began + OTHER_CLAIM_GRACE_S:
+            raise ConflictError(f"{view.deploy} is under way; wait for that command, or end it; nothing was done")
+    emit_remark("etcd does not record this command, so make sure that nobody else deploys now")
 
 
 def roll_out(rollout: HostRollout, begin: Callable[[str], RequestedChange]) -> Iterator[RequestedChange]:
@@ -196,7 +250,7 @@ def request_host_config_change(
         OutdatedPlanError: its plan has changed meanwhile.
         ConflictError: a canary comes too late.
     """
-    if rollout.promotion is not None and host == rollout.cluster.own_host:
+    if rollout.promotion is not None and host == rollout.host_order[0]:
         return submit_decision(rollout.cluster, rollout.promotion, by=rollout.request.by)
     plan = confirmed_plan
     if is_binding and rollout.request.canary:

@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.operator import CommandReply, CommandRequest
-from quaestor_actors.actors.messages.view import HostView
-from quaestor_actors.core.hosts.selector import MembersKnownOnHost, MultiHostMemberSelection, select_members_on_hosts
+from quaestor_actors.actors.messages.view import HostView, TreeView
+from quaestor_actors.core.dependencies import skips_dependencies
+from quaestor_actors.core.hosts.selector import (
+    MembersKnownOnHost,
+    MultiHostMemberSelection,
+    select_members_on_hosts,
+)
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster, explain_unreachable_host
 from quaestor_actors.operations.queries.selection import build_unknown_member_error
 from quaestor_actors.operations.remarks import emit_remark
+from quaestor_actors.operations.views.changes import mention_waiting_files
 from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, build_goals
 from quaestor_actors.operations.waiting.outcome import RequestedChange
 
@@ -59,6 +66,8 @@ def run_member_command(
             error = "not every host has obeyed"
             emit_remark(f"{host or 'the cluster'} {failure}")
         elif tree is not None:
+            for remark in _list_remarks(command, tree, answers[host].members):
+                emit_remark(f"{host}: {remark}" if host else remark)
             is_rolling = command is MemberCommand.RESTART_ROLLING
             goals += build_goals(
                 tree, answers[host].members, WANTED_STATE_BY_COMMAND[command], host=host, is_rolling=is_rolling
@@ -66,6 +75,15 @@ def run_member_command(
     return RequestedChange(
         display_name=f"{name_command(command)} {' '.join(selectors)}", goals=tuple(goals), error=error
     )
+
+
+def _list_remarks(command: MemberCommand, tree: TreeView, members: Iterable[str]) -> Iterator[str]:
+    if WANTED_STATE_BY_COMMAND[command] not in {WantedState.STOPPED, WantedState.DRAINED}:
+        yield from mention_waiting_files(tree.change)
+    named = {MemberName.parse(each).agent for each in members} - {each.agent for each in tree.members if each.job}
+    for agent in tree.agents if command is MemberCommand.START else ():
+        if agent.agent in named and skips_dependencies(agent.waits_for, named):
+            yield f"{agent.agent} starts without waiting for {', '.join(agent.waits_for)}"
 
 
 def name_command(command: MemberCommand) -> str:

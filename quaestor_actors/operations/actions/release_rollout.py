@@ -12,6 +12,7 @@ from quaestor_actors.core.changes import rollback_target
 from quaestor_actors.core.changes.history import ConfigurationHistory
 from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.changes.rollback_target import Histories
+from quaestor_actors.core.changes.verdict import ChangeStepKind
 from quaestor_actors.core.configuration import parse_release_name
 from quaestor_actors.core.hosts.rollout_order import plan_host_rollout
 from quaestor_actors.core.states import ConfigurationOutcome
@@ -25,9 +26,9 @@ from quaestor_actors.operations.actions.host_rollout import (
     ignore_untouched_members,
     request_host_config_change,
 )
-from quaestor_actors.operations.actions.trial import prepare_promotion
+from quaestor_actors.operations.actions.trial import PromoteOrAbortDecision
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.history import require_history_entry
+from quaestor_actors.operations.queries.history import remark_on_repeated_rollback, require_history_entry
 from quaestor_actors.operations.queries.history_of_hosts import fetch_history_of_host
 from quaestor_actors.operations.queries.hosts import RunningCluster, explain_unreachable_host
 from quaestor_actors.operations.remarks import emit_remark
@@ -37,7 +38,10 @@ _NOTHING_DONE = "nothing was done on any host"
 
 
 def begin_host_rollout(
-    cluster: RunningCluster, host_names: str, request: ConfigurationRequest, *, promotes: bool = False
+    cluster: RunningCluster,
+    host_names: str,
+    request: ConfigurationRequest,
+    promotion: PromoteOrAbortDecision | None = None,
 ) -> HostRollout:
     """Return a rollout to the hosts that an operator has named.
 
@@ -45,7 +49,7 @@ def begin_host_rollout(
         cluster: the running cluster.
         host_names: the hosts with commas between them, or `all`.
         request: the request for each host. Its `entry` is a number of this host's history.
-        promotes: this host has the release as a canary.
+        promotion: that of the canary whose release the other hosts then get.
 
     Raises:
         ConflictError: there is no such host, or no release for all.
@@ -55,7 +59,8 @@ def begin_host_rollout(
     if not own:
         raise ConflictError(f"the cluster {cluster.name!r} has no other hosts; name none")
     hosts = cluster.fetch_hosts(timeout_s=CONFIG_READ_TIMEOUT_S)
-    chosen = plan_host_rollout(host_names.split(","), {name: host.is_current for name, host in hosts.items()}, own=own)
+    first, trees = (promotion and promotion.host) or own, collect_current_trees(hosts.values())
+    chosen = plan_host_rollout(host_names.split(","), {name: name in trees for name in hosts}, own=first)
     if chosen.unknown_hosts:
         raise ConflictError(f"there is no host {chosen.unknown_hosts[0]!r}; the hosts are {', '.join(hosts)}")
     if chosen.unreachable_hosts:
@@ -65,9 +70,9 @@ def begin_host_rollout(
         host_order=chosen.ordered_hosts,
         skipped_hosts={name: explain_unreachable_host(hosts[name]) for name in chosen.skipped_hosts},
         request=replace(request, by=f"{request.by} on {own}"),
-        promotion=prepare_promotion(cluster) if promotes else None,
+        promotion=promotion,
+        wanted_release="".join(record.releases[-1:]) if (record := find_release_record(trees.values())) else "",
     )
-    trees = collect_current_trees(hosts.values())
     histories = {host: _fetch_history(cluster, host) for host in rollout.host_order if chosen.is_for_all}
     if not (request.files or request.entry) and (other := _find_host_with_own_files(histories, own)):
         emit_remark(f"{other} has never had the same files as {own}, so each host goes by its own")
@@ -104,15 +109,17 @@ def _ask_for_release(rollout: HostRollout, host: str) -> str:
 
 
 def _choose_own_release(rollout: HostRollout, trees: Mapping[str, TreeView]) -> HostRollout:
-    """Return the rollout of the release that this host's files have."""
-    own, record = rollout.cluster.own_host, find_release_record(trees.values())
+    """Return the rollout of the release that the files of this host have, or of the canary's."""
+    own, record = rollout.host_order[0], find_release_record(trees.values())
     release, releases = _ask_for_release(rollout, own), record.releases if record else ()
     if rollout.promotion is not None and release != trees[own].release:
         raise ConflictError(f"the canary is release {trees[own].release}, but the files now have {release}")
     name, current = parse_release_name(release), _select_current_hosts(rollout, record)
     for host, history in current.items():
         has_left_it = history.find_release(release) and parse_release_name(history.release) != name
-        if has_left_it and not history.has_rolled_back and release == trees[own].release not in releases[-1:]:
+        is_backwards = has_left_it and not history.has_rolled_back and release == trees[own].release
+        # The wanted release may return to such a host, but its migration must not meet the newer data.
+        if is_backwards and (release not in releases[-1:] or _would_run_step(rollout, host, release)):
             raise ConflictError(
                 f"{host} has moved on from this host's release {release} to {history.release}; run this there, or "
                 f"run `{format_advised_command('rollback', '--hosts', 'all')}`; {_NOTHING_DONE}"
@@ -122,6 +129,11 @@ def _choose_own_release(rollout: HostRollout, trees: Mapping[str, TreeView]) -> 
             _check_link_of_earlier_version(rollout, host, name)
     base = rollback_target.find_base_release(current, releases) if current and release else ""
     return replace(rollout, request=replace(rollout.request, release=release), base_release=base)
+
+
+def _would_run_step(rollout: HostRollout, host: str, release: str) -> bool:
+    plans = fetch_plans(replace(rollout, host_order=(host,), request=replace(rollout.request, release=release)))
+    return any(each.rpartition("; ")[2].startswith(ChangeStepKind.RUN) for each in plans[host].steps)
 
 
 def _check_link_of_earlier_version(rollout: HostRollout, host: str, name: str) -> None:
@@ -142,8 +154,7 @@ def _choose_earlier_release(rollout: HostRollout, trees: Mapping[str, TreeView])
     if number := rollout.request.entry:
         release, chosen = require_history_entry(histories[own], number).configuration.release, {own: number}
     elif rollback_target.has_gone_back(current):
-        other = format_advised_command("rollback", "NUMBER", "--hosts", "all")
-        emit_remark(f"the last deploy was rolled back already, so this goes no further; `{other}` does")
+        remark_on_repeated_rollback("--hosts", "all")
         release = rollback_target.find_base_release(current, releases)
     elif not (release := rollback_target.choose_rollback_release(current, releases)):
         raise ConflictError(f"there is no good release before the current one; {_NOTHING_DONE}")

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from quaestor_actors.actors.messages.launcher import ConfigurationAction
 from quaestor_actors.actors.messages.operator import ReloadReply, ReloadRequest
-from quaestor_actors.actors.messages.view import ConfigurationView, MemberView, TreeView
+from quaestor_actors.actors.messages.view import ConfigurationView, MemberView, TreeView, collect_current_trees
 from quaestor_actors.core.states import (
     CONFIG_OUTCOMES_DURING_TRIAL,
     ConfigurationOutcome,
@@ -49,19 +49,19 @@ class PromoteOrAbortDecision:
 
     Likewise, `added_members` are started only by the promotion. The command waits for both.
     """
+    host: str = LOCAL_HOST_PLACEHOLDER
 
 
-def prepare_promotion(cluster: RunningCluster) -> PromoteOrAbortDecision:
+def prepare_promotion(cluster: RunningCluster, *, on_any_host: bool = False) -> PromoteOrAbortDecision:
     """Return the decision to give all members the configuration that the canaries have.
 
     Raises:
         ConflictError: there is no canary.
     """
-    before = cluster.fetch_tree()
-    change = before.change
-    if change is None or not _can_promote(change):
-        start = format_advised_command("apply", "--canary", "1")
-        raise ConflictError(f"no canary runs in the cluster {cluster.name!r}; `{start}` starts one")
+    host, before, change = _find_canary(cluster)
+    if host and not on_any_host:
+        everywhere = format_advised_command("promote", "--hosts", "all")
+        raise ConflictError(f"the canary runs on {host}; run this there, or `{everywhere}` here")
     others = [
         each for each in _list_affected_members(before) if not each.is_changed and each.member not in before.to_remove
     ]
@@ -72,9 +72,24 @@ def prepare_promotion(cluster: RunningCluster) -> PromoteOrAbortDecision:
         *build_goals(before, before.to_add, WantedState.REPLACED),
         *build_goals(before, removed_members, WantedState.GONE),
     )
+    goals = tuple(replace(each, host=host) for each in goals)
     return replace(
-        decision, member_states_to_wait_for=goals, added_members=before.to_add, removed_members=removed_members
+        decision,
+        member_states_to_wait_for=goals,
+        added_members=before.to_add,
+        removed_members=removed_members,
+        host=host,
     )
+
+
+def _find_canary(cluster: RunningCluster) -> tuple[str, TreeView, ConfigurationView]:
+    """Return the host of a canary, which is this one if possible, with its tree and its change."""
+    for only_here in (True, False):
+        for host, tree in collect_current_trees(cluster.fetch_hosts(only_here=only_here).values()).items():
+            if tree.change is not None and _can_promote(tree.change):
+                return LOCAL_HOST_PLACEHOLDER if only_here else host, tree, tree.change
+    start = format_advised_command("apply", "--canary", "1")
+    raise ConflictError(f"no canary runs in the cluster {cluster.name!r}; `{start}` starts one")
 
 
 def _can_promote(change: ConfigurationView) -> bool:
@@ -139,9 +154,14 @@ def submit_decision(
         confirm()
     step, number = decision.action, decision.change.number
     # The trial may have ended while the user was asked.
-    if not _is_trial_still_undecided(decision, now := cluster.fetch_tree().change):
+    tree = cluster.fetch_hosts(only_here=not decision.host)[decision.host].tree
+    if not _is_trial_still_undecided(decision, now := tree.change if tree else None):
         raise _build_conflict_error(decision, now)
-    cluster.ask(ReloadRequest(request_id="", step=step, by=by, entry=number), ReloadReply)
+    request = ReloadRequest(request_id="", step=step, by=by, entry=number)
+    if decision.host:
+        cluster.ask_hosts({decision.host: request})
+    else:
+        cluster.ask(request, ReloadReply)
     now = _wait_until_decided(cluster, decision)
     is_promotion = step is ConfigurationAction.PROMOTE
     if now is None or now.number != number or not (is_promotion or now.result in _ABORTED_OR_ROLLED_BACK_OUTCOMES):
@@ -149,7 +169,12 @@ def submit_decision(
     wanted = AwaitedConfiguration(
         number=number, must_pass_trial=is_promotion, must_untouched_members_serve=is_promotion
     )
-    return RequestedChange(display_name=step.value, goals=decision.member_states_to_wait_for, configuration=wanted)
+    return RequestedChange(
+        display_name=step.value,
+        reconfigured_host=decision.host,
+        goals=decision.member_states_to_wait_for,
+        configuration=wanted,
+    )
 
 
 def _is_trial_still_undecided(decision: PromoteOrAbortDecision, now: ConfigurationView | None) -> bool:
@@ -176,10 +201,10 @@ def _wait_until_decided(cluster: RunningCluster, decision: PromoteOrAbortDecisio
     Raises:
         OperationError: the launcher has not done it in time.
     """
-    for look in watch_hosts(lambda: cluster, time.monotonic() + LAUNCHER_RELOAD_TIMEOUT_S, only_here=True):
+    for look in watch_hosts(lambda: cluster, time.monotonic() + LAUNCHER_RELOAD_TIMEOUT_S, only_here=not decision.host):
         if (
             look.hosts
-            and (tree := look.hosts[LOCAL_HOST_PLACEHOLDER].tree)
+            and (tree := look.hosts[decision.host].tree)
             and not _is_trial_still_undecided(decision, tree.change)
         ):
             return tree.change

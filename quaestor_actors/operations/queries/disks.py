@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.disk_errors import find_disk_error, list_write_errors
+from quaestor_actors.adapters.records.host_faults import read_launcher_log_disk_error
 from quaestor_actors.core.diagnosis.remedies import DISK_ERROR_REMEDY
-from quaestor_actors.operations.queries.records import read_launcher_log_disk_error, require_log_directory
+from quaestor_actors.operations.queries.records import require_log_directory
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.mounts import is_on_root_disk
 

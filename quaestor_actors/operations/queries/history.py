@@ -8,7 +8,9 @@ from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, Con
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.errors import ConflictError
+from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.records import find_log_directory
+from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.util.directory_names import read_symlinks
 
 
@@ -48,15 +50,22 @@ def require_history_entry(history: ConfigurationHistory, number: int) -> History
     return found
 
 
-def require_previous_good_entry(history: ConfigurationHistory) -> HistoryEntry:
-    """Return the history entry of the last good configuration before the one in force.
+def require_rollback_entry(history: ConfigurationHistory) -> HistoryEntry:
+    """Return the history entry to which a plain rollback goes.
 
     Raises:
         ConflictError: there is none.
     """
-    if history.previous_good_entry is None:
+    if history.rollback_entry is None:
         raise ConflictError("there is no good configuration before the current one; `quaestor history` lists them all")
-    return history.previous_good_entry
+    if history.has_rolled_back:
+        remark_on_repeated_rollback()
+    return history.rollback_entry
+
+
+def remark_on_repeated_rollback(*options: str) -> None:
+    other = format_advised_command("rollback", "NUMBER", *options)
+    emit_remark(f"the last deploy was rolled back already, so this goes no further; `{other}` does")
 
 
 def list_changed_files(configuration: Configuration) -> tuple[str, ...]:

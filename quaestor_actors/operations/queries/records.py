@@ -14,6 +14,7 @@ from typing import TypeVar
 from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.event_log import list_event_log_names
+from quaestor_actors.adapters.records.host_faults import read_launcher_log_disk_error
 from quaestor_actors.adapters.records.launchers import BALANCER_ONLY_CLUSTER_NAME_PATTERN
 from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.errors import NotRunningError, OperationError
@@ -70,15 +71,6 @@ def require_log_directory(directory: Path) -> Path:
         raise UnresponsiveError(logs)
     remote_disks.require_responsive_disk(logs)
     return logs
-
-
-def read_launcher_log_disk_error(directory: Path) -> str:
-    """Return the error that a running launcher has recorded on writing to its log directory, or an empty string."""
-    try:
-        error_text = os.fsdecode((directory / runtime_directory.LOG_DIRECTORY_ERROR_FILE_NAME).read_bytes())
-    except OSError:
-        return ""
-    return "" if runtime_directory.find_launcher_pid(directory) is None else error_text
 
 
 def explain_default_cluster_choice(directory: Path) -> str:

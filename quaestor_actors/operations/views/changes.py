@@ -12,6 +12,7 @@ from quaestor_actors.actors.messages.view import AgentView, ConfigurationView
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.states import (
     CONFIG_OUTCOMES_DURING_TRIAL,
+    WAITING_FILES_PREFIX,
     ConfigurationOutcome,
 )
 from quaestor_actors.operations.advice import format_advised_command
@@ -37,9 +38,9 @@ def format_config_change_lines(
         is_elsewhere: it is another host, where the commands must be run.
     """
     there = "there " if is_elsewhere else ""
-    trial = []
+    trial = list(filter(None, [describe_unrecorded(change)]))
     if change is not None and change.result in CONFIG_OUTCOMES_DURING_TRIAL and change.former is not None:
-        trial = [_describe_trial(change, agents, now, there)]
+        trial += [_describe_trial(change, agents, now, there)]
     if change is not None and change.result == ConfigurationOutcome.PAUSED:
         back = f"{there}`{format_advised_command('abort')}` brings back {change.former}"
         return [f"{change.differs}; correct the files, or {back}", *format_config_error_lines(config_errors)]
@@ -47,6 +48,23 @@ def format_config_change_lines(
     if config_errors or change is None or not change.differs or change.lack:
         return [*trial, *format_config_error_lines(config_errors)]
     return [*trial, f"{change.differs}; {there}`{format_advised_command('apply')}` deploys the current files"]
+
+
+def describe_unrecorded(change: ConfigurationView | None) -> str:
+    """Return why the last change may not last, or an empty string."""
+    if change is None or not change.unrecorded:
+        return ""
+    return (
+        f"configuration {change.number} is not recorded, so a reboot would undo that change: {change.unrecorded}; "
+        "the cluster records it as soon as it can"
+    )
+
+
+def mention_waiting_files(change: ConfigurationView | None) -> list[str]:
+    """Return the advice for somebody who may have corrected the files, and expects a restart to use them."""
+    if change is None or change.lack or not change.differs.startswith(WAITING_FILES_PREFIX):
+        return []
+    return [f"the files have changed, and no process gets that before `{format_advised_command('apply')}`"]
 
 
 def format_config_error_lines(config_errors: Sequence[str]) -> list[str]:

@@ -25,7 +25,7 @@ from quaestor_actors.core.states import (
     MemberState,
 )
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.views.changes import format_config_change_lines
+from quaestor_actors.operations.views.changes import format_config_change_lines, mention_waiting_files
 from quaestor_actors.operations.views.events import (
     EventDocument,
     build_event_columns,
@@ -393,6 +393,11 @@ def format_event_lines(events: Sequence[Event], now: float, *, has_subjects: boo
 
 
 def _list_what_to_do_advice(explanation: MemberExplanation) -> list[str]:
+    advice = _list_remedies(explanation)
+    return advice and [*advice, *mention_waiting_files(explanation.change)]
+
+
+def _list_remedies(explanation: MemberExplanation) -> list[str]:
     agent, host, events = explanation.agent, explanation.host_name, explanation.events
     if explanation.member is not None:
         return list_troubleshooting_advice(explanation.member, agent, explanation.now, host=host, events=events)

@@ -28,5 +28,5 @@ def list_job_facts(job: JobView, now: float) -> list[tuple[str, str]]:
 
 def choose_failure_state(job: JobView) -> str:
     """Return what a table shows in place of `idle` for a job whose last run went wrong."""
-    is_missed = job.verdict is not None and job.verdict.outcome == JobRunOutcome.MISSED
-    return JobRunOutcome.MISSED.value if is_missed else "run_failed"
+    states: dict[str, str] = {JobRunOutcome.MISSED: JobRunOutcome.MISSED.value, JobRunOutcome.UNKNOWN: "no_result"}
+    return states.get(job.verdict.outcome if job.verdict else "", "run_failed")

@@ -184,7 +184,7 @@ _HEALTHY_STATES = frozenset(
 )
 _FAILED_STATES = frozenset(
     {MemberState.FAILED, DisplayState.EJECTED, ActorState.CRASHED, AgentPhase.GAVE_UP, HostConnectionState.LOST}
-    | {HealthCheckStatus.NOT_SERVING, HealthCheckStatus.UNREACHABLE, "missed", "run_failed"}
+    | {HealthCheckStatus.NOT_SERVING, HealthCheckStatus.UNREACHABLE, "missed", "run_failed", "no_result"}
 )
 _INACTIVE_STATES = frozenset(
     {MemberState.STOPPED, DisplayState.RESTING, DisplayState.DONE, JobDisplayState.IDLE, JobDisplayState.PAUSED}

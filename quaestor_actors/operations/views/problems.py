@@ -27,6 +27,7 @@ from quaestor_actors.actors.services import ServiceView
 from quaestor_actors.core.balancing.service_health import Cause
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy, suggest_remedy_for_withholding
 from quaestor_actors.core.hosts.selector import MAX_NAMED_MEMBERS, append_host_to_member_name, format_member_list
+from quaestor_actors.core.job.record import JobRunOutcome
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.operations.advice import format_advised_command
@@ -213,11 +214,19 @@ def _describe_cause(problem: Problem) -> str:
     return problem.reason if is_whole else extract_cause(problem.reason)
 
 
-def _describe_symptom(problem: Problem) -> str:
+def _describe_symptom(problem: Problem) -> str:  # noqa: PLR0911 - a table
     one, at = problem.member, "" if problem.since is None else format_clock_time(problem.since)
     match problem.kind:
+        case ProblemKind.JOB_FAILED if (
+            one and one.job and one.job.verdict and one.job.verdict.outcome == JobRunOutcome.UNKNOWN
+        ):
+            return f"may have failed at {at}"
         case ProblemKind.JOB_FAILED:
             return f"failed at {at}"
+        case ProblemKind.LATE if problem.is_harmless:
+            return f"runs or waits since {at}"
+        case ProblemKind.BLOCKED if one and one.job:
+            return "cannot start its run"
         case ProblemKind.DEGRADED if one:
             return f"does not serve since {format_clock_time(one.since)}"
         case ProblemKind.EJECTED:
@@ -242,7 +251,11 @@ def _suggest_remedy(problem: Problem, agent: AgentView | None, host: str) -> str
     if agent is not None and agent.dependencies_away and problem.kind is not ProblemKind.JOB_FAILED:
         other = agent.dependencies_away[-1]
         explain = format_advised_command("explain", append_host_to_member_name(other, host))
-        own = "" if agent.waits_for else f". Otherwise: {suggest_remedy(problem.reason, problem.agent)}"
+        own = (
+            ""
+            if problem.reason.startswith("waits for ")
+            else f". Otherwise: {suggest_remedy(problem.reason, problem.agent)}"
+        )
         return f"see why {other} is not ready: {explain}; {problem.agent} follows by itself{own}"
     if problem.kind is ProblemKind.LATE:
         return f"wait for its start; the output of {problem.agent} may say what it waits for"

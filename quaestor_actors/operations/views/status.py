@@ -55,6 +55,7 @@ from quaestor_actors.core.states import (
 from quaestor_actors.operations.views import jobs
 from quaestor_actors.operations.views.changes import (
     format_config_change_lines,
+    mention_waiting_files,
 )
 from quaestor_actors.operations.views.fields import (
     build_document,
@@ -263,10 +264,14 @@ def build_status_listing(status: ClusterStatus) -> OutputListing[MemberRow]:
 def list_problems(status: ClusterStatus) -> list[MemberProblem]:
     """Return the problems on all hosts that answer."""
     trees = status.current_trees.items()
-    found = (find_member_problems(sort_members(tree), tree.agents, tree.actors, host=name) for name, tree in trees)
+    found = (
+        replace(each, remedy="; ".join((each.remedy, *mention_waiting_files(tree.change))))
+        for name, tree in trees
+        for each in find_member_problems(sort_members(tree), tree.agents, tree.actors, host=name)
+    )
     # With selectors, the other members are not there.
     absent = () if status.selectors else find_placement_problems(status.hosts)
-    return sort_problems(chain(*found, absent, describe_service_problems(status.services)))
+    return sort_problems(chain(found, absent, describe_service_problems(status.services)))
 
 
 def format_recent_failures(status: ClusterStatus) -> str:

@@ -18,6 +18,7 @@ from quaestor_actors.core.states import (
 )
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER
+from quaestor_actors.operations.views.changes import describe_unrecorded
 from quaestor_actors.operations.waiting.goals import (
     GoalCheckResult,
     GoalProgress,
@@ -163,6 +164,8 @@ def _evaluate_config_change_on_host(
         )
     is_reported = is_canary or not _has_new_agent_without_members(wanted, tree)
     is_done = is_reported and not _is_any_goal_in_state(states, GoalProgress.OPEN)
+    if is_done and (unrecorded := describe_unrecorded(view)):
+        return _build_failed_evaluation(outcome, f" the members have the change, but {unrecorded}")
     prefix = f"{change.reconfigured_host}: " if change.reconfigured_host else ""
     tried = (agent.trial_remarks for agent in tree.agents if wanted.must_pass_trial and wanted.has_remarks)
     remarks = dict.fromkeys(prefix + text for number, texts in tried if number == wanted.number for text in texts)

@@ -380,7 +380,8 @@ def _encode_output_positions(positions: Mapping[str, OutputPosition]) -> str:
     """
     found = {
         # A client that reconnects gets an unfinished line from its beginning.
-        member: [max(0, each.offset - len(each.rest)), each.rotated, each.rotated_end]
+        # Hosts of 0.4.0 expect a third number.
+        member: [max(0, each.offset - len(each.rest)), each.rotated, 0]
         for member, each in positions.items()
     }
     return b64encode(zlib.compress(json.dumps(found, separators=(",", ":")).encode())).decode()
@@ -390,10 +391,8 @@ def _decode_output_positions(text: str) -> dict[str, OutputPosition]:
     try:
         found = json.loads(zlib.decompressobj().decompress(b64decode(text, validate=True), _MAX_RESUME_TOKEN_BYTES))
         return {
-            member: OutputPosition(
-                offset=_parse_file_offset(offset), rotated=rotated, rotated_end=_parse_file_offset(rotated_end)
-            )
-            for member, (offset, rotated, rotated_end) in found.items()
+            member: OutputPosition(offset=_parse_file_offset(offset), rotated=rotated)
+            for member, (offset, rotated, _) in found.items()
         }
     except (AttributeError, OverflowError, TypeError, ValueError, zlib.error) as error:
         raise ValueError(f"{text[:100]!r} is no id of a line") from error

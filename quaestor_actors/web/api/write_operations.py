@@ -10,6 +10,7 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from contextvars import copy_context
 from dataclasses import replace
 from functools import partial
@@ -30,6 +31,7 @@ from quaestor_actors.operations.actions.host_rollout import (
     HostRollout,
     OutdatedPlanError,
     check_confirmed_plan_digest,
+    claim_deploy,
     fetch_plans,
     finish_rollout,
     request_host_config_change,
@@ -45,7 +47,7 @@ from quaestor_actors.operations.actions.trial import (
     prepare_promotion,
     submit_decision,
 )
-from quaestor_actors.operations.queries.history import read_history, require_history_entry, require_previous_good_entry
+from quaestor_actors.operations.queries.history import read_history, require_history_entry, require_rollback_entry
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
 from quaestor_actors.operations.queries.records import require_log_directory
 from quaestor_actors.operations.remarks import collect_remarks, emit_remark
@@ -297,7 +299,7 @@ def _build_rollback_request(api_request: ApiRequest) -> ConfigurationRequest:
             raise HTTPException(400, "each named host goes back to its own last good one: leave out number")
         return ConfigurationRequest(request_id="", goes_back=True, entry=number or 0)
     past = read_history(require_log_directory(api_request.directory))
-    entry = require_previous_good_entry(past) if number is None else require_history_entry(past, number)
+    entry = require_rollback_entry(past) if number is None else require_history_entry(past, number)
     return ConfigurationRequest(request_id="", entry=entry.number)
 
 
@@ -327,13 +329,18 @@ async def _change_configuration(api_request: ApiRequest, command: str, request: 
             yield from roll_out(rollout, begin)
             finish_rollout(rollout)
 
+        claim = ExitStack()
         try:
             if digest:
                 await run_in_threadpool(check_confirmed_plan_digest, rollout, plans, digest)
+            await run_in_threadpool(claim.enter_context, claim_deploy(rollout))
             outcomes = await _wait_for_changes(api_request, iter_changes(), take_back(rollout))
         except OutdatedPlanError as error:
             refusal: ErrorDocument = {"error": f"{error}; nothing was done", "is_outdated": True}
             return build_json_response(refusal, 409, remarks=remarks)
+        finally:
+            # Not awaited: a request that is cancelled must end its claim, too.
+            asyncio.get_running_loop().run_in_executor(None, claim.close)
         return _build_change_response(api_request, outcomes, remarks, build_action_documents(plans))
 
 

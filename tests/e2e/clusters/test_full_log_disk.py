@@ -27,7 +27,9 @@ pytestmark = pytest.mark.skipif(bool(why_not()), reason="no disks can be mounted
 
 
 @contextmanager
-def talking(folder: Path, program: str, options: str, *, before: str = "true") -> Iterator[Cluster]:
+def talking(
+    folder: Path, program: str, options: str, *, before: str = "true", keys: str = "", cluster_extra: str = ""
+) -> Iterator[Cluster]:
     """Run a member whose log is on a disk of its own; commands see that disk, too."""
     logs = folder / "log"
     logs.mkdir()
@@ -38,12 +40,14 @@ def talking(folder: Path, program: str, options: str, *, before: str = "true") -
         (folder / "talker.sh").write_text(program)
         (folder / "talker.sh").chmod(0o700)
         cluster.write(
-            """
+            f"""
             - agentType: Talker
               executablePath: talker.sh
               probe: none
               clusterShutdownAction: Kill
-            """
+              {keys}
+            """,
+            cluster_extra=cluster_extra,
         )
         try:
             cluster.launch()
@@ -83,7 +87,8 @@ def test__full_disk_of_the_logs__blocks_no_member__and_the_gap_is_marked(tmp_pat
         orders.write_text("2\n")
         read = partial(subprocess.check_output, [*cluster.prefix, "cat", tmp_path / "log/test/Talker-1.log"], text=True)
         wait_until(lambda: read().endswith("\n1\n2\n"), what="the first lines that have room")
-        assert read().count("\nquaestor: output may be missing here\n") == 1
+        # When the history records the start as good, it frees a page, which may end a first gap.
+        assert read().count("\nquaestor: output may be missing here\n") in {1, 2}
 
 
 @pytest.mark.long
@@ -98,3 +103,42 @@ def test__log_cannot_be_created__member_starts_and_its_output_comes_later(tmp_pa
         wait_until(lambda: f"I am {pid}\n" in cluster.run("logs", "Talker/2").stdout, what="the output")
         wait_until(lambda: "log in memory" in states(cluster, "Talker/2"), what="the event")
         assert cluster.stop() == 0
+
+
+def fill_disk(cluster):
+    subprocess.run(
+        [*cluster.prefix, "dd", "if=/dev/zero", f"of={cluster.directory}/log/fill"], capture_output=True, check=False
+    )
+
+
+@pytest.mark.long
+def test__rollback_on_a_full_disk__is_recorded(tmp_path):
+    with talking(tmp_path, TALKER, "size=1m", keys="settleSeconds: 0.1") as cluster:
+        file = tmp_path / "quaestor.cluster.config.yml"
+        wait_until(lambda: "in force" in cluster.run("history").stdout, what="a good configuration")
+        file.write_text(file.read_text().replace("settleSeconds: 0.1", "settleSeconds: 0.2"))
+        assert cluster.run("apply", "--yes").returncode == 0
+        fill_disk(cluster)
+        assert cluster.run("rollback", "--yes").returncode == 0
+        entry = subprocess.check_output([*cluster.prefix, "cat", tmp_path / "log/test/history/3.json"])
+        assert (json.loads(entry)["how"], json.loads(entry)["result"]) == ("rollback to 1", "good")
+
+
+@pytest.mark.long
+def test__burst_fills_the_disk__is_cut_to_the_limit_of_its_logs(tmp_path):
+    program = f"#!/bin/sh\nyes | head -c 21000000; touch {tmp_path}/over; exec sleep 1000\n"
+    with talking(tmp_path, program, "size=21m", keys="logMaxMegabytes: 1") as cluster:
+        wait_until((tmp_path / "over").exists, what="the burst")
+        measure = partial(subprocess.check_output, [*cluster.prefix, "du", "-sm", tmp_path / "log"])
+        wait_until(lambda: int(measure().split()[0]) < 10, what="free space")
+
+
+@pytest.mark.long
+def test__full_disk__is_an_alert(tmp_path):
+    notify = f"notify: {{ops: {{program: tee {tmp_path}/alert, unhealthySeconds: 1}}}}"
+    with talking(tmp_path, TALKER, "size=1m", cluster_extra=notify) as cluster:
+        fill_disk(cluster)
+        alert = json.loads(
+            wait_until(lambda: (tmp_path / "alert").exists() and (tmp_path / "alert").read_text(), 60, "it")
+        )
+        assert (alert["summary"], "is full" in alert["reason"]) == ("test: the host's disk is unhealthy", True)

@@ -61,6 +61,7 @@ AGENTS = """
   ports: [SLOW]
   startupWaitSeconds: 1000
   clusterShutdownAction: Kill
+- {{agentType: Once, executablePath: sleep, commandLineArguments: '100000', probe: none, restart: temporary}}
 - agentType: Backup
   executablePath: /bin/false
   schedule: manual
@@ -149,13 +150,14 @@ def break_everything(hosts: list[HostCluster], etcd: EtcdCluster, broken: Path) 
     wait_until(lambda: "rolled_back" in first.run("history", "-o", "json").stdout, what="the end of the trial")
     broken.touch()
     assert first.run("run-now", "Backup").returncode == 1
-    for name in ("Fragile/1", "Slow/1"):
+    for name in ("Fragile/1", "Slow/1", "Once/1"):
         os.kill(first.member(name)["pid"], signal.SIGKILL)
     first.wait_for_member("Fragile/1", "failed")
     second.cut_power()
     assert first.run("stop", "Worker/1").returncode == 0
     wait_until(lambda: first.run("registry", "list", "-o", "tsv").stdout.count("\n") <= 1, what="the leases to end")
     etcd.kill()
+    first.launcher.kill()
 
 
 def pages_of(targets: list[str]) -> dict[str, str]:

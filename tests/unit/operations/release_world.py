@@ -12,6 +12,7 @@ from quaestor_actors.actors.messages.configuration import ConfigurationRequest, 
 from quaestor_actors.actors.messages.history import HistoryRequest
 from quaestor_actors.actors.messages.hosts import ForwardedRequest
 from quaestor_actors.actors.messages.launcher import CatchUp, ConfigurationTrialEnded
+from quaestor_actors.actors.messages.operator import ReloadRequest
 from quaestor_actors.actors.messages.view import CoordinationView, TreeView
 from quaestor_actors.actors.problems import find_release_differences
 from quaestor_actors.cli.commands.host_by_host import ChangeOptions, run_rollout
@@ -25,6 +26,7 @@ from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSo
 from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
 from quaestor_actors.daemon.launcher.history_replies import build_history_reply
 from quaestor_actors.operations.actions.release_rollout import begin_host_rollout
+from quaestor_actors.operations.actions.trial import prepare_promotion
 
 
 class Killed(BaseException):
@@ -77,6 +79,8 @@ class Host:
     def answer(self, request):
         if isinstance(request, HistoryRequest):
             return build_history_reply(request, self.deploys.changes.store.read())
+        if isinstance(request, ReloadRequest):
+            return self.deploys.handle_message(ForwardedRequest(request=request, reply_to=None))
         replies = []
         self.deploys.handle_operator_request(request, replies.append)
         self.deploys.queue.tick()
@@ -129,7 +133,9 @@ class World:
         """Run a command, which is killed when it has begun so many changes."""
         self._changes_left = killed_after
         request = ConfigurationRequest(request_id="", by="ann", goes_back=command == "rollback", **more)
-        rollout = begin_host_rollout(self, hosts, request, promotes=command == "promote")
+        rollout = begin_host_rollout(
+            self, hosts, request, prepare_promotion(self, on_any_host=True) if command == "promote" else None
+        )
         run_rollout(rollout, ChangeOptions(command_name=command, skips_confirmation=True, timeout_s=5))
 
     def rest(self):

@@ -10,6 +10,7 @@ from unit.operations.release_world import Killed, World
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.core.configuration import CLUSTER_FILE, parse_release_name
 from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.operations.actions.trial import prepare_promotion
 
 with_etcd = pytest.mark.parametrize("world", [True], indirect=True)
 
@@ -95,6 +96,55 @@ def test__canary__is_promoted_to_all_or_taken_back(world, broken, end):
     with suppress(OperationError):
         world.run("promote")
     assert world.running == [end] * 3
+
+
+def test__canary_on_another_host__is_promoted_from_here(world):
+    world.ship("v3")
+    world.hosts["a1"].answer(ConfigurationRequest(request_id="", canary="1"))
+    world.rest()
+    world.own_host = "a2"
+    with pytest.raises(ConflictError, match="the canary runs on a1"):
+        prepare_promotion(world)
+    world.run("promote")
+    assert (world.running, world.differences) == (["v3"] * 3, {})
+
+
+def test__second_rollback__goes_no_further__and_a_number_does(world):
+    world.ship("v3")
+    world.run("apply")
+    for _ in range(2):
+        world.run("rollback", hosts="a1")
+        assert world.running[0] == "v2"
+    world.hosts["a1"].answer(ConfigurationRequest(request_id="", entry=3))
+    assert world.running[0] == "v3"
+
+
+@pytest.mark.parametrize(
+    ("command", "remedy"),
+    [("apply", "apply --hosts all --carry` on a1"), ("rollback", "rollback 3 --hosts all` on a1")],
+)
+def test__one_host_was_changed__the_remedy_does_not_undo_that(world, command, remedy):
+    world.ship("v3")
+    world.run(command, hosts="a1")
+    assert f"; run `quaestor {remedy}" in world.differences["a1"]
+
+
+def test__deploy_has_failed__the_status_names_the_link(world):
+    world.ship("v3")
+    (host := world.hosts["a1"]).broken.add("v3")
+    with pytest.raises(OperationError):
+        world.run("apply")
+    assert f"point the link {host.link} at {host.folder / 'v2'}" in host.deploys.changes.view.differs
+
+
+def test__change_that_cannot_be_recorded__reports_no_success(world):
+    (history := next(world.hosts["a1"].folder.rglob("1.json")).parent).chmod(0o777)
+    with pytest.raises(OperationError, match="not recorded, so a reboot would undo"):
+        world.run("rollback", hosts="a1")
+    assert world.running[0] == "v1"
+    history.chmod(0o700)
+    world.hosts["a1"].deploys.changes.tick()
+    world.run("rollback", hosts="a1")
 
 
 def test__hosts_are_starved__none_is_left_out(world):

@@ -24,7 +24,6 @@ def test__output_of_a_period__has_the_times_of_the_asking_machine(tmp_path: Path
     output = MemberLogFile(tmp_path / "W-1.log", member.id)
     member.says("one")
     output.check_file()
-    output.close()
     member.end()
     now = time.time() + AHEAD_S
 

@@ -118,4 +118,4 @@ def test__old_entries__are_removed_but_not_the_one_to_go_back_to(tmp_path: Path)
     latest = add(history)
     kept = [each.number for each in ConfigurationHistoryStore(tmp_path).read().entries]
     assert kept == [good.number, *range(latest.number - MAX_HISTORY_ENTRIES + 1, latest.number + 1)]
-    assert sorted(each.suffix for each in tmp_path.iterdir()) == [".json"] * len(kept)
+    assert [each.suffix for each in tmp_path.iterdir() if not each.match(".spare-?")] == [".json"] * len(kept)

@@ -51,6 +51,9 @@ class World:
             for name in self.views
         }
 
+    def fetch_tree(self) -> TreeView:
+        return self._tree(self.own_host)
+
     def _tree(self, name: str) -> TreeView:
         return replace(SHOWN.tree, members=(member(1, self.states[name]),), actors=(), change=self.views[name])
 
