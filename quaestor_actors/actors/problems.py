@@ -207,6 +207,8 @@ def find_release_differences(trees: Mapping[str, TreeView]) -> dict[str, str]:
     if record and record.deploy:
         remedy = f"wait for {record.deploy}"
     elif ahead := {host: tree for host, tree in others.items() if _is_ahead(tree, right.values(), record)}:
+        latest = max(ahead, key=lambda host: change.at if (change := ahead[host].change) else 0)
+        ahead = {host: tree for host, tree in ahead.items() if settled[host] == settled[latest]}
         remedy = f"{_advise(ahead)} to give its release to all"
         if not any(map(_has_rolled_back, ahead.values())):
             remedy += ", or `quaestor rollback --hosts all` to take it back"

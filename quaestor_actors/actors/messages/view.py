@@ -353,7 +353,7 @@ class ConfigurationView(WireMessage):
     lack: str = ""
     """Why the host cannot catch up with the cluster's release, if it has tried."""
     unrecorded: str = ""
-    """Why the history on the disk lacks it, so that a reboot would undo it."""
+    """Why the history on the disk lacks it, so that a reboot may undo it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

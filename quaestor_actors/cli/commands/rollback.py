@@ -55,7 +55,8 @@ def rollback(
         return
     _, past = load_cluster_history(cluster.name)
     entry = require_rollback_entry(past) if number is None else require_history_entry(past, number)
-    click.echo(f"the rollback returns to configuration {entry.number} ({entry.how} by {entry.by})", err=True)
+    if number is not None or not past.has_rolled_back:
+        click.echo(f"the rollback returns to configuration {entry.number} ({entry.how} by {entry.by})", err=True)
     request = ConfigurationRequest(request_id="", by=find_user_name(), entry=entry.number)
     change_local_configuration(cluster, request, options, previous=entry.configuration)
     for line in _describe_changed_files(entry):

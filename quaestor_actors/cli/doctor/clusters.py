@@ -28,7 +28,7 @@ from quaestor_actors.operations.queries.cookies import describe_unfinished_cooki
 from quaestor_actors.operations.queries.disks import find_disk_errors
 from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.queries.loads import fetch_status_with_loads
-from quaestor_actors.operations.queries.past_clusters import describe_death
+from quaestor_actors.operations.queries.past_clusters import describe_death, was_stopped
 from quaestor_actors.operations.views.status import ClusterStatus, list_problems
 from quaestor_actors.transport.host_endpoint import COOKIE_FILE_NAME
 from quaestor_actors.transport.running_clusters import (
@@ -113,7 +113,9 @@ def check_dead_clusters(bases: Iterable[Path], name: str | None) -> Iterator[Fin
 
 
 def _is_alive_or_starting(directory: Path) -> bool:
-    return is_cluster_alive(directory) or runtime_directory.find_launcher_pid(directory) is not None
+    if is_cluster_alive(directory) or runtime_directory.find_launcher_pid(directory) is not None:
+        return True
+    return bool(find_unreachable_clusters(directory.parent, directory.name))
 
 
 def _check_disks_and_logs(directory: Path) -> Iterator[Finding]:
@@ -153,6 +155,10 @@ def _format_down_command(directory: Path, *options: str) -> str:
 
 
 def _check_stale_files(directory: Path) -> Iterator[Finding]:
+    with suppress(OSError):
+        remote_disks.require_responsive_disk(logs := runtime_directory.find_log_directory(os.environ, directory))
+        if was_stopped(logs):
+            return
     files = [
         directory / name
         for name in (runtime_directory.ACTOR_SYSTEM_FILE_NAME, runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME)

@@ -7,7 +7,7 @@ from typing import Annotated, Final
 
 from quaestor_actors.core.changes.request import ChangeOrigin
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind
-from quaestor_actors.core.configuration import Configuration
+from quaestor_actors.core.configuration import Configuration, parse_release_name
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.util.data_classes import dataclass
@@ -135,6 +135,14 @@ class ConfigurationHistory:
         if latest is not None and latest.rolled_back_from_number is not None:
             return self.find_entry(latest.rolled_back_from_number)
         return None if latest is self.entry_in_force else latest
+
+    def has_overtaken(self, other: ConfigurationHistory, release: str) -> bool:
+        """Return whether this host has got a release that another has never had, after that one got `release`."""
+        files, latest = other.rolled_back_entry or other.entry_in_force, self.entry_in_force
+        if files is None or latest is None or files.configuration.release != release or self.has_rolled_back:
+            return False
+        known = {parse_release_name(each.configuration.release) for each in other.entries}
+        return parse_release_name(self.release) not in known and latest.former is not None and latest.at > files.at
 
     def is_in_force(self, configuration: Configuration) -> bool:
         """Return whether a configuration is in force or on trial.

@@ -338,8 +338,9 @@ _EXIT_REMEDIES = (
     (
         r"^exited with code 0",
         (
-            "if {agent} ends after some tasks to be started again, set its `stableSeconds` below the time that takes; "
-            "if it starts a daemon, have it stay in the foreground; if its work is done, set `restart: transient`"
+            "if {agent} ends after some tasks to be started again, set its `stableSeconds` and `settleSeconds` below "
+            "the time for which it serves; if it starts a daemon, have it stay in the foreground; if its work is done, "
+            "set `restart: transient`"
         ),
     ),
     (

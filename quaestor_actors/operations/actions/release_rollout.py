@@ -118,8 +118,9 @@ def _choose_own_release(rollout: HostRollout, trees: Mapping[str, TreeView]) -> 
     for host, history in current.items():
         has_left_it = history.find_release(release) and parse_release_name(history.release) != name
         is_backwards = has_left_it and not history.has_rolled_back and release == trees[own].release
-        # The wanted release may return to such a host, but its migration must not meet the newer data.
-        if is_backwards and (release not in releases[-1:] or _would_run_step(rollout, host, release)):
+        is_newer = is_backwards or history.has_overtaken(rollout.histories[own], release)
+        # The wanted release may return to such a host, but no migration may meet newer data.
+        if (is_backwards and release not in releases[-1:]) or (is_newer and _would_run_step(rollout, host, release)):
             raise ConflictError(
                 f"{host} has moved on from this host's release {release} to {history.release}; run this there, or "
                 f"run `{format_advised_command('rollback', '--hosts', 'all')}`; {_NOTHING_DONE}"

@@ -48,6 +48,12 @@ def describe_death(logs: Path) -> str:
     return sentence if is_death else ""
 
 
+def was_stopped(logs: Path) -> bool:
+    """Return whether the last run of a cluster has ended as somebody wished, or `down` has followed its death."""
+    sentence, is_death = _describe_end(logs)
+    return bool(sentence) and not is_death
+
+
 def record_down(name: str | None) -> str:
     """Note that a cluster which has died is meant to be down. Return its name, or nothing if it has not died."""
     with suppress(QuaestorError, OSError):

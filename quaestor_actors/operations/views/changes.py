@@ -55,7 +55,7 @@ def describe_unrecorded(change: ConfigurationView | None) -> str:
     if change is None or not change.unrecorded:
         return ""
     return (
-        f"configuration {change.number} is not recorded, so a reboot would undo that change: {change.unrecorded}; "
+        f"configuration {change.number} is not recorded, so a reboot may undo that change: {change.unrecorded}; "
         "the cluster records it as soon as it can"
     )
 

@@ -29,7 +29,7 @@ def test__cluster_has_died__doctor_reports_it_until_down(cluster, keys):
         cluster.launcher.wait(30)
     assert find_death(cluster) == (3, True)
     assert "had died" in cluster.run("down").stderr
-    assert not find_death(cluster)[1]
+    assert find_death(cluster) == (0, False)
 
 
 def test__member_was_stopped_by_hand__the_next_start_says_that_it_runs(cluster):

@@ -134,7 +134,7 @@ def test__all_supervisors_killed__orphans_and_stale_files_are_found(cluster: Clu
         os.kill(pid, signal.SIGKILL)
     wait_until(lambda: not any(Path(f"/proc/{pid}/cwd").exists() for pid in pids), TIMEOUT_S, "their end")
     documents = json.loads(cluster.run("doctor", "-o", "json", "-c", str(cluster.directory)).stdout)["findings"]
-    assert {Path(one["where"]).name for one in documents} == {"admin.pid", "system.json", "Worker.json"}
+    assert {Path(one["where"]).name for one in documents} == {"test", "admin.pid", "system.json", "Worker.json"}
     before = sorted((cluster.directory / "run").rglob("*"))
     cluster.run("doctor")
     assert sorted((cluster.directory / "run").rglob("*")) == before

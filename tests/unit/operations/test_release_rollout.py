@@ -10,6 +10,7 @@ from unit.operations.release_world import Killed, World
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.core.configuration import CLUSTER_FILE, parse_release_name
 from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.operations.actions import release_rollout
 from quaestor_actors.operations.actions.trial import prepare_promotion
 
 with_etcd = pytest.mark.parametrize("world", [True], indirect=True)
@@ -139,7 +140,7 @@ def test__deploy_has_failed__the_status_names_the_link(world):
 
 def test__change_that_cannot_be_recorded__reports_no_success(world):
     (history := next(world.hosts["a1"].folder.rglob("1.json")).parent).chmod(0o777)
-    with pytest.raises(OperationError, match="not recorded, so a reboot would undo"):
+    with pytest.raises(OperationError, match="not recorded, so a reboot may undo"):
         world.run("rollback", hosts="a1")
     assert world.running[0] == "v1"
     history.chmod(0o700)
@@ -168,6 +169,26 @@ def test__host_that_was_away__cannot_deploy_its_old_release(world):
     with pytest.raises(ConflictError, match="a1 has moved on"):
         world.run("apply")
     assert list(world.differences) == ["a3"]
+
+
+@with_etcd
+@pytest.mark.parametrize("is_rolled_back", [False, True])
+def test__later_release_on_one_host__older_files_run_no_migration_there(world, monkeypatch, is_rolled_back):
+    monkeypatch.setattr(release_rollout, "_would_run_step", lambda *_: True)
+    world.ship("v3")
+    world.run("apply", hosts="all" if is_rolled_back else "a1")
+    if is_rolled_back:
+        world.run("rollback")
+    world.own_host = "a2"
+    world.ship("v4")
+    world.run("apply", hosts="a2")
+    assert "--carry` on a2" in world.differences["a2"]
+    world.own_host = "a1"
+    with pytest.raises(ConflictError, match="a2 has moved on"):
+        world.run("apply")
+    world.own_host = "a2"
+    world.run("apply")
+    assert world.running == ["v4"] * 3
 
 
 def test__host_has_missed_two_releases__goes_back_to_one_that_it_has_never_run(world):
