@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from enum import StrEnum
+from typing import TYPE_CHECKING
 
-from quaestor_actors.core.changes.verdict import Canary
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.util.data_classes import dataclass
+
+if TYPE_CHECKING:
+    from quaestor_actors.core.changes.verdict import Canary
 
 BY_CLUSTER = "the cluster"
 """How the history names the user when a host catches up."""
