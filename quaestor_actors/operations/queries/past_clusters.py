@@ -26,6 +26,9 @@ from quaestor_actors.operations.queries.records import find_log_directory
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.text import format_clock_time
 
+_RECENT_EVENTS = 100
+"""How many events about the cluster are searched for its last phases. Events of other kinds may follow those."""
+
 
 def describe_last_shutdown(name: str | None) -> str:
     """Return a sentence on when and why a cluster stopped, or an empty string if it runs or that is unknown.
@@ -67,7 +70,7 @@ def record_down(name: str | None) -> str:
 
 
 def _read_phases(logs: Path) -> list[Event]:
-    events = select_new_events([EventLogReader(logs / ROOT_EVENTS_FILE_NAME)], [logs.name], count=100)
+    events = select_new_events([EventLogReader(logs / ROOT_EVENTS_FILE_NAME)], [logs.name], count=_RECENT_EVENTS)
     return [each for each in events if each.kind is EventKind.CLUSTER]
 
 
