@@ -9,6 +9,10 @@ def format_wait(agent: str, condition: str) -> str:
     return f"{agent} ({condition})"
 
 
+def parse_awaited_agent(wait: str) -> str:
+    return wait.rpartition(" (")[0]
+
+
 def skips_dependencies(waits_for: Collection[str], started: Collection[str]) -> bool:
     """A command that also starts what the agent waits for, such as `start all`, keeps the order."""
-    return bool(waits_for) and not any(each.partition(" ")[0] in started for each in waits_for)
+    return bool(waits_for) and not any(parse_awaited_agent(each) in started for each in waits_for)

@@ -459,3 +459,12 @@ def test__agent_waits_for_a_step__only_a_start_of_it_alone_ends_the_wait(simulat
     cluster.forget_order_of_starts()
     assert "Web starts without waiting for Migrate (completed)" in cluster.run("start Web").err
     assert cluster.states["Web/1"] == "serving"
+
+
+def test__name_of_a_dependency_has_a_space__start_all_keeps_the_order_and_explain_names_it(simulate):
+    step = STEP | {"agentType": "Migrate Db"}
+    cluster = simulate(step, agent("Web", count=1, dependsOn={"Migrate Db": "completed"}))
+    cluster.command("start all --no-wait")
+    cluster.advance(100)
+    assert cluster.states["Web/1"] == "pending"
+    assert "see why Migrate Db is not ready" in cluster.run("explain Web/1").out

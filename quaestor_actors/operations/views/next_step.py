@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 
 from quaestor_actors.actors.messages.view import AgentView, JobView, MemberView
 from quaestor_actors.actors.problems import find_obstacle, is_withheld
+from quaestor_actors.core.dependencies import parse_awaited_agent
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event
@@ -127,7 +128,7 @@ def list_troubleshooting_advice(
     `events` are the recent ones, newest first.
     """
     if member_view.state == MemberState.PENDING and agent.waits_for:
-        others = dict.fromkeys(each.partition(" ")[0] for each in agent.waits_for)
+        others = dict.fromkeys(map(parse_awaited_agent, agent.waits_for))
         return [
             (
                 f"see why {other} is not ready: "
