@@ -42,9 +42,9 @@ POLL_INTERVAL_S = 1.0
 class HostUpdatePoller:
     """The client that long-polls one host for updates of its status and measurements."""
 
-    def __init__(self, directory: Path, name: str, *, is_own: bool) -> None:
+    def __init__(self, cluster: RunningCluster, name: str, *, is_own: bool) -> None:
         """Create a poller for the named host of a cluster. The name is empty in a single-host cluster."""
-        self._cluster = RunningCluster(directory)
+        self._cluster = cluster
         self._polled_host_name = LOCAL_HOST_PLACEHOLDER if is_own else name
         self._observed_tree = TreeCopy()
         self._uses_periodic_status_polls = False

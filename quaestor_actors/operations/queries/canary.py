@@ -26,7 +26,7 @@ def compare_canary_members(cluster: RunningCluster, status: ClusterStatus) -> li
     trees = status.current_trees
     agents = {name: tuple(each.agent for each in tree.agents if each.affected) for name, tree in trees.items()}
     since = {name: tree.change.at for name, tree in trees.items() if tree.change is not None and agents[name]}
-    others = RemoteLogFetcher(cluster.directory).fetch_events({name: agents[name] for name in since}, since)
+    others = RemoteLogFetcher(cluster).fetch_events({name: agents[name] for name in since}, since)
     events = {name: reply.events for name, reply in others.items()}
     if (begun := since.get(status.own_host)) is not None:
         # `status` has a line for that.

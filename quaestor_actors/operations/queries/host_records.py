@@ -8,14 +8,12 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Mapping
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from quaestor_actors.core.hosts.selector import split_selector
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.periods import UNLIMITED_PERIOD, Period
 from quaestor_actors.operations.remarks import emit_remark
-from quaestor_actors.transport.running_clusters import require_system_record
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.records import EventsReply, OutputReply
@@ -23,6 +21,7 @@ if TYPE_CHECKING:
     from quaestor_actors.adapters.output.member_output import OutputPosition
     from quaestor_actors.adapters.output.newest_output import OutputSelection
     from quaestor_actors.core.member.log_search import LogPattern
+    from quaestor_actors.operations.queries.hosts import RunningCluster
 
 FIRST_OUTPUT_TIMEOUT_S = 3.0
 """The seconds in which a host must send its members' last lines. A thousand logs take it half a second."""
@@ -39,16 +38,14 @@ class RemoteLogFetcher:
     `NotRunningError` if this host's root has ended, or does not answer.
     """
 
-    def __init__(self, directory: Path | None = None) -> None:
-        """Ask the cluster with this runtime directory for its hosts. With None, there is only this host."""
-        self.own_host = "" if directory is None else require_system_record(directory).host
+    def __init__(self, cluster: RunningCluster | None = None) -> None:
+        """Ask the cluster for its hosts. With None, there is only this host."""
+        self.own_host = "" if cluster is None else cluster.own_host
         self.has_other_hosts = bool(self.own_host)
         self._hosts: dict[str, HostView] = {}
-        if directory is not None and self.has_other_hosts:
-            from quaestor_actors.operations.queries.hosts import RunningCluster
-
-            self._cluster = RunningCluster(directory)
-            self._hosts, _ = self._cluster.ask_hosts({})
+        if cluster is not None and self.has_other_hosts:
+            self._cluster = cluster
+            self._hosts, _ = cluster.ask_hosts({})
         self.host_names = tuple(self._hosts) or (self.own_host,)
         """The names of all hosts, in the order of the configuration."""
 

@@ -54,20 +54,8 @@ LIVENESS_CHECK_INTERVAL_S = 0.25
 
 ReplyT = TypeVar("ReplyT")
 
-SendRequestToRootFunction = Callable[[Any, float], Any]
-"""A function that sends a request to the root and returns the reply, or None after the given seconds."""
-
-_custom_send_to_root_function: list[SendRequestToRootFunction] = []
-"""A list with at most one item: the function from `set_send_to_root_function` that sends requests to the root actor.
-
-It is set in a process that is itself an actor of the cluster. In other processes the list is empty, and each
-`RunningCluster` opens its own connection.
-"""
-
-
-def set_send_to_root_function(sender: SendRequestToRootFunction) -> None:
-    """Send all requests with this function, in a process that is itself an actor of the cluster."""
-    _custom_send_to_root_function[:] = [sender]
+RootSender = Callable[[Any, float], Any]
+"""Sends a request to the root and returns the reply, or None after the given seconds."""
 
 
 def find_running_cluster(name: str | None) -> RunningCluster:
@@ -104,15 +92,18 @@ def connect_to_cluster(directory: Path) -> Iterator[tuple[ActorSystemConnection,
 
 
 class RunningCluster:
-    """A cluster on this machine, as one thread of a command or of the API reaches it.
+    """A cluster on this machine, as a command or the API reaches it.
 
-    The first request connects. The connection lasts as long as this object, or until the actors are replaced or a
-    request fails. Each request raises `NotRunningError` if the cluster has stopped, or its root does not answer.
+    By default it has a connection of its own, which serves one thread. The first request connects. The connection lasts
+    as long as this object, or until the actors are replaced or a request fails. An actor of the cluster must not
+    connect, so it passes a `sender`, and its threads may then share this object.
+
+    Each request raises `NotRunningError` if the cluster has stopped, or its root does not answer.
     """
 
-    def __init__(self, directory: Path) -> None:
-        """Take the cluster's runtime directory, and read nothing yet."""
+    def __init__(self, directory: Path, sender: RootSender | None = None) -> None:
         self.directory, self.name = directory, directory.name
+        self._sender = sender
         self._link: tuple[ActorSystemConnection, ActorSystemRecord] | None = None
         self._closing = contextlib.ExitStack()
         weakref.finalize(self, self._closing.close)
@@ -156,7 +147,7 @@ class RunningCluster:
         """Give a request an id, send it to the root actor of this host, and return its reply."""
         # As good as a UUID, and saves an import.
         request = replace(request, request_id=os.urandom(16).hex())
-        send = _custom_send_to_root_function[0] if _custom_send_to_root_function else self._send
+        send = self._sender or self._send
         if isinstance(reply := send(request, timeout_s), reply_type):
             return reply
         raise NotRunningError(

@@ -130,9 +130,12 @@ def read_on_all_hosts(cluster: str, read: Callable[[RemoteLogFetcher], T], *, fa
     """
     directory = find_cluster_if_running(os.environ, cluster) if cluster else None
     try:
-        return read(
-            RemoteLogFetcher(directory if directory and runtime_directory.read_system_record(directory) else None)
-        )
+        if directory and (record := runtime_directory.read_system_record(directory)) and record.host:
+            # A single machine does not need the transport.
+            from quaestor_actors.operations.queries.hosts import RunningCluster
+
+            return read(RemoteLogFetcher(RunningCluster(directory)))
+        return read(RemoteLogFetcher())
     except NotRunningError as error:
         emit_remark(f"{fallback} ({error})")
         return read(RemoteLogFetcher())

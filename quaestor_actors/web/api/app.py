@@ -22,6 +22,7 @@ from quaestor_actors.actors.messages.api import StartApi
 from quaestor_actors.core.access.api_access import ApiPermission, ApiToken
 from quaestor_actors.core.hosts.near_names import find_nearest_name
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, QuaestorError
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.remarks import collect_remarks
 from quaestor_actors.web.api.guards import RequestGuard, authenticate_request
 from quaestor_actors.web.api.host_operations import OPERATIONS as MAINTENANCE
@@ -55,16 +56,19 @@ T = TypeVar("T")
 ValidTokensGetter = Callable[[], Iterable[ApiToken]]
 
 
-def build_application(start: StartApi, *, tokens: ValidTokensGetter, host_names: Sequence[str]) -> Starlette:
+def build_application(
+    start: StartApi, cluster: RunningCluster, *, tokens: ValidTokensGetter, host_names: Sequence[str]
+) -> Starlette:
     """Build the Starlette application with a route for each operation.
 
     Args:
         start: the cluster, and its hosts.
+        cluster: the way to its root, which all requests share.
         tokens: returns the tokens that are valid at the moment.
         host_names: the names by which clients may reach the server.
     """
     routes = [
-        Route(each.path, partial(_handle_request, each, start, tokens), methods=[each.method], name=each.path)
+        Route(each.path, partial(_handle_request, each, cluster, tokens), methods=[each.method], name=each.path)
         for each in OPERATIONS
     ]
     application = Starlette(
@@ -81,7 +85,7 @@ def build_application(start: StartApi, *, tokens: ValidTokensGetter, host_names:
 
 
 async def _handle_request(
-    operation: ApiOperation, start: StartApi, tokens: ValidTokensGetter, request: Request
+    operation: ApiOperation, cluster: RunningCluster, tokens: ValidTokensGetter, request: Request
 ) -> Response:
     """Authenticate a request, run its API operation, and return the response.
 
@@ -97,7 +101,7 @@ async def _handle_request(
     check_token_rights(operation, token, [*selectors, *agents], hosts)
     values = _parse_parameters(operation, raw_values)
     api_request = ApiRequest(
-        directory=start.directory,
+        cluster=cluster,
         hosts=hosts,
         token=token,
         selectors=selectors,

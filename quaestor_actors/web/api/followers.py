@@ -10,7 +10,6 @@ import time
 from collections import deque
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
-from pathlib import Path
 
 from starlette.concurrency import run_in_threadpool
 
@@ -21,6 +20,7 @@ from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.periods import Period
 from quaestor_actors.operations.queries.events_of_hosts import MAX_EVENT_DELAY_S, AllHostsEventReader
 from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.queries.output_of_hosts import fetch_output_after
 from quaestor_actors.operations.queries.records import MULTI_HOST_FOLLOW_POLL_INTERVAL_S, require_log_directory
 from quaestor_actors.operations.views.events import HostEvent
@@ -55,20 +55,15 @@ class FeedPosition:
     next_batch_number: int
 
 
-def open_cluster_events(directory: Path, selectors: Sequence[str]) -> AllHostsEventReader:
-    """Open a reader for the events of the running cluster with the given runtime directory."""
-    return AllHostsEventReader(require_log_directory(directory), RemoteLogFetcher(directory), selectors)
+def open_cluster_events(cluster: RunningCluster, selectors: Sequence[str]) -> AllHostsEventReader:
+    return AllHostsEventReader(require_log_directory(cluster.directory), RemoteLogFetcher(cluster), selectors)
 
 
 class EventFeed:
     """The shared source of new events from all hosts for the API's streaming clients."""
 
-    def __init__(self, directory: Path, changes: FileChangeDispatcher) -> None:
-        """Create the event feed for the cluster with the given runtime directory.
-
-        `changes` is the dispatcher that notifies the feed when an event file changes.
-        """
-        self._runtime_directory = directory
+    def __init__(self, cluster: RunningCluster, changes: FileChangeDispatcher) -> None:
+        self._cluster = cluster
         self._file_change_dispatcher = changes
         self._client_positions: set[FeedPosition] = set()
         self._reader_start_lock = asyncio.Lock()
@@ -116,7 +111,7 @@ class EventFeed:
         return None if number < first else list(self._batches)[number - first :]
 
     async def _start_reading_events(self) -> None:
-        source = await run_in_threadpool(open_cluster_events, self._runtime_directory, ())
+        source = await run_in_threadpool(open_cluster_events, self._cluster, ())
         recent = await run_in_threadpool(source.read_newest_events, Period(since=time.time() - MAX_EVENT_DELAY_S), None)
         self.received_events = ReceivedEventTracker(source.compute_read_up_to_times_by_host())
         self.received_events.record_and_return_new_events(recent)
@@ -133,7 +128,7 @@ class EventFeed:
         self._batches.clear()
 
     async def _watch_local_events(self, source: AllHostsEventReader) -> None:
-        logs = await run_in_threadpool(require_log_directory, self._runtime_directory)
+        logs = await run_in_threadpool(require_log_directory, self._cluster.directory)
         others = (logs / "cluster.events", source.group_event_path)
         files = DirectorySubscription(self._file_change_dispatcher, others, directory=logs, suffix=".events")
         try:
@@ -174,9 +169,8 @@ LogPositionsByHostAndMember = Mapping[str, Mapping[str, OutputPosition]]
 class RemoteOutputPoller:
     """The poller that fetches new output lines from the other hosts, shared by all API clients."""
 
-    def __init__(self, directory: Path) -> None:
-        """Create the poller for the cluster with the given runtime directory."""
-        self._runtime_directory = directory
+    def __init__(self, cluster: RunningCluster) -> None:
+        self._cluster = cluster
         self._waiting_requests_by_delay: dict[
             float, list[tuple[LogPositionsByHostAndMember, asyncio.Future[Mapping[str, OutputReply]]]]
         ] = {}
@@ -215,7 +209,7 @@ class RemoteOutputPoller:
     def _request_output(self, positions: LogPositionsByHostAndMember) -> Mapping[str, OutputReply]:
         # The cluster replaces its actors while members keep running.
         with suppress(NotRunningError):
-            return fetch_output_after(RemoteLogFetcher(self._runtime_directory), positions)
+            return fetch_output_after(RemoteLogFetcher(self._cluster), positions)
         return {}
 
 

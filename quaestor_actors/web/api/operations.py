@@ -104,8 +104,8 @@ class ParameterValues(TypedDict, total=False):
 class ApiRequest:
     """An authenticated API request with its parsed parameters."""
 
-    directory: Path
-    """The cluster's runtime directory."""
+    cluster: RunningCluster
+    """It is reached through the API's own actor."""
     hosts: tuple[str, ...]
     """The names of the cluster's hosts. A single-host cluster has one empty name."""
     token: ApiToken
@@ -129,9 +129,9 @@ class ApiRequest:
     """A function that returns whether the client has closed its connection."""
 
     @property
-    def cluster(self) -> RunningCluster:
-        """The cluster, which the API reaches through its own actor."""
-        return RunningCluster(self.directory)
+    def directory(self) -> Path:
+        """The cluster's runtime directory."""
+        return self.cluster.directory
 
 
 @dataclass(frozen=True, slots=True)

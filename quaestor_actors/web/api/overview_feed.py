@@ -12,7 +12,6 @@ import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from itertools import count
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quaestor_actors.operations.queries.hosts import RunningCluster
@@ -63,12 +62,12 @@ class OverviewFeed:
     It polls each host on its own thread, so an unresponsive host delays no other.
     """
 
-    def __init__(self, directory: Path, hosts: Sequence[str]) -> None:
-        """Create the overview feed for the cluster with the given runtime directory.
+    def __init__(self, cluster: RunningCluster, hosts: Sequence[str]) -> None:
+        """Create the overview feed.
 
         `hosts` holds the names of the cluster's hosts. For a single-host cluster it holds only an empty string.
         """
-        self._runtime_directory, self._host_names = directory, hosts
+        self._cluster, self._host_names = cluster, hosts
         self._local_host_name = ""
         self._client_count = 0
         self._stop_event: threading.Event | None = None
@@ -109,10 +108,10 @@ class OverviewFeed:
         return self._snapshot
 
     def _start_host_threads(self) -> None:
-        self._local_host_name, loop = RunningCluster(self._runtime_directory).own_host, asyncio.get_running_loop()
+        self._local_host_name, loop = self._cluster.own_host, asyncio.get_running_loop()
         self._stop_event = threading.Event()
         for name in self._host_names:
-            follower = HostUpdatePoller(self._runtime_directory, name, is_own=name == self._local_host_name)
+            follower = HostUpdatePoller(self._cluster, name, is_own=name == self._local_host_name)
             threading.Thread(
                 target=self._run_host_polling_loop, args=(follower, loop, self._stop_event), daemon=True
             ).start()

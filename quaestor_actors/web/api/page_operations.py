@@ -6,7 +6,6 @@ import json
 import time
 from collections.abc import AsyncGenerator
 from functools import lru_cache
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from starlette.exceptions import HTTPException
@@ -15,7 +14,7 @@ from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.adapters.records.usage_ring import RETENTION_S, SAMPLE_INTERVAL_S
 from quaestor_actors.core.hosts.selector import split_selector
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION
 from quaestor_actors.operations.views.text import format_timestamp
 from quaestor_actors.web.api.operations import (
@@ -39,21 +38,21 @@ if TYPE_CHECKING:
 
 
 @lru_cache(maxsize=1)
-def _get_overview_feed(directory: Path, hosts: tuple[str, ...]) -> OverviewFeed:
-    return OverviewFeed(directory, hosts)
+def _get_overview_feed(cluster: RunningCluster, hosts: tuple[str, ...]) -> OverviewFeed:
+    return OverviewFeed(cluster, hosts)
 
 
 async def handle_overview(api_request: ApiRequest) -> OverviewDocument | StreamResult:
     """Return the cluster overview, or stream it with its changes if the client sets `follow`."""
     if api_request.values["follow"]:
         return StreamResult(_stream_overview(api_request))
-    feed = _get_overview_feed(api_request.directory, api_request.hosts)
+    feed = _get_overview_feed(api_request.cluster, api_request.hosts)
     async with feed.subscribe():
         return _build_full_overview_document(api_request, await feed.wait_for_next_snapshot(None))
 
 
 async def _stream_overview(api_request: ApiRequest) -> AsyncGenerator[StreamChunk, None]:
-    feed = _get_overview_feed(api_request.directory, api_request.hosts)
+    feed = _get_overview_feed(api_request.cluster, api_request.hosts)
     async with feed.subscribe():
         known = await feed.wait_for_next_snapshot(None)
         text = json.dumps(_build_full_overview_document(api_request, known), separators=(",", ":"))

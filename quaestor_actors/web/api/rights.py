@@ -83,7 +83,7 @@ def limit_log_selectors_to_token(api_request: ApiRequest) -> tuple[str, ...]:
     """
 
     def list_agents_allowed_by_token(_host: str | None) -> list[str]:
-        names = _collect_agent_and_actor_names(api_request.directory)
+        names = _collect_agent_and_actor_names(api_request.cluster)
         return [match_name_ignoring_case(each, names) for each in api_request.token.agents]
 
     return limit_selectors_to_token(
@@ -106,7 +106,7 @@ async def filter_response(
     if not api_request.token.agents:
         return answer
     answer_filter = TokenResponseFilter(
-        api_request.token.agents, partial(_collect_agent_and_actor_names, api_request.directory)
+        api_request.token.agents, partial(_collect_agent_and_actor_names, api_request.cluster)
     )
     if isinstance(answer, StreamResult):
         return StreamResult(_filter_stream_chunks(answer_filter, schema, answer.chunks))
@@ -137,15 +137,15 @@ def _get_agent_and_actor_name_cache(_directory: Path) -> set[str]:
     return set()
 
 
-def _collect_agent_and_actor_names(directory: Path) -> frozenset[str]:
+def _collect_agent_and_actor_names(cluster: RunningCluster) -> frozenset[str]:
     """Return the names of all agents and user-defined actors, including removed ones.
 
     Old events may name the removed ones.
     """
-    names = _get_agent_and_actor_name_cache(directory)
+    names = _get_agent_and_actor_name_cache(cluster.directory)
     # Events and logs are served while the root is being replaced. No agent can be added meanwhile.
     with suppress(NotRunningError):
-        for tree in filter(None, (host.tree for host in RunningCluster(directory).fetch_hosts().values())):
+        for tree in filter(None, (host.tree for host in cluster.fetch_hosts().values())):
             places = () if tree.coordination is None else tree.coordination.places
             names.update(
                 [each.agent for each in tree.agents],
@@ -153,5 +153,5 @@ def _collect_agent_and_actor_names(directory: Path) -> frozenset[str]:
                 [each.name.removeprefix("actor/") for each in tree.actors if each.name.startswith("actor/")],
             )
     with suppress(UnresponsiveError):
-        names.update(list_agents_with_events(require_log_directory(directory)))
+        names.update(list_agents_with_events(require_log_directory(cluster.directory)))
     return frozenset(names)

@@ -29,7 +29,7 @@ from quaestor_actors.core.access.api_access import (
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.spec import ApiSpec
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.operations.queries.hosts import SendRequestToRootFunction, set_send_to_root_function
+from quaestor_actors.operations.queries.hosts import RootSender, RunningCluster
 from quaestor_actors.transport import settings
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.ports import describe_port_conflict, is_taken, resolve_addresses
@@ -52,7 +52,7 @@ _log = logging.getLogger("api")
 class ApiServer:
     """The HTTP server of the API. Its coroutines run on the actor's event loop thread."""
 
-    def __init__(self, start: StartApi, *, ask: SendRequestToRootFunction) -> None:
+    def __init__(self, start: StartApi, *, ask: RootSender) -> None:
         """Prepare the server, without listening yet.
 
         Args:
@@ -69,9 +69,9 @@ class ApiServer:
 
         The initial value matches no file.
         """
-        set_send_to_root_function(ask)
+        cluster = RunningCluster(start.directory, ask)
         names = ("localhost", socket.gethostname(), spec.host, *spec.host_names)
-        self._app = build_application(start, tokens=self._load_valid_tokens, host_names=names)
+        self._app = build_application(start, cluster, tokens=self._load_valid_tokens, host_names=names)
         self._server: _UvicornServer | None = None
 
     def set_hosts(self, names: tuple[str, ...]) -> None:

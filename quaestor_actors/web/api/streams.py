@@ -29,6 +29,7 @@ from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.periods import Period, build_period, parse_time_argument
 from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_DISPLAY_LIMIT, AllHostsEventReader
 from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.queries.output_of_hosts import (
     DEFAULT_LINE_COUNT,
     LINE_COUNT_WITHOUT_SELECTOR,
@@ -104,13 +105,13 @@ def _get_file_change_dispatcher() -> FileChangeDispatcher:
 
 
 @lru_cache(maxsize=1)
-def _get_event_feed(directory: Path, _hosts: tuple[str, ...]) -> EventFeed:
-    return EventFeed(directory, _get_file_change_dispatcher())
+def _get_event_feed(cluster: RunningCluster, _hosts: tuple[str, ...]) -> EventFeed:
+    return EventFeed(cluster, _get_file_change_dispatcher())
 
 
 @cache
-def _get_shared_remote_log_poller(directory: Path) -> RemoteOutputPoller:
-    return RemoteOutputPoller(directory)
+def _get_shared_remote_log_poller(cluster: RunningCluster) -> RemoteOutputPoller:
+    return RemoteOutputPoller(cluster)
 
 
 # Events
@@ -134,7 +135,7 @@ async def _stream_events(
     api_request: ApiRequest, period: Period, count: int, received: ReceivedEventTracker | None
 ) -> AsyncGenerator[StreamChunk, None]:
     cluster = api_request.directory.name
-    feed = _get_event_feed(api_request.directory, api_request.hosts)
+    feed = _get_event_feed(api_request.cluster, api_request.hosts)
     async with feed.subscribe() as position:
         source = await run_in_threadpool(_open_event_reader, api_request)
         while True:
@@ -168,7 +169,7 @@ async def _stream_events(
 
 
 def _open_event_reader(api_request: ApiRequest) -> AllHostsEventReader:
-    return open_cluster_events(api_request.directory, limit_log_selectors_to_token(api_request))
+    return open_cluster_events(api_request.cluster, limit_log_selectors_to_token(api_request))
 
 
 def _read_newest_events(source: AllHostsEventReader, period: Period, count: int) -> list[HostEvent]:
@@ -277,7 +278,7 @@ async def _stream_output(
         return _encode_remarks_as_json_lines(remarks) + lines
 
     def read_newest_output() -> tuple[AllHostsOutputReader, Iterable[OutputLines], list[str]]:
-        records = RemoteLogFetcher(api_request.directory)
+        records = RemoteLogFetcher(api_request.cluster)
         with collect_remarks() as remarks:
             output = AllHostsOutputReader(
                 log_directory,
@@ -304,7 +305,7 @@ async def _stream_output(
     files = FileChangeSubscription(_get_file_change_dispatcher(), output.local_files.values())
     try:
         async for added in _stream_new_output(
-            output, files, _get_shared_remote_log_poller(api_request.directory), encode_new_lines, log_directory
+            output, files, _get_shared_remote_log_poller(api_request.cluster), encode_new_lines, log_directory
         ):
             yield added or ""
             if added is not None:

@@ -13,6 +13,7 @@ from quaestor_actors.actors.messages.api import StartApi
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.core.access.api_access import ApiPermission, build_api_token
 from quaestor_actors.core.spec import ApiSpec
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.web.api import read_operations
 from quaestor_actors.web.api.app import build_application
 
@@ -26,7 +27,10 @@ def test__fault_in_an_operation__is_answered_and_goes_on_to_the_log(monkeypatch:
     nowhere = Path("/nowhere")
     start = StartApi(identity=identity, spec=ApiSpec(port=1), directory=nowhere, log_directory=nowhere, hosts=("",))
     app = build_application(
-        start, tokens=lambda: [build_api_token("bot", "the token of a bot", ApiPermission.READ)], host_names=["here"]
+        start,
+        RunningCluster(nowhere),
+        tokens=lambda: [build_api_token("bot", "the token of a bot", ApiPermission.READ)],
+        host_names=["here"],
     )
     headers = [(b"host", b"here"), (b"authorization", b"Bearer the token of a bot")]
     scope = {"type": "http", "method": "GET", "path": "/v1/peers", "query_string": b"", "headers": headers}

@@ -13,6 +13,7 @@ import pytest
 
 from quaestor_actors.core.access.api_access import ApiPermission, build_api_token
 from quaestor_actors.errors import ConflictError
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.web.api.operations import ApiRequest
 from quaestor_actors.web.api.responses import coalesce_requests
@@ -24,7 +25,7 @@ async def _nobody_leaves() -> bool:
 
 def asked(*selectors: str) -> ApiRequest:
     return ApiRequest(
-        directory=Path("/nowhere"),
+        cluster=RunningCluster(Path("/nowhere")),
         hosts=("",),
         token=build_api_token("test", "a token", ApiPermission.READ),
         selectors=selectors,
