@@ -6,10 +6,10 @@ declaration.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import field
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeAlias, TypedDict
+from typing import TYPE_CHECKING, Any, TypeAlias, TypedDict
 
 from quaestor_actors.core.access.api_access import ApiPermission, ApiToken
 from quaestor_actors.operations.queries.hosts import RunningCluster
@@ -125,7 +125,7 @@ class ApiRequest:
     A long response calls it repeatedly. With `follow`, the hosts must also be the same, because a stream follows those
     of its start.
     """
-    is_disconnected: Callable[[], Awaitable[bool]]
+    is_disconnected: Callable[[], Coroutine[Any, Any, bool]]
     """A function that returns whether the client has closed its connection."""
 
     @property

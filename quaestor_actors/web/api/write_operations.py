@@ -6,15 +6,16 @@ With the parameter `wait`, the response is delayed until the change is complete.
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future
 from contextlib import ExitStack
 from contextvars import copy_context
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from starlette.concurrency import run_in_threadpool
 from starlette.exceptions import HTTPException
@@ -102,6 +103,8 @@ would restart members twice, or undo a rollback by rolling back again.
 
 MAX_WAIT_PARAMETER_S = 86_400.0
 
+T = TypeVar("T")
+
 
 # Waiting
 
@@ -119,32 +122,45 @@ async def _run_change(api_request: ApiRequest, begin: Callable[[], RequestedChan
 async def _wait_for_changes(
     api_request: ApiRequest, changes: Iterable[RequestedChange], after_failure: Iterable[RequestedChange] = ()
 ) -> list[ChangeEvaluation]:
-    """Wait for changes in turn, until one fails, its time is over, or the client disconnects.
+    """Follow the changes while the client stays. The cluster continues its change in any case."""
+    loop, is_over = asyncio.get_running_loop(), threading.Event()
 
-    Return the last outcome on each host. The cluster continues its change in any case.
-    """
+    def is_abandoned(outcome: ChangeEvaluation) -> bool:
+        return is_over.is_set() or (
+            outcome.progress is GoalProgress.OPEN
+            and asyncio.run_coroutine_threadsafe(api_request.is_disconnected(), loop).result()
+        )
 
-    def follow() -> Iterator[ChangeEvaluation]:
+    try:
+        return await _run_in_own_thread(partial(_follow_changes, api_request, changes, after_failure, is_abandoned))
+    finally:
+        # A request that is cancelled must not go on to the next host.
+        is_over.set()
+
+
+def _follow_changes(
+    api_request: ApiRequest,
+    changes: Iterable[RequestedChange],
+    after_failure: Iterable[RequestedChange],
+    is_abandoned: Callable[[ChangeEvaluation], bool],
+) -> list[ChangeEvaluation]:
+    """Follow changes in turn, until one fails, times out or is abandoned. Return the last outcome on each host."""
+    cluster, wait_s = api_request.cluster, api_request.values["wait"]
+    outcomes: dict[str, ChangeEvaluation] = {}
+    try:
         for change in changes:
-            deadline = time.monotonic() + api_request.values["wait"]
-            for outcome, _ in follow_change(lambda: api_request.cluster, change, deadline):
-                yield outcome
+            for outcome, _ in follow_change(lambda: cluster, change, time.monotonic() + wait_s):
+                outcomes[change.reconfigured_host] = outcome
+                if is_abandoned(outcome):
+                    return list(outcomes.values())
             for back in after_failure if outcome.progress is GoalProgress.FAILED else ():
-                deadline = time.monotonic() + api_request.values["wait"]
-                last, _ = deque(follow_change(lambda: api_request.cluster, back, deadline), maxlen=1)[0]
+                last, _ = deque(follow_change(lambda: cluster, back, time.monotonic() + wait_s), maxlen=1)[0]
                 emit_remark(last.error or f"{back.display_name}: {last.progress.value}")
                 if last.progress is GoalProgress.REACHED and back.reconfigured_host != change.reconfigured_host:
-                    yield last
+                    outcomes[back.reconfigured_host] = last
+                    if is_abandoned(last):
+                        break
             if outcome.progress is not GoalProgress.REACHED:
-                return
-
-    outcomes: dict[str, ChangeEvaluation] = {}
-    # Waiting clients must not use up the pool of threads that answers all others.
-    take_step, thread = partial(copy_context().run, next, follow(), None), ThreadPoolExecutor(1)
-    try:
-        while (outcome := await asyncio.wrap_future(thread.submit(take_step))) is not None:
-            outcomes[outcome.change.reconfigured_host] = outcome
-            if outcome.progress is GoalProgress.OPEN and await api_request.is_disconnected():
                 break
     except (NotRunningError, OperationError) as error:
         # The cluster may have got it or not, so no client must repeat it by itself.
@@ -153,9 +169,23 @@ async def _wait_for_changes(
             change=unknown, progress=GoalProgress.FAILED, member_goal_results=(), error=str(error)
         )
         return [*outcomes.values(), failed]
-    finally:
-        thread.shutdown(wait=False)
     return list(outcomes.values())
+
+
+async def _run_in_own_thread(function: Callable[[], T]) -> T:
+    """Waiting clients must not use up the pool of threads that answers all others."""
+    result: Future[T] = Future()
+    result.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            result.set_result(function())
+        except BaseException as error:  # noqa: BLE001 - the request raises it
+            result.set_exception(error)
+
+    # The context collects the remarks. A daemon, because the thread may wait for an event loop that has stopped.
+    threading.Thread(target=copy_context().run, args=(run,), daemon=True).start()
+    return await asyncio.wrap_future(result)
 
 
 # The documents
