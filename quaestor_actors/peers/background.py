@@ -13,13 +13,8 @@ ParamsT = ParamSpec("ParamsT")
 ResultT = TypeVar("ResultT")
 
 
-async def run_in_daemon_thread(
-    function: Callable[ParamsT, ResultT], *args: ParamsT.args, **kwargs: ParamsT.kwargs
-) -> ResultT:
-    """Run a function on a daemon thread, and return its result.
-
-    Unlike asyncio's threads, that thread never delays the exit of the process.
-    """
+async def run_in_thread(function: Callable[ParamsT, ResultT], *args: ParamsT.args, **kwargs: ParamsT.kwargs) -> ResultT:
+    """Unlike asyncio's threads, this one never delays the exit of the process."""
     loop = asyncio.get_running_loop()
     result: asyncio.Future[ResultT] = loop.create_future()
 

@@ -16,20 +16,19 @@ from quaestor_actors.errors import OperationError
 
 LOCK_FILE_NAME = "lock"
 LOCK_TIMEOUT_S = 15.0
-"""The seconds to wait for another daemon that holds the lock: it may be starting or exiting."""
+"""How long to wait for another daemon that holds the lock: it may be starting or exiting."""
 LOCK_POLL_INTERVAL_S = 0.02
 LISTEN_BACKLOG = 4096
-"""The backlog of the control socket, which is the number of services that may connect at once."""
+"""The number of services that may connect at once."""
 
 
 class DaemonDirectory:
-    """The peers daemon's directory, which this process has locked.
+    """The directory, which this process has locked.
 
     A forked child shares the lock, so it is released only when both processes have ended.
     """
 
     def __init__(self, path: Path, lock: IO[str]) -> None:
-        """Store the directory's path and its locked file."""
         self.path = path
         self._lock = lock
 
@@ -40,7 +39,7 @@ class DaemonDirectory:
         except OSError:
             return True
 
-    def is_newly_created(self) -> bool:
+    def is_new(self) -> bool:
         """Return whether no daemon has run in the directory since it was created."""
         return os.fstat(self._lock.fileno()).st_size == 0
 
@@ -63,10 +62,8 @@ class DaemonDirectory:
         return listening
 
 
-def lock_daemon_directory(path: Path) -> DaemonDirectory | None:
-    """Create and lock the daemon's directory, or return None if another daemon already serves it.
-
-    That daemon holds the lock and listens on its control socket.
+def lock_directory(path: Path) -> DaemonDirectory | None:
+    """Create and lock the directory, or return None if another daemon holds the lock and listens.
 
     Raises:
         OperationError: the directory is unusable, or another process has the lock and does not listen.
@@ -82,11 +79,11 @@ def lock_daemon_directory(path: Path) -> DaemonDirectory | None:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             lock.close()
-            if _is_daemon_listening(path):
+            if _is_listening(path):
                 return None
         else:
             if not found.is_lock_file_gone() and not (
-                found.is_newly_created() and find_lock_holder(ProcessRole.PEERS_DAEMON, path)
+                found.is_new() and find_lock_holder(ProcessRole.PEERS_DAEMON, path)
             ):
                 return found
             # The directory was removed under another daemon, whose members may lead for some seconds more.
@@ -97,16 +94,14 @@ def lock_daemon_directory(path: Path) -> DaemonDirectory | None:
 
 
 def has_control_socket() -> bool:
-    """Return whether the control socket is still in the working directory."""
     return Path(CONTROL_SOCKET_NAME).exists()
 
 
 def remove_control_socket() -> None:
-    """Remove the control socket from the working directory."""
     Path(CONTROL_SOCKET_NAME).unlink(missing_ok=True)
 
 
-def _is_daemon_listening(path: Path) -> bool:
+def _is_listening(path: Path) -> bool:
     try:
         connect(str(path)).close()
     except (FileNotFoundError, ConnectionRefusedError):

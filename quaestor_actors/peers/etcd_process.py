@@ -24,59 +24,50 @@ from quaestor_actors.util.etcd_program import detect_etcd_version
 STANDALONE_ETCD_NAME = "etcd"
 """The name of the etcd for groups on this machine alone, and the prefix of its files."""
 
-STANDALONE_ETCD_ARGUMENTS = (
+_STANDALONE_ARGUMENTS = (
     *("--name=peers", f"--data-dir={STANDALONE_ETCD_NAME}", "--initial-cluster=peers=unix://localhost:2"),
     *("--listen-client-urls=unix://localhost:1", "--advertise-client-urls=unix://localhost:1"),
     *("--listen-peer-urls=unix://localhost:2", "--initial-advertise-peer-urls=unix://localhost:2"),
     # It is alone, and still waits for other candidates before each start. This is the least time.
     *("--heartbeat-interval=100", "--election-timeout=500"),
 )
-"""The command-line arguments of the etcd that serves only the groups of this machine.
-
-It listens on Unix sockets in the working directory, whose file names look like addresses, such as `localhost:1`.
-"""
+"""It listens on Unix sockets in the working directory, whose file names look like addresses, such as `localhost:1`."""
 
 
-class EtcdLaunchPlan(NamedTuple):
-    """The settings with which the peers daemon starts an etcd."""
-
+class EtcdPlan(NamedTuple):
     name: str
-    """The name of the etcd, which is the prefix of its files."""
-    starter_module: str
-    """The Python module that is run to start this etcd, and that then execs the etcd program."""
+    """The prefix of its files."""
+    module: str
+    """The module that runs as a program, and then execs etcd."""
     data_directory: str
-    """The data directory of the etcd."""
     arguments: tuple[str, ...] = ()
-    """The extra arguments of the start module, after the parent's pid and the path of etcd."""
-    should_survive_daemon_exit: bool = False
-    """Whether the daemon's parent adopts the etcd, so that it outlives the daemon."""
+    """They follow the parent's pid and the path of etcd."""
+    outlives_daemon: bool = False
+    """Whether the daemon's parent adopts the etcd."""
 
 
-STANDALONE_ETCD_PLAN = EtcdLaunchPlan(STANDALONE_ETCD_NAME, "quaestor_actors.peers.etcd_process", STANDALONE_ETCD_NAME)
+STANDALONE_ETCD_PLAN = EtcdPlan(STANDALONE_ETCD_NAME, "quaestor_actors.peers.etcd_process", STANDALONE_ETCD_NAME)
 
 
 def fork_etcd(program: str) -> int:
-    """Start the standalone etcd by a fork, and return its pid.
-
-    This process must have no threads.
-    """
+    """Start the standalone etcd, and return its pid. This process must have no threads."""
     parent = os.getpid()
     if pid := os.fork():
         return pid
     try:
-        _exec_standalone_etcd(parent, program)
+        _exec_standalone(parent, program)
     finally:
         os._exit(1)
 
 
-def spawn_etcd(program: str, plan: EtcdLaunchPlan) -> int:
+def spawn_etcd(program: str, plan: EtcdPlan) -> int:
     """Start etcd in a way that is safe in a process with threads, and return its pid.
 
     Raises:
         OSError: the system cannot start a process now.
     """
-    module = running_code.build_module_command(plan.starter_module)
-    if plan.should_survive_daemon_exit:
+    module = running_code.build_module_command(plan.module)
+    if plan.outlives_daemon:
         # The shell ends at once.
         shell = ["sh", "-c", '"$@" >/dev/null 2>&1 & echo $!', "sh"]
         command = [*shell, *module, str(os.getppid()), program, *plan.arguments]
@@ -97,9 +88,8 @@ def find_running_etcd(name: str) -> int | None:
         os.close(lock)
 
 
-def _exec_standalone_etcd(parent: int, program: str) -> None:
-    """Replace this process by the etcd for groups on this machine alone."""
-    prepare_etcd_process(parent, STANDALONE_ETCD_NAME)
+def _exec_standalone(parent: int, program: str) -> None:
+    prepare_process(parent, STANDALONE_ETCD_NAME)
     data = Path(STANDALONE_ETCD_NAME).absolute()
     undo_unfinished_start(data)
     if has_lost_write_ahead_log(data):
@@ -108,14 +98,11 @@ def _exec_standalone_etcd(parent: int, program: str) -> None:
         os.write(2, json.dumps({"level": "fatal", "msg": f"{LOST_LOG_REASON}; {remedy}"}).encode() + b"\n")
         os._exit(1)
     # There is nobody to compare its data with.
-    exec_etcd(program, STANDALONE_ETCD_ARGUMENTS, checks_corruption=False)
+    exec_etcd(program, _STANDALONE_ARGUMENTS, checks_corruption=False)
 
 
-def prepare_etcd_process(parent: int, name: str) -> None:
-    """Prepare this process to become an etcd that dies with its parent.
-
-    Its output goes to the etcd's log, and it takes the etcd's lock.
-    """
+def prepare_process(parent: int, name: str) -> None:
+    """Make this process die with its parent, write to the etcd's log, and hold the etcd's lock."""
     # Imported here, so that the daemon starts sooner.
     from quaestor_actors.adapters.machine.parent_process import die_with_parent_pid  # noqa: PLC0415
 
@@ -136,10 +123,7 @@ def prepare_etcd_process(parent: int, name: str) -> None:
 def exec_etcd(program: str, arguments: Iterable[str], *, checks_corruption: bool = True) -> NoReturn:
     """Replace this process by etcd, in the working directory.
 
-    Args:
-        program: the path of etcd.
-        arguments: those that depend on the groups' hosts.
-        checks_corruption: whether etcd compares its data with those of others. If they differ at its start, it ends.
+    With `checks_corruption`, etcd compares its data with those of others, and ends if they differ at its start.
     """
     # Variables such as ETCD_DATA_DIR are meant for another etcd.
     environment = {name: value for name, value in os.environ.items() if not name.startswith(ETCD_VARIABLE_PREFIX)}
@@ -155,4 +139,4 @@ def exec_etcd(program: str, arguments: Iterable[str], *, checks_corruption: bool
 
 
 if __name__ == "__main__":
-    _exec_standalone_etcd(int(sys.argv[1]), sys.argv[2])
+    _exec_standalone(int(sys.argv[1]), sys.argv[2])

@@ -37,82 +37,63 @@ if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import FailureKind, StateEntryFields, StateUpdateFields
     from quaestor_actors.util.json_types import Json
 
-MESSAGE_PART_BYTES = 200_000
-"""The approximate size in bytes of each message when a large shared state is sent in parts.
+PART_BYTES = 200_000
+"""A large state is sent in parts of about this size, so that other messages reach the member in between."""
 
-Splitting lets other messages reach the member between the parts.
-"""
-
-EtcdEntryT = TypeVar("EtcdEntryT", bound=KeyValue | Deleted)
+_Entry = TypeVar("_Entry", bound=KeyValue | Deleted)
 
 
 @dataclass(eq=False, slots=True)
-class SharedStateSubscriber:
-    """One member's subscription to one shared state of its group."""
-
+class Subscriber:
     connection: ControlConnection
     request_id: Json
-    """The id that the member has given its request."""
     since: int | None
-    """The revision after which the member wants all changes, or None if it wants a full copy.
-
-    This is a revision as members see it, which is etcd's revision plus an offset.
-    """
+    """The revision, with the offset, after which the member wants all changes, or None if it wants a full copy."""
     revision: int = 0
     """The etcd revision up to which the member has received all changes, or 0 if it has nothing yet."""
     stale_reason: str = ""
     """The reason last sent to the member for why its copy of the shared state may be stale."""
-    watch: SharedStateWatch | None = None
-    """The etcd watch that serves this subscriber, or None if the subscription has ended."""
+    watch: StateWatch | None = None
+    """None once the subscription has ended."""
 
     def send(self, line: bytes) -> None:
-        """Send an encoded part of the shared state to the member, prefixed with its request id.
-
-        The line comes from `_encode_lines`.
-        """
+        """Send a line from `_encode_lines`, with the id of the member's request before it."""
         self.connection.send_line(b'{"state":{"id":' + json.dumps(self.request_id).encode() + line)
 
     def leave_watch(self) -> None:
-        """Detach this subscriber from its watch, and close the watch if it has no other subscribers."""
         watch, self.watch = self.watch, None
         if watch is not None:
             watch.subscribers.remove(self)
             if not watch.subscribers:
                 watch.close()
 
-    def end_with_failure(self, kind: FailureKind, reason: str) -> None:
-        """End the subscription, and send the member the reason."""
+    def fail(self, kind: FailureKind, reason: str) -> None:
         self.connection.send({"failed": {"id": self.request_id, "kind": kind, "reason": reason}})
         self.leave_watch()
 
 
 @dataclass(frozen=True, slots=True)
-class SharedStateWatchRegistry:
+class StateWatches:
     """All watches of shared states in one etcd."""
 
     etcd: EtcdStore
     loop: TaskSpawner
-    get_revision_offset: Callable[[], int]
-    """A function that returns the number to add to an etcd revision before it is sent to members."""
-    watches_by_prefix: dict[str, set[SharedStateWatch]] = field(default_factory=dict)
+    get_offset: Callable[[], int]
+    """Returns the number to add to an etcd revision before it is sent to members."""
+    by_prefix: dict[str, set[StateWatch]] = field(default_factory=dict)
 
-    def add_subscriber(
-        self, reader: SharedStateSubscriber, prefix: str, check_etcd: Callable[[], Awaitable[str]]
-    ) -> None:
-        """Start an etcd watch that sends a shared state to a new subscriber.
-
-        `check_etcd` returns why this etcd must not be used, or an empty text.
-        """
+    def subscribe(self, reader: Subscriber, prefix: str, check_etcd: Callable[[], Awaitable[str]]) -> None:
+        """`check_etcd` returns why this etcd must not be used, or an empty text."""
         state = KeyWatcherState(resumes_watch_without_relisting=True)
         if reader.since is not None:
-            reader.revision = reader.since - self.get_revision_offset()
+            reader.revision = reader.since - self.get_offset()
             state = follower.schedule_etcd_watch_restart(
-                replace(state, revision=reader.revision, relist_reason=""), _read_loop_time()
+                replace(state, revision=reader.revision, relist_reason=""), _now()
             )
-        SharedStateWatch(self, prefix, reader, state, check_etcd=check_etcd)
+        StateWatch(self, prefix, reader, state, check_etcd=check_etcd)
 
 
-class SharedStateWatch:
+class StateWatch:
     """Watches one shared state in etcd, and sends its changes to a set of subscribers.
 
     A subscriber that reads too slowly is moved to a watch of its own, so that it does not delay the others. A watch
@@ -121,111 +102,87 @@ class SharedStateWatch:
 
     def __init__(
         self,
-        watches: SharedStateWatchRegistry,
+        watches: StateWatches,
         prefix: str,
-        reader: SharedStateSubscriber,
+        reader: Subscriber,
         state: KeyWatcherState,
         *,
         check_etcd: Callable[[], Awaitable[str]] | None = None,
         unsent: Sequence[KeyValue | Deleted] = (),
     ) -> None:
-        """Start watching a shared state in etcd for its first subscriber.
+        """Start watching for the first subscriber.
 
-        Args:
-            watches: the registry to which this watch is added.
-            prefix: the beginning of the state's keys.
-            reader: the first subscriber.
-            state: what the reader knows once it has got `unsent`.
-            check_etcd: returns why this etcd must not be used, or an empty text; None: it is in use already.
-            unsent: changes that the reader has yet to get.
+        `unsent` are changes that it has yet to get, and `state` is what it knows after them. `check_etcd` is None if
+        this etcd is in use already.
         """
-        self._watch_registry, self._prefix, self._key_watcher_state, self._find_reason_to_refuse_etcd = (
-            watches,
-            prefix,
-            state,
-            check_etcd,
-        )
-        self.subscribers: set[SharedStateSubscriber] = set()
-        self._key_watcher_event_queue: asyncio.Queue[follower.KeyWatcherEvent] = asyncio.Queue(maxsize=1)
-        self._is_waiting_for_next_event = False
+        self._watches, self._prefix, self._state, self._check_etcd = watches, prefix, state, check_etcd
+        self.subscribers: set[Subscriber] = set()
+        self._events: asyncio.Queue[follower.KeyWatcherEvent] = asyncio.Queue(maxsize=1)
+        self._is_idle = False
         """Whether the watch waits for the next event, and its subscribers have received everything."""
-        self._request_tasks: list[asyncio.Task[None]] = []
-        """The tasks of this watch's running etcd requests.
-
-        This is either one task that lists all keys, or one that watches them, followed by the latest task that verifies
-        the watch.
-        """
-        self._move_subscriber_to_this_watch(reader)
-        watches.watches_by_prefix.setdefault(prefix, set()).add(self)
-        self._task = watches.loop.spawn(self._follow_state(unsent))
+        self._requests: list[asyncio.Task[None]] = []
+        """Either one task that lists all keys, or one that watches them and the latest one that verifies the watch."""
+        self._take(reader)
+        watches.by_prefix.setdefault(prefix, set()).add(self)
+        self._task = watches.loop.spawn(self._follow(unsent))
 
     def close(self) -> None:
-        """Cancel all requests to etcd, and unregister this watch."""
-        for task in (self._task, *self._request_tasks):
+        for task in (self._task, *self._requests):
             task.cancel()
-        self._watch_registry.watches_by_prefix[self._prefix].remove(self)
-        if not self._watch_registry.watches_by_prefix[self._prefix]:
-            del self._watch_registry.watches_by_prefix[self._prefix]
+        self._watches.by_prefix[self._prefix].remove(self)
+        if not self._watches.by_prefix[self._prefix]:
+            del self._watches.by_prefix[self._prefix]
 
-    def _move_subscriber_to_this_watch(self, reader: SharedStateSubscriber) -> None:
+    def _take(self, reader: Subscriber) -> None:
         reader.leave_watch()
         reader.watch = self
         self.subscribers.add(reader)
 
-    async def _follow_state(self, unsent: Sequence[KeyValue | Deleted]) -> None:
+    async def _follow(self, unsent: Sequence[KeyValue | Deleted]) -> None:
         await self._send_changes(unsent)
         while self.subscribers:
-            self._key_watcher_state, requests = follower.collect_due_etcd_requests(
-                self._key_watcher_state, _read_loop_time()
-            )
+            self._state, requests = follower.collect_due_etcd_requests(self._state, _now())
             for request in requests:
-                self._start_etcd_request(request)
-            self._is_waiting_for_next_event = True
-            self._merge_with_watches_of_same_state()
-            event = await receive_event(self._key_watcher_event_queue, self._key_watcher_state)
-            self._is_waiting_for_next_event = False
-            await self._apply_event(event)
+                self._start(request)
+            self._is_idle = True
+            self._merge()
+            event = await receive_event(self._events, self._state)
+            self._is_idle = False
+            await self._handle(event)
 
-    async def _apply_event(self, event: follower.KeyWatcherEvent) -> None:
+    async def _handle(self, event: follower.KeyWatcherEvent) -> None:
         hashed = event
         if isinstance(event, KeyChangesReceived):
-            hashed = replace(event, batch=replace(event.batch, events=_replace_values_with_hashes(event.batch.events)))
-        state, update = follower.handle_key_watcher_event(self._key_watcher_state, hashed, _read_loop_time())
-        was_current, self._key_watcher_state = (
-            self._key_watcher_state.are_keys_up_to_date,
-            follower.clear_etcd_outage_if_recovered(state),
-        )
+            hashed = replace(event, batch=replace(event.batch, events=_hash_values(event.batch.events)))
+        state, update = follower.handle_key_watcher_event(self._state, hashed, _now())
+        was_current, self._state = self._state.are_keys_up_to_date, follower.clear_etcd_outage_if_recovered(state)
         if isinstance(event, KeyChangesReceived) and isinstance(update, WatchBatch):
             await self._send_changes(event.batch.events)
-        stale_reason = (
-            state.relist_reason if self._key_watcher_state.outage is None else self._key_watcher_state.outage.reason
-        )
+        stale_reason = state.relist_reason if self._state.outage is None else self._state.outage.reason
         for reader in tuple(self.subscribers):
             has_copy = reader.since is None and reader.revision > 0
             if isinstance(update, ListOrWatchFailed) and update.is_refused and not has_copy:
-                reader.end_with_failure("input", update.reason)
+                reader.fail("input", update.reason)
             elif reader.since is not None and not state.are_keys_up_to_date:
-                reader.end_with_failure(
-                    "gone", f"the changes since {reader.since} are not kept any more: {state.relist_reason}"
-                )
+                reader.fail("gone", f"the changes since {reader.since} are not kept any more: {state.relist_reason}")
             elif reader.since is None and stale_reason != reader.stale_reason:
                 reader.stale_reason = stale_reason
                 reader.connection.send({"stale": {"id": reader.request_id, "reason": stale_reason or None}})
         if was_current and not state.are_keys_up_to_date:
             # Each reader gets the whole state at its own speed.
             for reader in tuple(self.subscribers)[1:]:
-                SharedStateWatch(self._watch_registry, self._prefix, reader, self._key_watcher_state)
+                StateWatch(self._watches, self._prefix, reader, self._state)
 
     # Sharing one watch
 
-    def _merge_with_watches_of_same_state(self) -> None:
-        for other in tuple(self._watch_registry.watches_by_prefix[self._prefix] - {self}):
+    def _merge(self) -> None:
+        for other in tuple(self._watches.by_prefix[self._prefix] - {self}):
             for kept, ended in ((other, self), (self, other)):
-                if kept._can_serve_subscribers_of_watch(ended):  # noqa: SLF001 - of this class
+                if kept._can_serve(ended):  # noqa: SLF001 - of this class
                     for reader in tuple(ended.subscribers):
-                        kept._move_subscriber_to_this_watch(reader)  # noqa: SLF001 - of this class
+                        kept._take(reader)  # noqa: SLF001 - of this class
 
-    def _can_serve_subscribers_of_watch(self, other: SharedStateWatch) -> bool:
+    def _can_serve(self, other: StateWatch) -> bool:
         """Return whether this watch can serve the subscribers of another watch as well.
 
         That requires that this watch will send every change that they still lack, and that its consistency checks cover
@@ -233,12 +190,12 @@ class SharedStateWatch:
         """
         if not all(
             each.subscribers
-            and each._is_waiting_for_next_event  # noqa: SLF001 - of this class
-            and each._key_watcher_state.is_watch_running_and_consistent  # noqa: SLF001 - of this class
+            and each._is_idle  # noqa: SLF001 - of this class
+            and each._state.is_watch_running_and_consistent  # noqa: SLF001 - of this class
             for each in (self, other)
         ):
             return False
-        own, theirs = self._key_watcher_state, other._key_watcher_state
+        own, theirs = self._state, other._state
         if theirs.hashes_by_key is None:
             return own.revision == theirs.revision
         return (
@@ -252,7 +209,7 @@ class SharedStateWatch:
     async def _send_changes(self, changes: Sequence[KeyValue | Deleted]) -> None:
         if not changes:
             return
-        revision, offset = changes[-1].mod_revision, self._watch_registry.get_revision_offset()
+        revision, offset = changes[-1].mod_revision, self._watches.get_offset()
         lines: dict[int, list[bytes]] = {}
         for reader in [each for each in self.subscribers if each.revision < revision]:
             known = max(reader.revision, changes[0].mod_revision - 1)
@@ -260,43 +217,39 @@ class SharedStateWatch:
                 unknown = (each for each in changes if each.mod_revision > known)
                 lines[known] = list(_encode_lines(self._prefix, unknown, revision, offset, is_whole=False))
             if len(self.subscribers) == 1:
-                await _send_lines_when_writable(reader, lines[known])
+                await _send_lines(reader, lines[known])
             elif reader.connection.is_writable:
                 for line in lines[known]:
                     reader.send(line)
             else:
-                state = replace(self._key_watcher_state, phase=KeyWatcherPhase.NONE, pending_consistency_check=None)
-                SharedStateWatch(self._watch_registry, self._prefix, reader, state, unsent=changes)
+                state = replace(self._state, phase=KeyWatcherPhase.NONE, pending_consistency_check=None)
+                StateWatch(self._watches, self._prefix, reader, state, unsent=changes)
                 continue
             reader.revision = revision
 
     # Requests to etcd
 
-    def _start_etcd_request(self, request: follower.KeyWatcherRequest) -> None:
+    def _start(self, request: follower.KeyWatcherRequest) -> None:
         assert isinstance(request, ListAllKeys | WatchKeys | ListKeysForConsistencyCheck)  # noqa: S101 - there is no lease
         kept = 1 if isinstance(request, ListKeysForConsistencyCheck) else 0
-        for task in self._request_tasks[kept:]:
+        for task in self._requests[kept:]:
             task.cancel()
-        self._request_tasks[kept:] = [self._watch_registry.loop.spawn(self._perform_etcd_request(request))]
+        self._requests[kept:] = [self._watches.loop.spawn(self._perform(request))]
 
-    async def _perform_etcd_request(self, request: ListAllKeys | WatchKeys | ListKeysForConsistencyCheck) -> None:
-        etcd, number, answer = self._watch_registry.etcd, request.number, self._key_watcher_event_queue.put
+    async def _perform(self, request: ListAllKeys | WatchKeys | ListKeysForConsistencyCheck) -> None:
+        etcd, number, answer = self._watches.etcd, request.number, self._events.put
         try:
-            await self._require_usable_etcd()
+            if self._check_etcd is not None and (reason := await self._check_etcd()):
+                raise StoreDeniedError(reason)
+            self._check_etcd = None
             match request:
                 case ListAllKeys():
-                    await answer(
-                        KeysListed(
-                            number=number, listing=await self._fetch_and_send_whole_state(tuple(self.subscribers))
-                        )
-                    )
+                    listing = await self._send_whole(tuple(self.subscribers))
+                    await answer(KeysListed(number=number, listing=listing))
                 case ListKeysForConsistencyCheck():
                     is_unchanged = (await etcd.get(self._prefix)).revision == request.last_checked_etcd_revision
-                    await answer(
-                        KeysListedForConsistencyCheck(
-                            number=number, listing=None if is_unchanged else await self._fetch_and_send_whole_state(())
-                        )
-                    )
+                    found = None if is_unchanged else await self._send_whole(())
+                    await answer(KeysListedForConsistencyCheck(number=number, listing=found))
                 case WatchKeys():
                     async with aclosing(etcd.watch(self._prefix, from_revision=request.from_revision)) as batches:
                         async for batch in batches:
@@ -304,41 +257,32 @@ class SharedStateWatch:
         except StoreError as error:
             await answer(build_watch_failure_event(number, error))
 
-    async def _require_usable_etcd(self) -> None:
-        if self._find_reason_to_refuse_etcd is not None and (reason := await self._find_reason_to_refuse_etcd()):
-            raise StoreDeniedError(reason)
-        self._find_reason_to_refuse_etcd = None
-
-    async def _fetch_and_send_whole_state(self, readers: Sequence[SharedStateSubscriber]) -> Listing:
-        """Read the whole shared state from etcd, and send it to the given subscribers.
-
-        Return the listing, with hashes in place of its values.
-        """
+    async def _send_whole(self, readers: Sequence[Subscriber]) -> Listing:
+        """Send the whole state to these subscribers, and return it with hashes in place of its values."""
         entries: list[KeyValue] = []
-        revision, offset = 0, self._watch_registry.get_revision_offset()
-        async with aclosing(self._watch_registry.etcd.iter_pages(self._prefix, page_bytes=MESSAGE_PART_BYTES)) as pages:
+        revision, offset = 0, self._watches.get_offset()
+        async with aclosing(self._watches.etcd.iter_pages(self._prefix, page_bytes=PART_BYTES)) as pages:
             async for page in pages:
                 revision = page.revision
-                entries += _replace_values_with_hashes(page.entries)
+                entries += _hash_values(page.entries)
                 for reader in readers:
                     lines = _encode_lines(self._prefix, page.entries, revision, offset, is_whole=True, has_more=True)
-                    await _send_lines_when_writable(reader, lines)
+                    await _send_lines(reader, lines)
         for reader in readers:
-            await _send_lines_when_writable(reader, _encode_lines(self._prefix, (), revision, offset, is_whole=True))
+            await _send_lines(reader, _encode_lines(self._prefix, (), revision, offset, is_whole=True))
             reader.revision, reader.stale_reason = revision, ""
         return Listing(revision=revision, entries=tuple(entries))
 
 
-def _read_loop_time() -> float:
+def _now() -> float:
     return asyncio.get_running_loop().time()
 
 
-def _replace_values_with_hashes(entries: Iterable[EtcdEntryT]) -> tuple[EtcdEntryT, ...]:
+def _hash_values(entries: Iterable[_Entry]) -> tuple[_Entry, ...]:
     return tuple(replace(each, value=str(hash(each.value))) if isinstance(each, KeyValue) else each for each in entries)
 
 
-async def _send_lines_when_writable(reader: SharedStateSubscriber, lines: Iterable[bytes]) -> None:
-    """Send lines to a subscriber, waiting before each until its connection is writable."""
+async def _send_lines(reader: Subscriber, lines: Iterable[bytes]) -> None:
     for line in lines:
         await reader.connection.wait_until_writable()
         reader.send(line)
@@ -353,11 +297,8 @@ def _encode_lines(
     is_whole: bool,
     has_more: bool = False,
 ) -> Iterator[bytes]:
-    """Encode entries of a shared state as message lines, without the part with the request id.
-
-    That part differs for each member.
-    """
-    parts = list(_split_into_parts(prefix, entries, offset))
+    """Encode entries as lines that lack the request's id, which differs for each member."""
+    parts = list(_split(prefix, entries, offset))
     for part in parts:
         is_last = part is parts[-1] and not has_more
         fields: StateUpdateFields = {
@@ -369,10 +310,7 @@ def _encode_lines(
         yield b"," + json.dumps(fields, separators=(",", ":")).encode()[1:] + b"}\n"
 
 
-def _split_into_parts(
-    prefix: str, entries: Iterable[KeyValue | Deleted], offset: int
-) -> Iterator[list[StateEntryFields]]:
-    """Split entries of a shared state into lists of about `MESSAGE_PART_BYTES`, one for each message."""
+def _split(prefix: str, entries: Iterable[KeyValue | Deleted], offset: int) -> Iterator[list[StateEntryFields]]:
     part: list[StateEntryFields] = []
     size = 0
     for entry in entries:
@@ -382,7 +320,7 @@ def _split_into_parts(
             size += len(entry.value)
         size += len(entry.key)
         part.append(document)
-        if size > MESSAGE_PART_BYTES:
+        if size > PART_BYTES:
             yield part
             part, size = [], 0
     yield part

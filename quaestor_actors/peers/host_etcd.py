@@ -24,18 +24,16 @@ from quaestor_actors.core.etcd.known_bugs import Version
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.peers.hosts import derive_etcd_port
 from quaestor_actors.errors import OperationError
-from quaestor_actors.peers.etcd_process import exec_etcd, prepare_etcd_process
+from quaestor_actors.peers.etcd_process import exec_etcd, prepare_process
 from quaestor_actors.peers.linked_hosts import LinkedEtcdHosts, build_local_etcd, locate_etcd_files
-from quaestor_actors.peers.links import LinkSettings, PeersDaemonLink
+from quaestor_actors.peers.links import Link, LinkSettings
 from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.ports import resolve_addresses
 
 
 class MultiHostEtcdPlan(NamedTuple):
-    """The settings for starting this host's member of an etcd that several hosts keep together."""
-
     name: str
-    """The name of the etcd, which is the prefix of its files."""
+    """The prefix of the etcd's files."""
     host: str
     port: int
     """The port of this host's peers daemon, which listens at `host`."""
@@ -45,14 +43,12 @@ class MultiHostEtcdPlan(NamedTuple):
 
     @property
     def address(self) -> str:
-        """The address of this host's peers daemon, as `host:port`."""
         return join_address(self.host, self.port)
 
 
 def main(parent: int, program: str, plan: MultiHostEtcdPlan) -> None:
-    """Find the other hosts of the etcd, and replace this process with etcd."""
     wait_until_reparented(parent)
-    prepare_etcd_process(parent, plan.name)
+    prepare_process(parent, plan.name)
     # The wait reason and the daemon's log say the same, and only once.
     logging.disable()
     local_etcd = build_local_etcd(plan.name, plan.address, plan.hosts)
@@ -61,11 +57,11 @@ def main(parent: int, program: str, plan: MultiHostEtcdPlan) -> None:
     identity = make_identity(cookie, {plan.host, *list_own_addresses()})
     for name, text in identity._asdict().items():
         write_atomically(local_etcd.files.directory / f"{name}.pem", text)
-    start = asyncio.run(_prepare_start_via_other_daemons(local_etcd, plan, identity))
+    start = asyncio.run(_prepare_start(local_etcd, plan, identity))
     if start.cluster_version:
         program = _choose_program(local_etcd, start.cluster_version)
     exec_etcd(
-        program, (*_build_etcd_arguments(plan, local_etcd), *start.arguments), checks_corruption=start.checks_corruption
+        program, (*_build_arguments(plan, local_etcd), *start.arguments), checks_corruption=start.checks_corruption
     )
 
 
@@ -75,11 +71,9 @@ def _choose_program(local_etcd: LocalEtcd, cluster_version: Version) -> str:
     ).path
 
 
-async def _prepare_start_via_other_daemons(
-    local_etcd: LocalEtcd, plan: MultiHostEtcdPlan, identity: CookieIdentity
-) -> EtcdStartPlan:
-    link = PeersDaemonLink(LinkSettings(plan.host, 0, plan.cookie_file), {})
-    link.set_client_identity(identity)
+async def _prepare_start(local_etcd: LocalEtcd, plan: MultiHostEtcdPlan, identity: CookieIdentity) -> EtcdStartPlan:
+    link = Link(LinkSettings(plan.host, 0, plan.cookie_file), {})
+    link.use_identity(identity)
     try:
         return await prepare_etcd_start(
             local_etcd,
@@ -91,10 +85,10 @@ async def _prepare_start_via_other_daemons(
         await link.close()
 
 
-def _build_etcd_arguments(plan: MultiHostEtcdPlan, local_etcd: LocalEtcd) -> tuple[str, ...]:
+def _build_arguments(plan: MultiHostEtcdPlan, local_etcd: LocalEtcd) -> tuple[str, ...]:
     socket_name = f"unix://localhost:{plan.port}"
     # etcd listens at names only if they are `localhost`.
-    listening = plan.host if plan.host == "localhost" else _resolve_host(plan.host)
+    listening = plan.host if plan.host == "localhost" else _resolve(plan.host)
     return (
         *(f"--name={plan.address}", f"--data-dir={local_etcd.files.etcd_data_dir}"),
         *(f"--listen-client-urls={socket_name}", f"--advertise-client-urls={socket_name}"),
@@ -105,7 +99,7 @@ def _build_etcd_arguments(plan: MultiHostEtcdPlan, local_etcd: LocalEtcd) -> tup
     )
 
 
-def _resolve_host(host: str) -> str:
+def _resolve(host: str) -> str:
     try:
         return resolve_addresses(host)[0][1]
     except OSError:
@@ -113,10 +107,10 @@ def _resolve_host(host: str) -> str:
 
 
 if __name__ == "__main__":
-    plan_from_command_line = MultiHostEtcdPlan(**json.loads(sys.argv[3]))
+    given = MultiHostEtcdPlan(**json.loads(sys.argv[3]))
     try:
-        main(int(sys.argv[1]), sys.argv[2], plan_from_command_line)
+        main(int(sys.argv[1]), sys.argv[2], given)
     except OperationError as error:
         # The daemon reports this as the reason for which the groups wait.
-        locate_etcd_files(plan_from_command_line.name).start_delay_reason = str(error)
+        locate_etcd_files(given.name).start_delay_reason = str(error)
         sys.exit(f"quaestor: {error}")

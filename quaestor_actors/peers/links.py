@@ -27,13 +27,13 @@ from quaestor_actors.adapters.records.cookie_file import read_accepted_cookies
 from quaestor_actors.adapters.records.store_file import IDENTITY_FILE_NAME
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import OperationError
-from quaestor_actors.peers.background import run_in_daemon_thread
+from quaestor_actors.peers.background import run_in_thread
 from quaestor_actors.peers.streams import (
     CLOSING_NUMBER,
     ForeignCookieError,
+    FrameWriter,
     HostStream,
     HostUnreachableError,
-    StreamMessageWriter,
 )
 from quaestor_actors.util.secret_file import COOKIE_FILE_RULES, describe_read_error, load_secret
 
@@ -53,23 +53,22 @@ if TYPE_CHECKING:
 
 GRPC_SERVICE_NAME = "quaestor.Peers"
 GRPC_METHOD_NAME = "Talk"
-RESPONSE_GRACE_PERIOD_S = 0.5
+RESPONSE_GRACE_S = 0.5
 """The extra seconds to wait after a request's timeout, so that the other host can report why it failed."""
-REOPEN_GRACE_PERIOD_S = 5.0
+REOPEN_GRACE_S = 5.0
 """The seconds in which one-way messages may arrive before a link closes its connections for other cookies."""
-MAX_STREAM_MESSAGE_BYTES = 8_000_000
-"""The maximum size of one message on a stream."""
-_COMMON_GRPC_OPTIONS = (
-    ("grpc.max_receive_message_length", MAX_STREAM_MESSAGE_BYTES),
-    ("grpc.max_send_message_length", MAX_STREAM_MESSAGE_BYTES),
+MAX_FRAME_BYTES = 8_000_000
+_COMMON_OPTIONS = (
+    ("grpc.max_receive_message_length", MAX_FRAME_BYTES),
+    ("grpc.max_send_message_length", MAX_FRAME_BYTES),
     # A host that was lost closes no connection.
     ("grpc.keepalive_time_ms", 2000),
     ("grpc.keepalive_timeout_ms", 1000),
     # An answer may take hours.
     ("grpc.http2.max_pings_without_data", 0),
 )
-_GRPC_SERVER_OPTIONS = (
-    *_COMMON_GRPC_OPTIONS,
+_SERVER_OPTIONS = (
+    *_COMMON_OPTIONS,
     # Two daemons must not share a port.
     ("grpc.so_reuseport", 0),
     # The clients below ping more often than gRPC's servers allow by default.
@@ -77,7 +76,7 @@ _GRPC_SERVER_OPTIONS = (
     ("grpc.http2.max_ping_strikes", 0),
 )
 GRPC_CLIENT_OPTIONS = (
-    *_COMMON_GRPC_OPTIONS,
+    *_COMMON_OPTIONS,
     ("grpc.ssl_target_name_override", CERTIFICATE_HOST_NAME),
     ("grpc.enable_http_proxy", 0),
     ("grpc.enable_retries", 0),
@@ -92,7 +91,7 @@ class LinkSettings(NamedTuple):
 
     host: str
     port: int
-    """The port to listen on, or 0 for any free port."""
+    """0 for any free port."""
     cookie_file: str
     """The path of the file with the secret for TLS between the hosts.
 
@@ -100,32 +99,25 @@ class LinkSettings(NamedTuple):
     """
 
 
-class PeersDaemonLink:
+class Link:
     """The gRPC server at which other hosts reach this one, and the client streams to those hosts."""
 
     def __init__(self, settings: LinkSettings, handlers: LinkRequestHandlers) -> None:
-        """Create the link without opening it.
-
-        Args:
-            settings: where to listen.
-            handlers: the functions that answer questions, by name.
-        """
         self.settings = settings
         self.address = ""
         """The address at which other hosts reach this one. It is empty until the link is open."""
         self._handlers = handlers
         self._server: grpc.aio.Server | None = None
         self._credentials: grpc.ChannelCredentials | None = None
-        self._streams_by_address: dict[str, HostStream] = {}
+        self._streams: dict[str, HostStream] = {}
         self._open_lock = asyncio.Lock()
         self._secret = b""
         self._tag: socket.socket | None = None
-        self._served_streams: set[StreamMessageWriter] = set()
+        self._writers: set[FrameWriter] = set()
         self._log = logging.getLogger("daemon")
 
     @property
     def is_opening(self) -> bool:
-        """Whether a call of `open` is under way."""
         return self._open_lock.locked()
 
     async def open(self) -> str:
@@ -137,17 +129,17 @@ class PeersDaemonLink:
         async with self._open_lock:
             # A launcher must not miss a link that has read its cookies, and does not listen yet.
             with bind_link_tag(Path(self.settings.cookie_file), self._secret):
-                while (secret := await run_in_daemon_thread(self._read_secret)) != self._secret:
+                while (secret := await run_in_thread(self._read_secret)) != self._secret:
                     await self._reopen(secret)
             return self.address
 
     async def _reopen(self, secret: bytes) -> None:
         """Replace the server and all connections, because TLS checks a certificate only when a connection opens."""
-        identity = await run_in_daemon_thread(self._make_tls_identity, secret)
+        identity = await run_in_thread(self._make_identity, secret)
         # Members that have joined before have named the previous address.
         listen_address = self.address or join_address(self.settings.host, self.settings.port)
-        self.set_client_identity(identity)
-        await self.close(REOPEN_GRACE_PERIOD_S)
+        self.use_identity(identity)
+        await self.close(REOPEN_GRACE_S)
         self.address = await self._listen(identity, listen_address)
         self._secret, self._tag = secret, bind_link_tag(Path(self.settings.cookie_file), secret)
 
@@ -160,23 +152,20 @@ class PeersDaemonLink:
         except OSError as error:
             raise OperationError(describe_read_error(path, error)) from error
 
-    def _make_tls_identity(self, secret: bytes) -> CookieIdentity:
+    def _make_identity(self, secret: bytes) -> CookieIdentity:
         if Path(self.settings.cookie_file).name == IDENTITY_FILE_NAME:
             return CookieIdentity(**json.loads(secret))
         return make_identity_in_subprocess(self.settings.cookie_file, [self.settings.host])
 
-    def set_client_identity(self, identity: CookieIdentity) -> None:
-        """Set the TLS client certificate for requests to other hosts.
-
-        A process that only sends requests, and serves none, can call this instead of `open`.
-        """
+    def use_identity(self, identity: CookieIdentity) -> None:
+        """A process that only sends requests, and serves none, can call this instead of `open`."""
         self._credentials = grpc.ssl_channel_credentials(
             identity.authority.encode(), identity.key.encode(), identity.certificate.encode()
         )
 
     async def _listen(self, identity: CookieIdentity, listen_address: str) -> str:
-        server = grpc.aio.server(options=_GRPC_SERVER_OPTIONS)
-        methods: Any = {GRPC_METHOD_NAME: grpc.stream_stream_rpc_method_handler(self._serve_stream)}
+        server = grpc.aio.server(options=_SERVER_OPTIONS)
+        methods: Any = {GRPC_METHOD_NAME: grpc.stream_stream_rpc_method_handler(self._serve)}
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(GRPC_SERVICE_NAME, methods),))
         pair = (identity.key.encode(), identity.certificate.encode())
         credentials = grpc.ssl_server_credentials([pair], identity.authority.encode(), require_client_auth=True)
@@ -185,8 +174,7 @@ class PeersDaemonLink:
         except RuntimeError as error:
             raise OperationError(
                 f"cannot listen at {listen_address} for the other hosts: another program has the port, "
-                "or the address is not "
-                "one of this machine"
+                "or the address is not one of this machine"
             ) from error
         self._server = server
         await server.start()
@@ -218,16 +206,14 @@ class PeersDaemonLink:
             ForeignCookieError: it has another cookie.
             HostUnreachableError: it does not answer; it may have done what it was asked for.
         """
-        if (stream := self._streams_by_address.get(address)) is None or stream.is_closed or stream.is_closing:
+        if (stream := self._streams.get(address)) is None or stream.is_closed or stream.is_closing:
             assert self._credentials is not None  # noqa: S101 - the link is open
             # The next daemon of a host may have another address.
-            self._streams_by_address = {at: each for at, each in self._streams_by_address.items() if not each.is_closed}
+            self._streams = {at: each for at, each in self._streams.items() if not each.is_closed}
             channel = grpc.aio.secure_channel(address, self._credentials, options=GRPC_CLIENT_OPTIONS)
-            stream = self._streams_by_address[address] = HostStream(
-                address, channel, f"/{GRPC_SERVICE_NAME}/{GRPC_METHOD_NAME}"
-            )
+            stream = self._streams[address] = HostStream(address, channel, f"/{GRPC_SERVICE_NAME}/{GRPC_METHOD_NAME}")
         try:
-            async with asyncio.timeout(timeout_s + RESPONSE_GRACE_PERIOD_S):
+            async with asyncio.timeout(timeout_s + RESPONSE_GRACE_S):
                 return await stream.ask(name, message, timeout_s=timeout_s)
         except TimeoutError:
             raise HostUnreachableError(f"{address} does not answer") from None
@@ -235,25 +221,24 @@ class PeersDaemonLink:
             self._log.error("%s", error)
             raise
 
-    async def _serve_stream(self, questions: AsyncIterator[bytes], context: Any) -> None:
-        """Handle the requests of another host until its stream closes."""
+    async def _serve(self, questions: AsyncIterator[bytes], context: Any) -> None:
         if self._server is None:
             return
-        writer = StreamMessageWriter(context.write)
-        self._served_streams.add(writer)
+        writer = FrameWriter(context.write)
+        self._writers.add(writer)
         writer.send({"clock": read_boot_clock()})
-        answer_tasks: set[asyncio.Task[None]] = set()
+        tasks: set[asyncio.Task[None]] = set()
         try:
             async for question in questions:
-                task = asyncio.create_task(self._handle_request(writer, json.loads(question)))
-                answer_tasks.add(task)
-                task.add_done_callback(answer_tasks.discard)
+                task = asyncio.create_task(self._answer(writer, json.loads(question)))
+                tasks.add(task)
+                task.add_done_callback(tasks.discard)
         finally:
-            self._served_streams.remove(writer)
-            for each in (writer.task, *answer_tasks):
+            self._writers.remove(writer)
+            for each in (writer.task, *tasks):
                 each.cancel()
 
-    async def _handle_request(self, writer: StreamMessageWriter, question: RequestFrame) -> None:
+    async def _answer(self, writer: FrameWriter, question: RequestFrame) -> None:
         try:
             # The name says which fields the parsed request has.
             handler = cast("Callable[[Mapping[str, object]], Awaitable[JsonObject]]", self._handlers[question["name"]])
@@ -266,9 +251,9 @@ class PeersDaemonLink:
 
     async def close(self, grace_s: float = 0.0) -> None:
         """Close the streams to other hosts and stop the server, after at most `grace_s` seconds for their requests."""
-        streams, server, tag = self._streams_by_address, self._server, self._tag
-        self._streams_by_address, self._server, self._tag, self._secret = {}, None, None, b""
-        for writer in self._served_streams:
+        streams, server, tag = self._streams, self._server, self._tag
+        self._streams, self._server, self._tag, self._secret = {}, None, None, b""
+        for writer in self._writers:
             writer.send({"number": CLOSING_NUMBER, "answer": {}})
         stopping = () if server is None else (server.stop(grace_s or None),)
         await asyncio.gather(*stopping, *(each.close(grace_s) for each in streams.values()))

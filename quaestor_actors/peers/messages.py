@@ -18,13 +18,13 @@ from quaestor_actors.core.peers.peer import PeerRecord
 from quaestor_actors.core.peers.routing import (
     CONNECTION_CUT,
     RECEIVER_ABSENT,
-    RETRYABLE_FAILURE_KINDS,
+    RETRIED_FAILURES,
     DeliveryFailure,
     select_receiver,
 )
 from quaestor_actors.core.peers.session_state import LocalMember
 from quaestor_actors.peers.connection import ControlConnection
-from quaestor_actors.peers.group_session import DaemonEtcdSession
+from quaestor_actors.peers.group_session import GroupSession
 from quaestor_actors.peers.streams import ForeignCookieError, HostUnreachableError, NotConnectedError
 from quaestor_actors.util.backoff import grow_delay
 
@@ -39,92 +39,75 @@ if TYPE_CHECKING:
 
 FIRST_RETRY_DELAY_S = 0.01
 MAX_RETRY_DELAY_S = 0.2
-"""The longest delay in seconds before a message is sent again."""
-ONE_WAY_MESSAGE_TIMEOUT_S = 10.0
-"""The seconds allowed for delivering a message that needs no answer."""
+TELL_TIMEOUT_S = 10.0
 ANSWER_CHECK_INTERVAL_S = 1.0
 """The longest time between two checks of a member that has not answered yet."""
 MAX_UNREAD_BYTES = 8_000_000
-"""The number of unread bytes on a member's connection above which it gets no further message."""
+"""A member with more gets no further message."""
 MAX_IN_FLIGHT_BYTES = 64_000_000
-"""The maximum total size of the messages in flight from local members.
+"""The messages from local members wait in memory while a receiver hangs."""
 
-They wait in memory while a receiver hangs.
-"""
-
-_PendingAnswerKey = tuple[int, str]
+_AnswerKey = tuple[int, str]
 
 
 class MessageRouter:
-    """Routes all messages that are sent or received by members on this host."""
-
     def __init__(
-        self, sessions: Iterable[DaemonEtcdSession], connections: Mapping[int, ControlConnection], loop: TaskSpawner
+        self, sessions: Iterable[GroupSession], connections: Mapping[int, ControlConnection], loop: TaskSpawner
     ) -> None:
-        """Store the daemon's sessions, connections and event loop."""
-        self.delivered_count_by_group: Counter[str] = Counter()
+        self.delivered: Counter[str] = Counter()
         """The number of messages from local members that arrived, and were answered if needed, by group."""
-        self.failed_count_by_group: Counter[str] = Counter()
-        """The number of messages from local members that failed, by group."""
+        self.failed: Counter[str] = Counter()
         self._sessions = sessions
-        self._control_connections = connections
+        self._connections = connections
         self._loop = loop
         self._in_flight_bytes = 0
-        self._pending_answers: dict[_PendingAnswerKey, asyncio.Future[MemberAnswerOrFailure]] = {}
-        """The futures of the answers awaited from local members, by connection number and request key."""
+        self._answers: dict[_AnswerKey, asyncio.Future[MemberAnswerOrFailure]] = {}
+        """The answers awaited from local members, by connection number and request key."""
 
     # From members here
 
-    def send_request(self, session: DaemonEtcdSession, connection: ControlConnection, fields: AskMemberFields) -> None:
+    def ask(self, session: GroupSession, connection: ControlConnection, fields: AskMemberFields) -> None:
         """Forward a local member's request to its receiver, and send the answer back."""
         # The member may have left before the task begins.
-        self._loop.spawn(
-            self._forward_request_and_reply(
-                session, connection, session.session_state.local_members[connection.connection_id], fields
-            )
-        )
+        local = session.state.members[connection.connection_id]
+        self._loop.spawn(self._ask(session, connection, local, fields))
 
-    async def _forward_request_and_reply(
-        self, session: DaemonEtcdSession, connection: ControlConnection, local: LocalMember, fields: AskMemberFields
+    async def _ask(
+        self, session: GroupSession, connection: ControlConnection, local: LocalMember, fields: AskMemberFields
     ) -> None:
         # A request older than this connection may have been sent already, by this daemon or the previous one.
         is_repeat = fields["until"] - fields["timeout_s"] < connection.opened_at
-        answer = await self._send_and_count_outcome(
-            session, {**fields, "is_repeat": is_repeat, "group": local.group, "sender": local.peer_record.identifier}
+        answer = await self._send(
+            session, {**fields, "is_repeat": is_repeat, "group": local.group, "sender": local.peer.identifier}
         )
         if "kind" in answer:
             connection.send({"failed": {"id": fields["id"], "kind": answer["kind"], "reason": answer["reason"]}})
         else:
             connection.send({"answered": {**answer, "id": fields["id"]}})
 
-    def send_one_way(
-        self, session: DaemonEtcdSession, connection: ControlConnection, fields: OneWayMessageFields
-    ) -> None:
+    def tell(self, session: GroupSession, connection: ControlConnection, fields: OneWayMessageFields) -> None:
         """Forward a message that needs no answer to one member, or to all other members of the group."""
-        local = session.session_state.local_members[connection.connection_id]
-        members = session.session_state.groups.get(local.group, GroupState()).members
-        others = [name for name in members if name != local.peer_record.identifier]
+        local = session.state.members[connection.connection_id]
+        members = session.state.groups.get(local.group, GroupState()).members
+        others = [name for name in members if name != local.peer.identifier]
         for to in others if fields["to"] is None else [fields["to"]]:
             envelope: PeerEnvelope = {
                 **fields,
                 "to": to,
                 "key": None,
                 "is_repeat": False,
-                "timeout_s": ONE_WAY_MESSAGE_TIMEOUT_S,
-                "until": read_boot_clock() + ONE_WAY_MESSAGE_TIMEOUT_S,
+                "timeout_s": TELL_TIMEOUT_S,
+                "until": read_boot_clock() + TELL_TIMEOUT_S,
                 "group": local.group,
-                "sender": local.peer_record.identifier,
+                "sender": local.peer.identifier,
             }
-            self._loop.spawn(self._send_one_way(session, envelope))
+            self._loop.spawn(self._tell(session, envelope))
 
-    async def _send_one_way(self, session: DaemonEtcdSession, envelope: PeerEnvelope) -> None:
+    async def _tell(self, session: GroupSession, envelope: PeerEnvelope) -> None:
         # Nobody waits for the outcome.
-        await self._send_and_count_outcome(session, envelope)
+        await self._send(session, envelope)
 
-    async def _send_and_count_outcome(
-        self, session: DaemonEtcdSession, envelope: PeerEnvelope
-    ) -> MemberAnswerOrFailure:
-        """Send a message, count it as delivered or failed, and return the answer or the failure."""
+    async def _send(self, session: GroupSession, envelope: PeerEnvelope) -> MemberAnswerOrFailure:
         size = len(envelope.get("body") or envelope.get("bytes") or "")
         if self._in_flight_bytes + size > MAX_IN_FLIGHT_BYTES:
             reason = (
@@ -135,14 +118,13 @@ class MessageRouter:
             self._in_flight_bytes += size
             answer = await self._send_with_retries(session, envelope)
             self._in_flight_bytes -= size
-        (self.failed_count_by_group if "kind" in answer else self.delivered_count_by_group)[envelope["group"]] += 1
+        (self.failed if "kind" in answer else self.delivered)[envelope["group"]] += 1
         return answer
 
-    async def _send_with_retries(self, session: DaemonEtcdSession, envelope: PeerEnvelope) -> MemberAnswerOrFailure:
-        """Send a message repeatedly until it is answered or its deadline has passed."""
+    async def _send_with_retries(self, session: GroupSession, envelope: PeerEnvelope) -> MemberAnswerOrFailure:
         delay_s, why = FIRST_RETRY_DELAY_S, ""
         while read_boot_clock() < envelope["until"]:
-            group = session.session_state.groups.get(envelope["group"], GroupState())
+            group = session.state.groups.get(envelope["group"], GroupState())
             found = select_receiver(envelope["group"], group, envelope["to"], is_repeat=envelope["is_repeat"])
             if isinstance(found, DeliveryFailure):
                 return {"kind": found.kind, "reason": found.reason}
@@ -151,7 +133,7 @@ class MessageRouter:
             else:
                 answer = await self._send_once(session, found, envelope)
                 # Without a key, the receiver would not know a repeat.
-                retried = RETRYABLE_FAILURE_KINDS if envelope["key"] is not None else {RECEIVER_ABSENT}
+                retried = RETRIED_FAILURES if envelope["key"] is not None else {RECEIVER_ABSENT}
                 if "kind" not in answer or answer["kind"] not in retried:
                     return answer
                 envelope["is_repeat"] |= answer["kind"] == CONNECTION_CUT
@@ -161,22 +143,17 @@ class MessageRouter:
         return {"kind": "timeout", "reason": f"there was no answer within {envelope['timeout_s']:g} s{why}"}
 
     async def _send_once(
-        self, session: DaemonEtcdSession, member: StoredMember, unaddressed: PeerEnvelope
+        self, session: GroupSession, member: StoredMember, unaddressed: PeerEnvelope
     ) -> MemberAnswerOrFailure:
-        """Send a message to its receiver once."""
         peer = member.peer
-        envelope: DeliverRequest = {**unaddressed, "receiver": peer.identifier, "process": _identify_process(peer)}
-        if self._list_receiver_connection_numbers(envelope) or any(
-            _has_lease(each, member.lease) for each in self._sessions
-        ):
+        envelope: DeliverRequest = {**unaddressed, "receiver": peer.identifier, "process": _identify(peer)}
+        if self._find_numbers(envelope) or any(_has_lease(each, member.lease) for each in self._sessions):
             return await self.deliver(envelope)
-        if not peer.daemon_address or session.link_to_other_daemons is None:
-            return {"kind": "input", "reason": _explain_missing_link(member, envelope["group"])}
+        if not peer.daemon_address or session.link is None:
+            return {"kind": "input", "reason": _explain_no_link(member, envelope["group"])}
         try:
             timeout_s = envelope["until"] - read_boot_clock()
-            return await session.link_to_other_daemons.ask(
-                peer.daemon_address, "Deliver", envelope, timeout_s=timeout_s
-            )
+            return await session.link.ask(peer.daemon_address, "Deliver", envelope, timeout_s=timeout_s)
         except ForeignCookieError as error:
             return {"kind": "input", "reason": str(error)}
         except HostUnreachableError as error:
@@ -188,90 +165,77 @@ class MessageRouter:
     # To members here
 
     async def deliver(self, envelope: DeliverRequest) -> MemberAnswerOrFailure:
-        """Deliver a message to a member on this host, and return the member's answer."""
-        connection, name = self._find_receiver_connection(envelope), envelope["receiver"]
+        connection, name = self._find_connection(envelope), envelope["receiver"]
         if connection is None:
             return {"kind": RECEIVER_ABSENT, "reason": f"{name} is not connected to the peers daemon of its host"}
         if connection.unread_bytes > MAX_UNREAD_BYTES:
             return {"kind": RECEIVER_ABSENT, "reason": f"{name} does not read its messages"}
         if envelope["key"] is None:
-            connection.send({"message": _build_delivered_message(envelope, to_leader=False)})
+            connection.send({"message": _build_message(envelope, to_leader=False)})
             return {}
         answer_key = connection.connection_id, envelope["key"]
-        if (answer := self._pending_answers.get(answer_key)) is None:
-            answer = self._pending_answers[answer_key] = asyncio.get_running_loop().create_future()
-            connection.send({"message": _build_delivered_message(envelope, to_leader=envelope["to"] is None)})
-            self._schedule_answer_check(answer_key, envelope)
+        if (answer := self._answers.get(answer_key)) is None:
+            answer = self._answers[answer_key] = asyncio.get_running_loop().create_future()
+            connection.send({"message": _build_message(envelope, to_leader=envelope["to"] is None)})
+            self._check_later(answer_key, envelope)
         return await asyncio.shield(answer)
 
-    def _schedule_answer_check(self, answer_key: _PendingAnswerKey, envelope: DeliverRequest) -> None:
+    def _check_later(self, answer_key: _AnswerKey, envelope: DeliverRequest) -> None:
         left_s = envelope["until"] - read_boot_clock()
         timer = asyncio.get_running_loop().call_later(
-            min(left_s, ANSWER_CHECK_INTERVAL_S), self._check_pending_answer, answer_key, envelope
+            min(left_s, ANSWER_CHECK_INTERVAL_S), self._check_answer, answer_key, envelope
         )
-        self._pending_answers[answer_key].add_done_callback(lambda _: timer.cancel())
+        self._answers[answer_key].add_done_callback(lambda _: timer.cancel())
 
-    def _check_pending_answer(self, answer_key: _PendingAnswerKey, envelope: DeliverRequest) -> None:
+    def _check_answer(self, answer_key: _AnswerKey, envelope: DeliverRequest) -> None:
         """Fail a pending request if it has timed out, or if it went to a hung leader that was replaced."""
         name = envelope["receiver"]
-        if answer_key not in self._pending_answers:
+        if answer_key not in self._answers:
             # The answer has come in this very moment.
             return
         if read_boot_clock() >= envelope["until"]:
             reason = f"{name} has not answered within {envelope['timeout_s']:g} s"
-            self._resolve_pending_answer(answer_key, {"kind": "timeout", "reason": reason})
-        elif envelope["to"] is None and self._is_replaced_leader(answer_key[0], name):
-            self._resolve_pending_answer(
-                answer_key, {"kind": CONNECTION_CUT, "reason": f"{name} does not answer, and leads no more"}
-            )
+            self._resolve(answer_key, {"kind": "timeout", "reason": reason})
+        elif envelope["to"] is None and self._is_replaced(answer_key[0], name):
+            self._resolve(answer_key, {"kind": CONNECTION_CUT, "reason": f"{name} does not answer, and leads no more"})
         else:
-            self._schedule_answer_check(answer_key, envelope)
+            self._check_later(answer_key, envelope)
 
-    def _is_replaced_leader(self, number: int, name: str) -> bool:
+    def _is_replaced(self, number: int, name: str) -> bool:
         for session in self._sessions:
-            if (local := session.session_state.local_members.get(number)) is not None:
-                leader = session.session_state.get_group(local).leader
-                is_silent = local.has_heartbeat_timed_out(read_boot_clock(), session.session_settings)
+            if (local := session.state.members.get(number)) is not None:
+                leader = session.state.get_group(local).leader
+                is_silent = local.is_silent(read_boot_clock(), session.rules)
                 return is_silent and leader is not None and leader.value != name
         return False
 
-    def _resolve_pending_answer(self, answer_key: _PendingAnswerKey, answer: MemberAnswerOrFailure) -> None:
-        if (awaited := self._pending_answers.pop(answer_key, None)) is not None:
+    def _resolve(self, answer_key: _AnswerKey, answer: MemberAnswerOrFailure) -> None:
+        if (awaited := self._answers.pop(answer_key, None)) is not None:
             awaited.set_result(answer)
 
     def on_answer(self, connection: ControlConnection, key: str, answer: MemberAnswerOrFailure) -> None:
-        """Pass the answer of a local member to the task that waits for it."""
-        self._resolve_pending_answer((connection.connection_id, key), answer)
+        self._resolve((connection.connection_id, key), answer)
 
     def on_connection_lost(self, connection: ControlConnection) -> None:
-        """Fail all requests that still wait for an answer on a connection that has closed."""
-        for answer_key in [
-            answer_key for answer_key in self._pending_answers if answer_key[0] == connection.connection_id
-        ]:
-            self._resolve_pending_answer(
-                answer_key, {"kind": CONNECTION_CUT, "reason": "the connection of the member has ended"}
-            )
+        for key in [key for key in self._answers if key[0] == connection.connection_id]:
+            self._resolve(key, {"kind": CONNECTION_CUT, "reason": "the connection of the member has ended"})
 
-    def _find_receiver_connection(self, envelope: DeliverRequest) -> ControlConnection | None:
-        connections = (
-            self._control_connections.get(number) for number in self._list_receiver_connection_numbers(envelope)
-        )
+    def _find_connection(self, envelope: DeliverRequest) -> ControlConnection | None:
+        connections = (self._connections.get(number) for number in self._find_numbers(envelope))
         return next((each for each in connections if each is not None), None)
 
-    def _list_receiver_connection_numbers(self, envelope: DeliverRequest) -> list[int]:
-        """Return the numbers of the control connections, open or closed, of a message's receiving member."""
+    def _find_numbers(self, envelope: DeliverRequest) -> list[int]:
+        """Return the numbers of the receiver's connections, open or closed."""
         name = envelope["group"], envelope["receiver"]
         return [
             number
             for session in self._sessions
-            for number in session.session_state.connections_by_name_or_location.get(name, ())
-            if session.session_state.local_members[number].has_joined
-            and _identify_process(session.session_state.local_members[number].peer_record) == envelope["process"]
+            for number in session.state.index.get(name, ())
+            if (local := session.state.members[number]).has_joined and _identify(local.peer) == envelope["process"]
         ]
 
 
-def _build_delivered_message(envelope: PeerEnvelope, *, to_leader: bool) -> IncomingMessageFields:
-    """Return the fields of a message as they are delivered to the receiving member."""
+def _build_message(envelope: PeerEnvelope, *, to_leader: bool) -> IncomingMessageFields:
     message: IncomingMessageFields = {
         "key": envelope["key"],
         "sender": envelope["sender"],
@@ -288,16 +252,16 @@ def _build_delivered_message(envelope: PeerEnvelope, *, to_leader: bool) -> Inco
     return message
 
 
-def _identify_process(peer: PeerRecord) -> list[str | int]:
+def _identify(peer: PeerRecord) -> list[str | int]:
     """Return the values that identify a peer's process uniquely, even across groups of the same name."""
     return [peer.boot, peer.process.pid, peer.process.start_ticks]
 
 
-def _has_lease(session: DaemonEtcdSession, lease: int) -> bool:
-    return session.session_state.lease is not None and session.session_state.lease.number == lease
+def _has_lease(session: GroupSession, lease: int) -> bool:
+    return session.state.lease is not None and session.state.lease.number == lease
 
 
-def _explain_missing_link(member: StoredMember, group: str) -> str:
+def _explain_no_link(member: StoredMember, group: str) -> str:
     return (
         f"{member.peer.identifier} is on another host ({member.peer.machine or member.peer.host}), and messages "
         f"go there only with a cookie that all hosts share: Cluster({group!r}, ..., cookie_file='FILE')"

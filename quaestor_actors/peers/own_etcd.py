@@ -1,8 +1,7 @@
 """Runs the etcd that the peers daemon provides for groups that configure none.
 
-The etcd serves this machine alone, or is shared with other hosts.
-
-It listens on a Unix socket in the daemon's directory, which only this user can open, and its data survives a reboot.
+The etcd serves this machine alone, or is shared with other hosts. It listens on a Unix socket in the daemon's
+directory, which only this user can open, and its data survives a reboot.
 """
 
 from __future__ import annotations
@@ -25,30 +24,21 @@ from quaestor_actors.core.etcd.choice import NoSuitableEtcdError
 from quaestor_actors.core.etcd.upkeep import EtcdMaintenanceSettings
 from quaestor_actors.core.location import UNIX_SOCKET_PREFIX
 from quaestor_actors.core.spec import StoreSpec
-from quaestor_actors.peers.etcd_process import STANDALONE_ETCD_PLAN, EtcdLaunchPlan, spawn_etcd
+from quaestor_actors.peers.etcd_process import STANDALONE_ETCD_PLAN, EtcdPlan, spawn_etcd
 from quaestor_actors.util import system_calls
 from quaestor_actors.util.backoff import grow_delay
 from quaestor_actors.util.signal_names import format_signal_name
 
 STANDALONE_ETCD_SPEC = StoreSpec(endpoints=((f"{UNIX_SOCKET_PREFIX}localhost:1", 0),))
-"""The connection settings of the single-machine etcd that the peers daemon runs.
-
-This etcd listens on a Unix socket in the daemon's working directory. The socket is named `localhost:1`, because etcd
-requires the form `name:number`.
-"""
+"""The socket in the daemon's working directory is named `localhost:1`, because etcd requires the form `name:number`."""
 
 ETCD_MAINTENANCE_RULES = EtcdMaintenanceSettings(is_db_saved_by_peers_daemon=True)
 
 FIRST_RESTART_DELAY_S = 0.1
-"""The initial delay in seconds before etcd is restarted.
-
-It doubles each time etcd exits early, up to `MAX_RESTART_DELAY_S`.
-"""
+"""It doubles, up to the maximum, after each run that is shorter than `MIN_STABLE_UPTIME_S`."""
 MAX_RESTART_DELAY_S = 5.0
 MIN_STABLE_UPTIME_S = 2.0
-"""The seconds that etcd must run for its start to count as successful."""
-EXIT_REASON_RETENTION_S = 10.0
-"""The seconds after etcd's exit during which `recent_exit_reason` still returns the reason for that exit."""
+EXIT_REASON_KEPT_S = 10.0
 STOP_TIMEOUT_S = 5.0
 POLL_INTERVAL_S = 0.01
 MAX_LOG_BYTES = 1_000_000
@@ -63,30 +53,20 @@ class DaemonManagedEtcd:
     """
 
     def __init__(
-        self, pid: int | None, plan: EtcdLaunchPlan = STANDALONE_ETCD_PLAN, spec: StoreSpec = STANDALONE_ETCD_SPEC
+        self, pid: int | None, plan: EtcdPlan = STANDALONE_ETCD_PLAN, spec: StoreSpec = STANDALONE_ETCD_SPEC
     ) -> None:
-        """Adopt an etcd that was started already.
-
-        Args:
-            pid: the etcd's pid; None: start nothing yet.
-            plan: the way to start it.
-            spec: the way to reach it.
-        """
+        """`pid` is that of an etcd that was started already, if any."""
         self.plan = plan
         """The settings for the next start of etcd."""
         self.store = EtcdAdminClient(spec, environ={}, log=logging.getLogger("etcd.care"))
         self.maintainer = EtcdMaintainer(self.store, ETCD_MAINTENANCE_RULES)
-        self._maintenance_task: asyncio.Task[None] | None = None
+        self._maintenance: asyncio.Task[None] | None = None
         self._pid = pid
         self._pidfd: int | None = None
-        """The pidfd through which signals are sent to etcd.
-
-        The pid would be unsafe: the daemon's parent may reap etcd, which frees the pid for reuse before the daemon
-        notices.
-        """
-        self._restart_timer: asyncio.TimerHandle | None = None
+        """For signals. The pid is unsafe: the daemon's parent may reap etcd, and free it before the daemon notices."""
+        self._timer: asyncio.TimerHandle | None = None
         self._is_stopping = False
-        self._restart_delay_s = FIRST_RESTART_DELAY_S
+        self._delay_s = FIRST_RESTART_DELAY_S
         self._started_at = time.monotonic()
         self._ended_at = 0.0
         self._last_error = ""
@@ -94,27 +74,20 @@ class DaemonManagedEtcd:
 
     @property
     def recent_exit_reason(self) -> str:
-        """The reason for etcd's last exit or failed start, if that was only a few seconds ago.
-
-        Otherwise, or if the reason is unknown, it is an empty string.
-        """
-        return self._last_error if time.monotonic() < self._ended_at + EXIT_REASON_RETENTION_S else ""
+        """The reason for etcd's last exit or failed start, or "" if that was more than a few seconds ago."""
+        return self._last_error if time.monotonic() < self._ended_at + EXIT_REASON_KEPT_S else ""
 
     @property
     def _log_file(self) -> Path:
         return Path(f"{self.plan.name}.log")
 
     def watch_adopted_process(self) -> None:
-        """Watch for the exit of the etcd process that was already running."""
         if self._pid is not None:
-            self._watch_process(self._pid)
+            self._watch(self._pid)
 
     def start(self) -> str:
-        """Start etcd unless it is running or about to restart, and return an error message or "".
-
-        If no etcd may run, the message has the reason and the remedy.
-        """
-        if self._pid is not None or self._restart_timer is not None:
+        """Start etcd unless it runs or is about to. If no etcd may run, return the reason and the remedy."""
+        if self._pid is not None or self._timer is not None:
             return ""
         try:
             program = select_and_record_etcd_program(
@@ -124,13 +97,13 @@ class DaemonManagedEtcd:
         except NoSuitableEtcdError as error:
             return str(error)
         except OSError as error:
-            self._schedule_restart(f"it does not start: {error.strerror}")
+            self._restart_later(f"it does not start: {error.strerror}")
         else:
             self._started_at = time.monotonic()
-            self._watch_process(self._pid)
+            self._watch(self._pid)
         return ""
 
-    def _watch_process(self, pid: int) -> None:
+    def _watch(self, pid: int) -> None:
         try:
             self._pidfd = system_calls.pidfd_open(pid)
         except ProcessLookupError:
@@ -138,7 +111,7 @@ class DaemonManagedEtcd:
         else:
             asyncio.get_running_loop().add_reader(self._pidfd, self._on_exit, pid)
 
-    def _send_signal(self, number: signal.Signals) -> None:
+    def _signal(self, number: signal.Signals) -> None:
         if self._pidfd is not None:
             # It may just have ended.
             with contextlib.suppress(ProcessLookupError):
@@ -156,52 +129,49 @@ class DaemonManagedEtcd:
         self._pid = None
         if not self._is_stopping:
             was_killed = f"it was ended by {format_signal_name(-code)}" if code < 0 else ""
-            self._schedule_restart(was_killed or f"it has ended{_read_last_error(self._log_file)}")
+            self._restart_later(was_killed or f"it has ended{_read_last_error(self._log_file)}")
 
-    def _schedule_restart(self, reason: str) -> None:
+    def _restart_later(self, reason: str) -> None:
         self._ended_at = time.monotonic()
         self._last_error = f"the etcd of the peers daemon does not run: {find_write_error(Path.cwd()) or reason}"
         has_settled = self._ended_at > self._started_at + MIN_STABLE_UPTIME_S
-        self._restart_delay_s = (
-            FIRST_RESTART_DELAY_S if has_settled else grow_delay(self._restart_delay_s, max_s=MAX_RESTART_DELAY_S)
-        )
-        self._log.error("%s; it starts again in %g s", self._last_error, self._restart_delay_s)
-        self._restart_timer = asyncio.get_running_loop().call_later(self._restart_delay_s, self._on_restart_timer)
+        self._delay_s = FIRST_RESTART_DELAY_S if has_settled else grow_delay(self._delay_s, max_s=MAX_RESTART_DELAY_S)
+        self._log.error("%s; it starts again in %g s", self._last_error, self._delay_s)
+        self._timer = asyncio.get_running_loop().call_later(self._delay_s, self._on_timer)
 
-    def _on_restart_timer(self) -> None:
-        self._restart_timer = None
+    def _on_timer(self) -> None:
+        self._timer = None
         if start_error := self.start():
-            self._schedule_restart(start_error)
+            self._restart_later(start_error)
 
     def restart(self) -> None:
         """Kill etcd. It is restarted soon."""
         # A graceful shutdown could take minutes: etcd waits for its connections to lost hosts.
-        self._send_signal(signal.SIGKILL)
+        self._signal(signal.SIGKILL)
 
-    def maintain_log_and_data(self) -> None:
+    def maintain(self) -> None:
         """Rotate the log when it is large, and keep the data maintenance running. Call this each second."""
         # On a full disk the log is not rotated.
         with contextlib.suppress(LogRotationError):
             rotate(self._log_file, max_bytes=MAX_LOG_BYTES, files=1, is_in_use=True)
-        if self._maintenance_task is None and self._pid is not None:
-            self._maintenance_task = asyncio.get_running_loop().create_task(self.maintainer.run())
-        elif self._maintenance_task is not None and self._maintenance_task.done():
+        if self._maintenance is None and self._pid is not None:
+            self._maintenance = asyncio.get_running_loop().create_task(self.maintainer.run())
+        elif self._maintenance is not None and self._maintenance.done():
             # The task ends only with an error.
-            self._maintenance_task.result()
+            self._maintenance.result()
 
     async def stop(self) -> None:
-        """Stop etcd, and wait for its end."""
         self._is_stopping = True
-        if self._restart_timer is not None:
-            self._restart_timer.cancel()
-        if self._maintenance_task is not None:
-            self._maintenance_task.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._maintenance is not None:
+            self._maintenance.cancel()
         await self.store.close()
-        self._send_signal(signal.SIGTERM)
+        self._signal(signal.SIGTERM)
         end = time.monotonic() + STOP_TIMEOUT_S
         while self._pid is not None:
             if time.monotonic() > end:
-                self._send_signal(signal.SIGKILL)
+                self._signal(signal.SIGKILL)
             await asyncio.sleep(POLL_INTERVAL_S)
 
 

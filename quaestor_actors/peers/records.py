@@ -22,30 +22,28 @@ class GroupEventLog:
     """The event log in the working directory. A thread writes it, so that a busy disk delays no election."""
 
     def __init__(self) -> None:
-        """Start the writer thread. The file is opened later."""
         self._events = EventLog(Path(EVENTS_FILE_NAME))
         self._log = logging.getLogger("daemon")
-        self._pending_batches: SimpleQueue[list[Event] | None] = SimpleQueue()
-        self._thread = Thread(target=self._write_until_closed, daemon=True)
+        self._batches: SimpleQueue[list[Event] | None] = SimpleQueue()
+        self._thread = Thread(target=self._write, daemon=True)
         self._thread.start()
 
     def append(self, events: list[Event]) -> None:
-        """Queue events for the writer thread."""
-        self._pending_batches.put(events)
+        self._batches.put(events)
 
     def close(self) -> None:
         """Wait until all events are written, with a timeout in case the disk hangs."""
-        self._pending_batches.put(None)
+        self._batches.put(None)
         self._thread.join(CLOSE_TIMEOUT_S)
 
-    def _write_until_closed(self) -> None:
-        while (events := self._pending_batches.get()) is not None:
+    def _write(self) -> None:
+        while (events := self._batches.get()) is not None:
             try:
                 self._events.append(events)
             except OSError as error:
                 self._log.error("cannot write %s: %s", EVENTS_FILE_NAME, error.strerror)
 
-    def find_term_start_event(self, group: str, leader: str) -> Event | None:
+    def find_term_start(self, group: str, leader: str) -> Event | None:
         """Return the event with which a member became leader, if it is the group's most recent leader."""
         name = json.dumps(group).encode()
         lines = (line for line in reversed(EventLogReader(Path(EVENTS_FILE_NAME)).read_new_lines()) if name in line)

@@ -18,18 +18,14 @@ from quaestor_actors.adapters.records import store_access, store_file
 from quaestor_actors.adapters.records.store_file import ClusterEtcdSettings, ClusterHost
 from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, Location, join_address
 from quaestor_actors.core.member_name import MemberName
-from quaestor_actors.core.peers.join_request import Address, EtcdHostAddresses, JoinRequest, UnusableMessageError
+from quaestor_actors.core.peers.join_request import Address, EtcdHosts, JoinRequest, UnusableMessageError
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.peers import own_etcd
-from quaestor_actors.peers.environment_tag import find_runtime_directory
 from quaestor_actors.util.data_classes import dataclass
 
-_CLUSTER_FILES_COPY_LOCK = threading.Lock()
-"""The lock held while a cluster's files are copied.
-
-Several members may join at the same time, each on its own thread.
-"""
+_COPY_LOCK = threading.Lock()
+"""Several members may join at the same time, and each copies its cluster's files on its own thread."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -42,9 +38,9 @@ class ChosenEtcd:
     connection_spec: StoreSpec
     is_own: bool
     """Whether the peers daemon runs this etcd itself, for this machine alone."""
-    this_host_address: Address | None = None
+    own_address: Address | None = None
     """This host's address in a multi-host etcd, or None for any other kind of etcd."""
-    multi_host_addresses: EtcdHostAddresses | None = None
+    hosts: EtcdHosts | None = None
     cookie_file: str = ""
     """The path of the cookie that secures messages between hosts, or "" if they send none."""
     is_run_by_cluster: bool = False
@@ -55,75 +51,57 @@ class ChosenEtcd:
     """This machine in the members' cluster, or None if that has no other hosts."""
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, ChosenEtcd) and self._equality_key == other._equality_key
+        return isinstance(other, ChosenEtcd) and self._identity == other._identity
 
     def __hash__(self) -> int:
-        return hash(self._equality_key)
+        return hash(self._identity)
 
     @property
-    def _equality_key(self) -> tuple[object, ...]:
+    def _identity(self) -> tuple[object, ...]:
         # The etcd of a cluster stays the same, whatever its addresses and credentials become.
         return (
             (self.cluster, self.connection_spec.lease_ttl_s)
             if self.cluster
-            else (self.connection_spec, self.is_own, self.this_host_address)
+            else (self.connection_spec, self.is_own, self.own_address)
         )
 
-    def is_same_etcd_as(self, other: ChosenEtcd) -> bool:
+    def is_same_etcd(self, other: ChosenEtcd) -> bool:
         """Return whether both seem to be the same etcd, so that members of one group may use either."""
-        if (
-            self.multi_host_addresses is not None
-            and other.multi_host_addresses is not None
-            and self.multi_host_addresses.address_strings == other.multi_host_addresses.address_strings
-        ):
+        if self.hosts is not None and other.hosts is not None and self.hosts.names == other.hosts.names:
             # This machine stands for several hosts.
             return True
-        return (self.is_own, self.this_host_address) == (other.is_own, other.this_host_address)
+        return (self.is_own, self.own_address) == (other.is_own, other.own_address)
 
     @property
     def is_run_by_daemon(self) -> bool:
         """Whether the peers daemon runs this etcd, alone or together with other hosts."""
-        return self.is_own or self.this_host_address is not None
+        return self.is_own or self.own_address is not None
 
     @property
     def address(self) -> str:
         """This host's `HOST:PORT` in a multi-host etcd, or "" for any other kind of etcd."""
-        return "" if self.this_host_address is None else join_address(*self.this_host_address)
+        return "" if self.own_address is None else join_address(*self.own_address)
 
     @property
-    def other_host_addresses(self) -> frozenset[str]:
-        """The addresses of the other hosts of a multi-host etcd."""
-        return (
-            frozenset()
-            if self.multi_host_addresses is None
-            else self.multi_host_addresses.address_strings - {self.address}
-        )
+    def other_hosts(self) -> frozenset[str]:
+        return frozenset() if self.hosts is None else self.hosts.names - {self.address}
 
     @property
     def name(self) -> str:
-        """A human-readable name of the etcd, made from its addresses."""
         if self.is_own:
             return "the peers daemon's own"
-        if self.this_host_address is not None:
+        if self.own_address is not None:
             return f"the peers daemon's own at {self.address}"
         return ", ".join(join_address(host, port) for host, port in self.connection_spec.endpoints)
 
 
 def choose_etcd_for_group(request: JoinRequest) -> ChosenEtcd:
-    """Return the etcd that a joining member's group is to use.
-
-    Raises:
-        UnusableMessageError: the member must name one; the text says why.
-    """
+    """Raise `UnusableMessageError` if the member must name one."""
     if request.etcd_hosts is not None and request.etcd_hosts.own_address is not None:
         this = request.etcd_hosts.own_address
         spec = replace(build_multi_host_etcd_spec(this), lease_ttl_s=request.lease_s)
         return ChosenEtcd(
-            spec,
-            is_own=False,
-            this_host_address=this,
-            multi_host_addresses=request.etcd_hosts,
-            cookie_file=request.cookie_file,
+            spec, is_own=False, own_address=this, hosts=request.etcd_hosts, cookie_file=request.cookie_file
         )
     found = request.store or _find_cluster_etcd(request.environment_tag)
     if found is None:
@@ -133,8 +111,8 @@ def choose_etcd_for_group(request: JoinRequest) -> ChosenEtcd:
             f"etcd's user {found.user} needs a password: name its file in storePasswordFile of the cluster's "
             "configuration, or in etcd.password_file of this service"
         )
-    _validate_endpoints_and_paths(found)
-    cluster = _try_read_cluster_etcd_settings(request.environment_tag)
+    _validate(found)
+    cluster = _try_settings(request.environment_tag)
     host = None if cluster is None else cluster.this_host
     return ChosenEtcd(
         replace(found, lease_ttl_s=request.lease_s),
@@ -155,32 +133,25 @@ def update_cluster_files_copy(request: JoinRequest) -> None:
         UnusableMessageError: the member needs the cluster's etcd, and there is not even an earlier copy.
     """
     directory = find_runtime_directory(request.environment_tag)
-    if directory is None or not _is_owned_by_other_user(directory):
+    if directory is None or not _is_foreign(directory):
         return
     try:
-        with _CLUSTER_FILES_COPY_LOCK:
+        with _COPY_LOCK:
             store_access.update_etcd_access_files(directory)
     except OperationError as error:
-        if (
-            request.store is None
-            and request.etcd_hosts is None
-            and _try_read_cluster_etcd_settings(request.environment_tag) is None
-        ):
-            raise _build_unknown_etcd_error(f"this user cannot read {directory}, and {error}") from error
+        if request.store is None and request.etcd_hosts is None and _try_settings(request.environment_tag) is None:
+            raise _unknown_etcd(f"this user cannot read {directory}, and {error}") from error
         # Members keep running while their launcher is down.
         logging.getLogger("daemon").debug("the copy of %s stays as it is: %s", directory, error)
 
 
 def build_multi_host_etcd_spec(this: Address) -> StoreSpec:
-    """Return the connection settings of this host's member of a multi-host etcd.
-
-    Its socket is in the daemon's directory.
-    """
+    """Return how to reach this host's member of a multi-host etcd, whose socket is in the daemon's directory."""
     return StoreSpec(endpoints=((f"{UNIX_SOCKET_PREFIX}localhost:{this[1]}", 0),))
 
 
-def with_own_address(hosts: EtcdHostAddresses) -> EtcdHostAddresses:
-    """Return a copy of an etcd's host addresses with `own_address` set to the one of this machine.
+def with_own_address(hosts: EtcdHosts) -> EtcdHosts:
+    """Set `own_address` to that of this machine.
 
     This may wait for a DNS server, so the event loop must not call it.
 
@@ -188,11 +159,9 @@ def with_own_address(hosts: EtcdHostAddresses) -> EtcdHostAddresses:
         UnusableMessageError: no address is one of this machine, several are, or others cannot reach it there.
     """
     found = replace(hosts, own_address=hosts.own_address or _find_own_address(hosts.addresses))
-    local_only_addresses = {
-        each: address for each in hosts.addresses if (address := _resolve_local_only_address(each[0]))
-    }
-    if local_only_addresses and len(local_only_addresses) < len(hosts.addresses):
-        (wrong, address), *_ = local_only_addresses.items()
+    local_only = {each: address for each in hosts.addresses if (address := _resolve_local_only(each[0]))}
+    if local_only and len(local_only) < len(hosts.addresses):
+        (wrong, address), *_ = local_only.items()
         raise UnusableMessageError(
             f"the host {join_address(*wrong)} is {address} on this machine, where no other host reaches it: name its "
             "address in the network of the others, and look into /etc/hosts if it is a name"
@@ -210,20 +179,16 @@ def _find_own_address(addresses: Sequence[Address]) -> Address:
     raise UnusableMessageError(f"no host is this machine ({named}): add its address to the hosts")
 
 
-def _resolve_local_only_address(host: str) -> str:
-    """Return a host's IP address if it is loopback or unspecified, and otherwise an empty string.
-
-    Such an address is of no use to other machines.
-    """
+def _resolve_local_only(host: str) -> str:
+    """Return a host's IP address if it is of no use to other machines, and otherwise ""."""
     try:
         found = [str(each[4][0]) for each in socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)]
     except (OSError, UnicodeError):
         return ""
-    return found[0] if all(map(_is_loopback_or_unspecified, found)) else ""
+    return found[0] if all(map(_is_local_only, found)) else ""
 
 
 def _is_this_machine(host: str) -> bool:
-    """Return whether a host is this machine, by trying to bind a socket to its addresses."""
     try:
         found = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)
     except (OSError, UnicodeError):
@@ -237,32 +202,31 @@ def _is_this_machine(host: str) -> bool:
 
 def find_cluster_host(environment_tag: str) -> ClusterHost | None:
     """Return this machine's entry in a member's multi-host cluster, or None if it is in no such cluster."""
-    cluster = _try_read_cluster_etcd_settings(environment_tag)
+    cluster = _try_settings(environment_tag)
     return None if cluster is None else cluster.this_host
 
 
-def list_services_to_register(request: JoinRequest) -> tuple[Location, ...]:
+def list_own_services(request: JoinRequest) -> tuple[Location, ...]:
     """Return the services that a joining member names, except those that its cluster already registers."""
-    cluster = _try_read_cluster_etcd_settings(request.environment_tag)
+    cluster = _try_settings(request.environment_tag)
     agent = MemberName.parse(parse_member_name(request.environment_tag)).agent
     registered = frozenset() if cluster is None else cluster.services.get(agent, frozenset())
     return tuple(each for each in request.services if each.service_name not in registered)
 
 
-def parse_member_name(environment_tag: str) -> str:
-    """Return the member name in an environment tag, such as `Worker/2`.
+def find_runtime_directory(environment_tag: str) -> Path | None:
+    path, found, _ = environment_tag.partition("/agents/")
+    return Path(path) if found else None
 
-    Return an empty string if the process is no member of a cluster.
-    """
+
+def parse_member_name(environment_tag: str) -> str:
+    """Return a name such as `Worker/2`, or "" if the process is no member of a cluster."""
     parts = environment_tag.rsplit(" ", 3)
     return parts[1] if len(parts) == 4 else ""  # noqa: PLR2004 - the format of environment tags
 
 
-def _validate_endpoints_and_paths(spec: StoreSpec) -> None:
-    """Raise an error if an etcd endpoint is malformed, or if a TLS or password path is not absolute.
-
-    A relative path would be resolved in the daemon's working directory, not in the member's.
-    """
+def _validate(spec: StoreSpec) -> None:
+    """A relative path would be resolved in the daemon's working directory, not in the member's."""
     for host, _ in spec.endpoints:
         if not host.isprintable() or set(host) & set(" /@?#"):
             raise UnusableMessageError(f"etcd.endpoints has {host!r}; write HOST:PORT")
@@ -275,9 +239,9 @@ def _validate_endpoints_and_paths(spec: StoreSpec) -> None:
 def _find_cluster_etcd(environment_tag: str) -> StoreSpec | None:
     """Return the etcd of the cluster that supervises a process, or None without a cluster or an etcd."""
     try:
-        cluster = _read_cluster_etcd_settings(environment_tag)
+        cluster = _read_settings(environment_tag)
     except OSError as error:
-        raise _build_unknown_etcd_error(f"{error.filename}: {error.strerror}") from error
+        raise _unknown_etcd(f"{error.filename}: {error.strerror}") from error
     if cluster is None:
         return None
     if not cluster.stores and cluster.has_other_hosts:
@@ -288,29 +252,22 @@ def _find_cluster_etcd(environment_tag: str) -> StoreSpec | None:
     return next(iter(cluster.stores), None)
 
 
-def _build_unknown_etcd_error(reason: str) -> UnusableMessageError:
+def _unknown_etcd(reason: str) -> UnusableMessageError:
     return UnusableMessageError(
         f"the etcd of this service's cluster is unknown ({reason}): name it in `etcd`, or in QUAESTOR_ETCD"
     )
 
 
-def _try_read_cluster_etcd_settings(environment_tag: str) -> ClusterEtcdSettings | None:
-    """Return the etcd settings of a member's cluster, or None if they cannot be read.
-
-    Unreadable settings are not an error, because the member may name an etcd itself.
-    """
+def _try_settings(environment_tag: str) -> ClusterEtcdSettings | None:
+    """Unreadable settings are no error, because the member may name an etcd itself."""
     try:
-        return _read_cluster_etcd_settings(environment_tag)
+        return _read_settings(environment_tag)
     except OSError:
         return None
 
 
-def _read_cluster_etcd_settings(environment_tag: str) -> ClusterEtcdSettings | None:
-    """Return the etcd settings of the cluster that a member's environment tag names.
-
-    Raises:
-        OSError: its file cannot be read, for example because it belongs to another user.
-    """
+def _read_settings(environment_tag: str) -> ClusterEtcdSettings | None:
+    """Raise `OSError` if the cluster's file cannot be read, for example because it belongs to another user."""
     if (directory := find_runtime_directory(environment_tag)) is None:
         return None
     try:
@@ -323,7 +280,7 @@ def _read_cluster_etcd_settings(environment_tag: str) -> ClusterEtcdSettings | N
         raise
 
 
-def _is_owned_by_other_user(directory: Path) -> bool:
+def _is_foreign(directory: Path) -> bool:
     try:
         store_file.read_cluster_etcd_settings(directory)
     except OSError as error:
@@ -336,15 +293,15 @@ def find_advertised_address(request: JoinRequest, store: ChosenEtcd) -> str:
 
     This may wait for a DNS server, so the event loop must not call it.
     """
-    if store.this_host_address is not None:
-        return store.this_host_address[0]
+    if store.own_address is not None:
+        return store.own_address[0]
     if (host := find_cluster_host(request.environment_tag)) is not None:
         return host.address
     if request.host and not store.cookie_file:
         return request.host
     found = [each for endpoint in store.connection_spec.endpoints if (each := _find_source_address(*endpoint))]
     # Each machine may have a member of etcd, so that some endpoints are `localhost`.
-    if routable_address := next((each for each in found if not _is_loopback_or_unspecified(each)), ""):
+    if routable_address := next((each for each in found if not _is_local_only(each)), ""):
         return routable_address
     if request.host and _is_this_machine(request.host):
         return request.host
@@ -364,7 +321,6 @@ def _find_source_address(host: str, port: int) -> str:
         return ""
 
 
-def _is_loopback_or_unspecified(address: str) -> bool:
-    """Return whether an IP address is loopback or unspecified, and so useless to other machines."""
+def _is_local_only(address: str) -> bool:
     found = ip_address(address.partition("%")[0])
     return found.is_loopback or found.is_unspecified

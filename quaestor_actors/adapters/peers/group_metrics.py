@@ -14,32 +14,31 @@ if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import MessageFromDaemon
 
 QUERY_TIMEOUT_S = 0.5
-"""The seconds that the daemon may take to answer a query; usually it takes a millisecond."""
+"""Usually the daemon answers in a millisecond."""
 
 
 class GroupMetricsClient:
-    """Fetches the metrics of groups from the peers daemon, one query at a time.
+    """Makes one query at a time.
 
     If the daemon hangs, the first caller waits for the timeout. Later callers get an empty result at once, until that
     query ends.
     """
 
     def __init__(self, directory: str) -> None:
-        """Remember the directory of the daemon."""
         self._directory = directory
-        self._query_task: asyncio.Task[str] | None = None
-        self._query_deadline = 0.0
+        self._query: asyncio.Task[str] | None = None
+        self._deadline = 0.0
 
     async def fetch_metrics(self) -> str:
         """Return the metrics of all groups, or an empty string if the peers daemon has ended or hangs."""
         now = asyncio.get_running_loop().time()
-        if self._query_task is None or self._query_task.done():
-            self._query_task = asyncio.create_task(self._query_daemon())
-            self._query_deadline = now + QUERY_TIMEOUT_S
-        done, _ = await asyncio.wait({self._query_task}, timeout=max(0.0, self._query_deadline - now))
+        if self._query is None or self._query.done():
+            self._query = asyncio.create_task(self._ask())
+            self._deadline = now + QUERY_TIMEOUT_S
+        done, _ = await asyncio.wait({self._query}, timeout=max(0.0, self._deadline - now))
         return "".join(each.result() for each in done)
 
-    async def _query_daemon(self) -> str:
+    async def _ask(self) -> str:
         try:
             with open_unix_socket_address(self._directory, CONTROL_SOCKET_NAME) as address:
                 reader, writer = await asyncio.open_unix_connection(address, limit=MAX_LINE_BYTES)

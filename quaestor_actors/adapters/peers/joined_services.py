@@ -27,22 +27,15 @@ class GroupServiceSubscription:
     """A subscription to the daemon's list of services, which it sends at once and after each change."""
 
     def __init__(self, directory: str, tls: Mapping[str, ClientTls]) -> None:
-        """Connect to the daemon.
-
-        Args:
-            directory: the daemon's directory.
-            tls: how clients connect to services by TLS, by service name.
+        """Connect to the daemon. `tls` says how clients connect, by service name.
 
         Raises:
-            OSError: no daemon listens there, or it belongs to another user.
+            OSError: no daemon listens in the directory, or it belongs to another user.
         """
         self._tls = tls
         self._connection = connect(directory)
         self.fd = self._connection.fileno()
-        """The socket's descriptor, which is readable when a new list of services arrives.
-
-        It is also readable when the connection has ended.
-        """
+        """It is readable when a new list arrives, or the connection has ended."""
         try:
             self._connection.send({"services": {}})
         except OSError:
@@ -63,14 +56,13 @@ class GroupServiceSubscription:
         found = None
         for message in self._connection.iter_messages():
             if isinstance(services := message.get("services"), list):
-                found = tuple(map(self._parse_service, services))
+                found = tuple(map(self._parse, services))
         return found
 
     def close(self) -> None:
-        """Close the connection."""
         self._connection.close()
 
-    def _parse_service(self, entry: MemberServiceJson) -> GroupService:
+    def _parse(self, entry: MemberServiceJson) -> GroupService:
         try:
             location = Location(
                 scope=entry["scope"],

@@ -18,7 +18,7 @@ from quaestor_actors.adapters.records.store_access import build_copy_directory_p
 from quaestor_actors.adapters.records.store_file import IDENTITY_FILE_NAME
 from quaestor_actors.core.access.keyring import hash_secret
 
-_TAG_PATTERN = re.compile(rb" @quaestor-link/(\d+)/([\w-]+)/(\w+)/")
+_TAG = re.compile(rb" @quaestor-link/(\d+)/([\w-]+)/(\w+)/")
 
 
 class _LinkTag(NamedTuple):
@@ -60,5 +60,5 @@ def find_daemons_without_tag(address: str) -> list[int]:
 
 
 def _list_tags() -> list[_LinkTag]:
-    found = _TAG_PATTERN.findall(Path("/proc/net/unix").read_bytes())
+    found = _TAG.findall(Path("/proc/net/unix").read_bytes())
     return [_LinkTag(int(pid), cluster.decode(), digest.decode()) for pid, cluster, digest in found]

@@ -27,47 +27,35 @@ While the command leads, no member does, so it can write the backup undisturbed.
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredMember:
-    """A member of a group, with the value, revision and lease of its key in the store."""
-
     peer: PeerRecord
     encoded_peer: str
-    """The raw value of the member's etcd key, from which `peer` was decoded."""
+    """The text from which `peer` was decoded."""
     revision: int
-    """The etcd revision at which the member's key was last changed."""
     lease: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HandOverRequest:
-    """A request to a group's leader to pass the leadership to another member."""
-
     token: int
     """The fencing token of the term that is to end."""
     next_leader: str
     """The identifier of the next leader, or empty for the next candidate in line."""
     requester: str
-    """A description of who made the request, for people to read."""
+    """Who made the request, for people to read."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupState:
-    """The members, candidates and leader of a group. Treat the mappings as read-only."""
+    """Treat the mappings as read-only."""
 
     members: Mapping[str, StoredMember] = field(default_factory=dict)
-    """The members by identifier."""
+    """By identifier."""
     candidates: Mapping[str, KeyValue] = field(default_factory=dict)
-    """The candidates in the leader election, by their etcd key.
-
-    Each value is a member's identifier, or the name of another program.
-    """
+    """By etcd key. Each value is a member's identifier, or the name of another program."""
     leader: KeyValue | None = None
-    """The election entry of the leader, which is the candidate whose key was created first.
-
-    The revision of that creation is the fencing token of the term.
-    """
+    """The candidate whose key was created first. The revision of that creation is the fencing token of the term."""
     hand_over: HandOverRequest | None = None
     leader_change_reason: str = ""
-    """The reason of the last change of leader."""
     leader_change_count: int = 0
 
     @property
@@ -92,56 +80,49 @@ class GroupState:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GroupMembershipChange:
-    """The difference between two states of a group."""
-
-    changed_peers: tuple[PeerRecord, ...] = ()
-    """Members that are new or have changed."""
-    departed_peers: tuple[tuple[PeerRecord, str], ...] = ()
+class GroupChange:
+    changed: tuple[PeerRecord, ...] = ()
+    """The members that are new or have changed."""
+    departed: tuple[tuple[PeerRecord, str], ...] = ()
     """The members that have left, each with the reason."""
-    joined_identifiers: frozenset[str] = frozenset()
-    """The identifiers of the new members among `changed_peers`."""
+    joined: frozenset[str] = frozenset()
+    """The identifiers of the new members."""
     has_new_leader: bool = False
-    leader_change_reason: str = ""
-    """The reason for a new leader."""
-    affected_identifiers: tuple[str, ...] = ()
+    reason: str = ""
+    """Why there is a new leader."""
+    affected: tuple[str, ...] = ()
     """The identifiers of the members whose keys have changed, and of the old and the new leader."""
 
 
 def apply_group_events(
     group: GroupState, events: Iterable[KeyValue | Deleted], *, is_initial_snapshot: bool = False
-) -> tuple[GroupState, GroupMembershipChange]:
-    """Apply etcd watch events to a group's state, and return the new state and what has changed.
+) -> tuple[GroupState, GroupChange]:
+    """Apply etcd's watch events, in their order.
 
-    The reason for the end of a key is in another key, which is written in the same transaction.
-
-    Args:
-        group: the group before.
-        events: the changes, in their order.
-        is_initial_snapshot: the events are the whole content, which was unknown before, so a leader is not a new one.
+    The reason for the end of a key is in another key, which is written in the same transaction. An initial snapshot
+    is the whole content, which was unknown before, so its leader does not count as a change.
     """
-    after, concerned, reasons = _apply_key_events(group, events)
+    after, concerned, reasons = _apply_keys(group, events)
     leaders = {each.value: None for each in (group.leader, after.leader) if each is not None}
     known, members = group.members, after.members
     changed = [name for name in concerned if name in members and members[name] is not known.get(name)]
     gone = [name for name in concerned if name in known and name not in members]
-    change = GroupMembershipChange(
-        changed_peers=tuple(members[name].peer for name in changed),
-        departed_peers=tuple((known[name].peer, reasons.get(name, HOST_LOST_REASON)) for name in gone),
-        joined_identifiers=frozenset(name for name in changed if name not in known),
+    change = GroupChange(
+        changed=tuple(members[name].peer for name in changed),
+        departed=tuple((known[name].peer, reasons.get(name, HOST_LOST_REASON)) for name in gone),
+        joined=frozenset(name for name in changed if name not in known),
         has_new_leader=after.token != group.token,
-        affected_identifiers=tuple(leaders | concerned),
+        affected=tuple(leaders | concerned),
     )
     if not change.has_new_leader or is_initial_snapshot:
         return after, change
     previous = "" if group.leader is None else group.leader.value
     why = f"{previous}: {reasons.get(previous, HOST_LOST_REASON)}" if previous else "it was first in line"
-    return replace(after, leader_change_reason=why, leader_change_count=group.leader_change_count + 1), replace(
-        change, leader_change_reason=why
-    )
+    after = replace(after, leader_change_reason=why, leader_change_count=group.leader_change_count + 1)
+    return after, replace(change, reason=why)
 
 
-def _apply_key_events(
+def _apply_keys(
     group: GroupState, events: Iterable[KeyValue | Deleted]
 ) -> tuple[GroupState, dict[str, None], dict[str, str]]:
     """Return the group after the events, the affected identifiers, and the reasons why keys were deleted."""
@@ -172,12 +153,10 @@ def _apply_key_events(
 
 
 def encode_end_reason(identifier: str, why: str) -> str:
-    """Return the JSON value that records in etcd why a membership or term has ended."""
     return json.dumps({"identifier": identifier, "why": why})
 
 
 def encode_hand_over(request: HandOverRequest) -> str:
-    """Return the JSON value under which a hand-over request is stored in etcd."""
     return json.dumps({"token": request.token, "to": request.next_leader, "by": request.requester})
 
 
@@ -189,12 +168,9 @@ def _set_or_delete(entries: dict[str, T], key: str, value: T | None) -> None:
 
 
 def _decode_member(identifier: str, entry: KeyValue, previous: StoredMember | None) -> StoredMember:
-    """Decode a member from its etcd entry, or return `previous` if the entry has not changed."""
-    if previous is not None and (previous.revision, previous.lease, previous.encoded_peer) == (
-        entry.mod_revision,
-        entry.lease,
-        entry.value,
-    ):
+    """Return `previous` itself if the entry has not changed."""
+    stored = entry.mod_revision, entry.lease, entry.value
+    if previous is not None and (previous.revision, previous.lease, previous.encoded_peer) == stored:
         return previous
     peer = decode_peer(identifier, entry.value)
     return StoredMember(peer=peer, encoded_peer=entry.value, revision=entry.mod_revision, lease=entry.lease)

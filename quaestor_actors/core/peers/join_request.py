@@ -17,31 +17,22 @@ if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json, JsonObject
 
 MIN_LEASE_S = 2.0
-"""The shortest lease in seconds. etcd grants no shorter one with its usual election timeout."""
+"""etcd grants no shorter lease with its usual election timeout."""
 MAX_LEASE_S = 3600.0
 MAX_METADATA_BYTES = 65_536
-"""The size limit of a member's metadata. Every peers daemon holds that of all members in memory."""
+"""Every peers daemon holds the metadata of all members in memory."""
 MAX_METADATA_DEPTH = 50
-"""The deepest nesting of objects and lists that the metadata may have."""
-MAX_SERVICES_PER_MEMBER = 40
-"""The maximum number of services of one group member.
-
-A change of all of them must fit into one transaction.
-"""
+MAX_SERVICES = 40
+"""A change of all services of a member must fit into one transaction."""
 MAX_NAME_BYTES = 512
 ETCD_PORT = 2379
-DEFAULT_PEERS_DAEMON_PORT = 7170
+DEFAULT_LINK_PORT = 7170
 """The port at which a peers daemon listens for the daemons of other hosts."""
 MAX_ETCD_HOSTS = 9
-"""The maximum number of hosts that run one etcd together.
-
-Each write waits for a majority, so more hosts are slower, and hardly safer.
-"""
+"""Each write waits for a majority, so more hosts are slower, and hardly safer."""
 _HIGHEST_PORT = 65535
-_ENDPOINT_PATTERN = re.compile(
-    r"(?:\[(?P<address>[0-9A-Fa-f:.%\w]+)\]|(?P<name>[^\[\]:/\s]+))(?::(?P<port>[0-9]{1,5}))?"
-)
-_TYPE_DESCRIPTIONS: dict[type, str] = {
+_ENDPOINT = re.compile(r"(?:\[(?P<address>[0-9A-Fa-f:.%\w]+)\]|(?P<name>[^\[\]:/\s]+))(?::(?P<port>[0-9]{1,5}))?")
+_TYPE_NAMES: dict[type, str] = {
     str: "a text",
     bool: "true or false",
     int: "a whole number",
@@ -55,33 +46,28 @@ _Default = TypeVar("_Default")
 
 
 class UnusableMessageError(OperationError):
-    """A service has sent the peers daemon an invalid message.
-
-    The error's text names the field and the reason.
-    """
+    """A service has sent the peers daemon an invalid message. The text names the field and the reason."""
 
 
 Address = tuple[str, int]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EtcdHostAddresses:
-    """The addresses of the hosts that run one etcd together."""
+class EtcdHosts:
+    """The hosts that run one etcd together."""
 
     addresses: tuple[Address, ...]
     own_address: Address | None = None
     """The address of the joining service's own host, or None to use the address that this machine has."""
 
     @property
-    def address_strings(self) -> frozenset[str]:
-        """The addresses of all hosts, each formatted as `HOST:PORT`."""
+    def names(self) -> frozenset[str]:
+        """Each address as `HOST:PORT`."""
         return frozenset(join_address(*each) for each in self.addresses)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JoinRequest:
-    """The request of a process to join a group."""
-
     group: str
     identifier: str = ""
     """The name of the member in the group, or empty to let the peers daemon choose one."""
@@ -95,27 +81,22 @@ class JoinRequest:
     """The locations at which the member serves. An empty host stands for the member's host."""
     store: StoreSpec | None = None
     """The etcd to use, or None for the etcd of the member's cluster, or else of the peers daemon."""
-    etcd_hosts: EtcdHostAddresses | None = None
-    """The hosts that run an etcd for this group, or None if there are no such hosts."""
+    etcd_hosts: EtcdHosts | None = None
     cookie_file: str = ""
-    """The path of the file with the secret that all hosts of the group share, or empty if there is none."""
+    """The file with the secret that all hosts of the group share, if any."""
     lease_s: float = 5.0
     environment_tag: str = ""
-    """The environment variable value by which a cluster recognises the process, or empty if unsupervised."""
+    """The tag by which a cluster recognises the process, or empty if none supervises it."""
 
 
 def parse_join_request(document: JsonObject) -> JoinRequest:
-    """Return the request that a message describes.
-
-    Raises:
-        UnusableMessageError: a field is missing, invalid or too large.
-    """
-    lease_s = _read_field(document, "lease_s", float, 5.0)
+    """Raise `UnusableMessageError` if a field is missing, invalid or too large."""
+    lease_s = _read(document, "lease_s", float, 5.0)
     if not MIN_LEASE_S <= lease_s <= MAX_LEASE_S:
         raise UnusableMessageError(f"lease_s is {lease_s:g}; it must be from {MIN_LEASE_S:g} to {MAX_LEASE_S:g}")
-    etcd = _read_field(document, "etcd", dict, None)
-    hosts = _read_field(document, "hosts", dict, None)
-    cookie_file = _read_field(document, "cookie_file", str, "")
+    etcd = _read(document, "etcd", dict, None)
+    hosts = _read(document, "hosts", dict, None)
+    cookie_file = _read(document, "cookie_file", str, "")
     if hosts is not None and etcd is not None:
         raise UnusableMessageError("there are both etcd and hosts: with hosts, these keep an etcd themselves")
     if hosts is not None and not cookie_file:
@@ -124,28 +105,24 @@ def parse_join_request(document: JsonObject) -> JoinRequest:
             "(umask 077; head -c 32 /dev/urandom > cookie), and copy it to all hosts"
         )
     return JoinRequest(
-        group=_read_name_field(document, "group", is_needed=True),
-        identifier=_read_name_field(document, "identifier"),
-        host=_read_name_field(document, "host"),
-        port=_read_port_field(document, "port", 0),
+        group=_read_name(document, "group", is_needed=True),
+        identifier=_read_name(document, "identifier"),
+        host=_read_name(document, "host"),
+        port=_read_port(document, "port", 0),
         metadata=validate_metadata(document.get("metadata")),
-        standby=_read_field(document, "standby", bool, False),  # noqa: FBT003 - a default
-        votes=_read_field(document, "leader", bool, True),  # noqa: FBT003 - a default
-        services=_parse_services(_read_field(document, "serves", list, [])),
+        standby=_read(document, "standby", bool, False),  # noqa: FBT003 - a default
+        votes=_read(document, "leader", bool, True),  # noqa: FBT003 - a default
+        services=_parse_services(_read(document, "serves", list, [])),
         store=None if etcd is None else replace(_parse_store(etcd), lease_ttl_s=float(lease_s)),
         etcd_hosts=None if hosts is None else _parse_hosts(hosts),
         cookie_file=cookie_file,
         lease_s=float(lease_s),
-        environment_tag=_read_field(document, "member", str, ""),
+        environment_tag=_read(document, "member", str, ""),
     )
 
 
 def validate_metadata(given: object) -> JsonObject:
-    """Check the metadata of a message and return it. None counts as empty metadata.
-
-    Raises:
-        UnusableMessageError: it is no object, or too large.
-    """
+    """Raise `UnusableMessageError` if it is no object, or too large. None counts as empty."""
     if given is None:
         return {}
     if not isinstance(given, dict):
@@ -175,107 +152,99 @@ def _exceeds_depth(value: object, levels: int) -> bool:
 
 
 def _parse_services(given: Sequence[Json]) -> tuple[Location, ...]:
-    if len(given) > MAX_SERVICES_PER_MEMBER:
-        raise UnusableMessageError(
-            f"serves has {len(given)} services, and at most {MAX_SERVICES_PER_MEMBER} are possible"
-        )
+    if len(given) > MAX_SERVICES:
+        raise UnusableMessageError(f"serves has {len(given)} services, and at most {MAX_SERVICES} are possible")
     entries = [each for each in given if isinstance(each, dict)]
     if len(entries) < len(given):
         raise UnusableMessageError('serves must be a list of objects such as {"service": "Greeter", "port": 5161}')
     return tuple(
         Location(
-            scope=_read_name_field(each, "scope"),
-            service_name=_read_name_field(each, "service", is_needed=True),
-            host_name=_read_name_field(each, "host"),
-            port=_read_port_field(each, "port", None),
-            use_tls=_read_field(each, "tls", bool, False),  # noqa: FBT003 - a default
+            scope=_read_name(each, "scope"),
+            service_name=_read_name(each, "service", is_needed=True),
+            host_name=_read_name(each, "host"),
+            port=_read_port(each, "port", None),
+            use_tls=_read(each, "tls", bool, False),  # noqa: FBT003 - a default
         )
         for each in entries
     )
 
 
 def _parse_store(given: JsonObject) -> StoreSpec:
-    endpoints = _read_field(given, "endpoints", list, [])
+    endpoints = _read(given, "endpoints", list, [])
     if not endpoints or not all(isinstance(each, str) for each in endpoints):
         raise UnusableMessageError('etcd.endpoints must be a list such as ["a1:2379"]')
-    files = {name: _read_field(given, name, str, None) for name in ("ca", "cert", "key")}
+    files = {name: _read(given, name, str, None) for name in ("ca", "cert", "key")}
     if (files["cert"] is None) != (files["key"] is None):
         raise UnusableMessageError("etcd.cert and etcd.key belong together: name both files, or none")
     encrypted = {each.startswith("https://") for each in endpoints}
     if len(encrypted) > 1:
         raise UnusableMessageError("etcd.endpoints has some with https:// and others without: write all of them alike")
     return StoreSpec(
-        endpoints=tuple(map(_parse_endpoint, endpoints)),
+        endpoints=tuple(_parse_address(each, place="etcd.endpoints", port=ETCD_PORT) for each in endpoints),
         use_tls=any(files.values()) or True in encrypted,
         tls=ClientTls(
             ca_certificate_file=files["ca"], client_certificate=files["cert"], client_private_key_file=files["key"]
         ),
-        user=_read_field(given, "user", str, None),
-        password_file=_read_field(given, "password_file", str, None),
+        user=_read(given, "user", str, None),
+        password_file=_read(given, "password_file", str, None),
     )
 
 
-def _parse_hosts(given: JsonObject) -> EtcdHostAddresses:
-    addresses = _read_field(given, "addresses", list, [])
+def _parse_hosts(given: JsonObject) -> EtcdHosts:
+    addresses = _read(given, "addresses", list, [])
     if not addresses or not all(isinstance(each, str) for each in addresses):
         raise UnusableMessageError('hosts must be a list such as ["10.0.0.7", "10.0.0.8", "10.0.0.9"]')
-    found = tuple(sorted(_parse_address(each, place="hosts", port=DEFAULT_PEERS_DAEMON_PORT) for each in addresses))
+    found = tuple(sorted(_parse_address(each, place="hosts", port=DEFAULT_LINK_PORT) for each in addresses))
     if twice := next((join_address(*each) for each in found if found.count(each) > 1), ""):
         raise UnusableMessageError(f"hosts has {twice} twice: name each host once")
     if len(found) > MAX_ETCD_HOSTS:
         raise UnusableMessageError(
             f"there are {len(found)} hosts, and at most {MAX_ETCD_HOSTS} can keep an etcd: "
-            "choose three or five of them, "
-            "and name their etcd in `etcd` elsewhere"
+            "choose three or five of them, and name their etcd in `etcd` elsewhere"
         )
-    this = _read_field(given, "this", str, None)
-    own = None if this is None else _parse_address(this, place="this_host", port=DEFAULT_PEERS_DAEMON_PORT)
+    this = _read(given, "this", str, None)
+    own = None if this is None else _parse_address(this, place="this_host", port=DEFAULT_LINK_PORT)
     if own is not None and own not in found:
         raise UnusableMessageError(f"this_host is {join_address(*own)}, which is not among the hosts")
-    return EtcdHostAddresses(addresses=found, own_address=own)
-
-
-def _parse_endpoint(text: str) -> Address:
-    return _parse_address(text, place="etcd.endpoints", port=ETCD_PORT)
+    return EtcdHosts(addresses=found, own_address=own)
 
 
 def _parse_address(text: str, *, place: str, port: int) -> Address:
-    """Parse `HOST[:PORT]` into host and port, with `port` as the default port."""
+    """Parse `HOST[:PORT]`. `port` is the default."""
     plain = text.strip().removeprefix("http://").removeprefix("https://").rstrip("/")
-    found = _ENDPOINT_PATTERN.fullmatch(plain)
+    found = _ENDPOINT.fullmatch(plain)
     port = int(found["port"] or port) if found else 0
     if found is None or not 0 < port <= _HIGHEST_PORT:
         raise UnusableMessageError(f"{place} has {text!r}; write HOST:PORT, and an IPv6 address in brackets")
     return found["name"] or found["address"], port
 
 
-def _read_name_field(document: JsonObject, field_: str, *, is_needed: bool = False) -> str:
-    found = _read_field(document, field_, str, "")
+def _read_name(document: JsonObject, name: str, *, is_needed: bool = False) -> str:
+    found = _read(document, name, str, "")
     if is_needed and not found:
-        raise UnusableMessageError(f"{field_} is missing")
+        raise UnusableMessageError(f"{name} is missing")
     if len(found.encode(errors="replace")) > MAX_NAME_BYTES:
-        raise UnusableMessageError(f"{field_} is longer than {MAX_NAME_BYTES} bytes")
+        raise UnusableMessageError(f"{name} is longer than {MAX_NAME_BYTES} bytes")
     if not found.isprintable():
-        raise UnusableMessageError(f"{field_} has characters that cannot be shown: {found[:50]!r}")
+        raise UnusableMessageError(f"{name} has characters that cannot be shown: {found[:50]!r}")
     return found
 
 
-def _read_port_field(document: JsonObject, field_: str, default: int | None) -> int:
-    found = _read_field(document, field_, int, default)
+def _read_port(document: JsonObject, name: str, default: int | None) -> int:
+    found = _read(document, name, int, default)
     if found is None:
-        raise UnusableMessageError(f"{field_} is missing")
+        raise UnusableMessageError(f"{name} is missing")
     if not (0 if default == 0 else 1) <= found <= _HIGHEST_PORT:
-        raise UnusableMessageError(f"{field_} is {found}; it must be the number of a port")
+        raise UnusableMessageError(f"{name} is {found}; it must be the number of a port")
     return found
 
 
-def _read_field(document: JsonObject, field_: str, kind: type[_Value], default: _Default) -> _Value | _Default:
-    """Return the value of a field, or `default` if the field is missing or null."""
-    found = document.get(field_)
+def _read(document: JsonObject, name: str, kind: type[_Value], default: _Default) -> _Value | _Default:
+    found = document.get(name)
     if found is None:
         return default
     # In Python, true and false are numbers, too.
     if isinstance(found, bool) is not (kind is bool) or not isinstance(found, int | float if kind is float else kind):
-        description = _TYPE_DESCRIPTIONS[type(found)] if isinstance(found, dict | list) else json.dumps(found)[:80]
-        raise UnusableMessageError(f"{field_} is {description}; it must be {_TYPE_DESCRIPTIONS[kind]}")
+        description = _TYPE_NAMES[type(found)] if isinstance(found, dict | list) else json.dumps(found)[:80]
+        raise UnusableMessageError(f"{name} is {description}; it must be {_TYPE_NAMES[kind]}")
     return cast("_Value", found)

@@ -11,43 +11,38 @@ from quaestor_actors.core.peers.session_state import LocalMember, PeersSession, 
 from quaestor_actors.core.registry import store_keys
 from quaestor_actors.core.store import NO_LEASE, Condition, Delete, HasRevision, KeyValue, Operation, Put
 
-MAX_CANDIDATES_MOVED_PER_WRITE = 50
-"""The maximum number of election candidates that one transaction moves to the end of the line.
+MAX_MOVED_CANDIDATES = 50
+"""A transaction needs a deletion and a condition for each candidate that it moves to the end of the line."""
 
-The transaction deletes their keys, and each deletion also needs a condition.
-"""
-
-KeyTransaction = tuple[list[Operation], list[Condition]]
+Transaction = tuple[list[Operation], list[Condition]]
 
 
-def find_stored_member(state: PeersSession, local: LocalMember) -> tuple[StoredMember | None, bool]:
+def find_stored(state: PeersSession, local: LocalMember) -> tuple[StoredMember | None, bool]:
     """Return the store's entry for a local member's identifier, and whether the entry is that member's own.
 
     The entry is its own if it names the same process and is under the current lease.
     """
-    member = state.get_group(local).members.get(local.peer_record.identifier)
+    member = state.get_group(local).members.get(local.peer.identifier)
     if member is None or state.lease is None:
         return member, False
-    return member, member.lease == state.lease.number and member.peer.is_same_process(local.peer_record)
+    return member, member.lease == state.lease.number and member.peer.is_same_process(local.peer)
 
 
 def find_own_candidate(state: PeersSession, local: LocalMember) -> KeyValue | None:
-    """Return the key with which a local member takes part in the election, or None if it does not."""
-    member, is_own = find_stored_member(state, local)
+    member, is_own = find_stored(state, local)
     if state.lease is None or (member is not None and not is_own):
         # Another process with the same identifier would have the same key.
         return None
-    key = keys.build_candidate_key(local.group, state.lease.number, local.peer_record.identifier)
+    key = keys.build_candidate_key(local.group, state.lease.number, local.peer.identifier)
     return state.get_group(local).candidates.get(key)
 
 
 def find_candidate(group: GroupState, identifier: str) -> KeyValue | None:
-    """Return the key with which a member takes part in the election."""
     own = (each for each in group.candidates.values() if each.value == identifier and keys.is_member_candidate(each))
     return next(own, None)
 
 
-def list_candidates_ahead(group: GroupState, identifier: str) -> list[KeyValue]:
+def list_ahead(group: GroupState, identifier: str) -> list[KeyValue]:
     """Return the members, other than the leader, that would be elected before the given member.
 
     Other programs that use etcd's election are left out. A hand-over deletes the returned keys, and such a program
@@ -60,63 +55,59 @@ def list_candidates_ahead(group: GroupState, identifier: str) -> list[KeyValue]:
     return [each for each in others if each.create_revision < target.create_revision]
 
 
-def plan_next_transaction(
+def plan_transaction(
     state: PeersSession, local: LocalMember, lease: GrantedLease, now: float, rules: SessionSettings
-) -> KeyTransaction | None:
-    """Return the next transaction on the member's keys, if one is due and possible."""
+) -> Transaction | None:
     if not state.has_valid_lease(now, rules):
         # When the store answers again, all keys are listed first.
         return None
-    if local.membership_end_reason or local.has_heartbeat_timed_out(now, rules):
-        return _plan_key_deletion(state, local, now, rules, why=local.membership_end_reason or "it does not answer")
+    if local.end_reason or local.is_silent(now, rules):
+        return _plan_deletion(state, local, now, rules, why=local.end_reason or "it does not answer")
     if not state.are_keys_up_to_date:
         return None
-    member, is_own = find_stored_member(state, local)
-    if (member is not None and not is_own) or _is_location_being_removed(state, local, now, rules):
+    member, is_own = find_stored(state, local)
+    if (member is not None and not is_own) or _is_location_leaving(state, local, now, rules):
         return None
     return (
-        _plan_key_writes(state, local, lease, now, rules)
-        or _plan_making_candidate_next_leader(state, local)
-        or _plan_election_exit(state, local, now)
+        _plan_writes(state, local, lease, now, rules)
+        or _plan_next_leader(state, local)
+        or _plan_withdrawal(state, local, now)
     )
 
 
-def _plan_key_writes(
+def _plan_writes(
     state: PeersSession, local: LocalMember, lease: GrantedLease, now: float, rules: SessionSettings
-) -> KeyTransaction | None:
-    """Return the transaction that writes the member's missing or outdated keys."""
-    group, identifier = local.group, local.peer_record.identifier
-    member = find_stored_member(state, local)[0]
+) -> Transaction | None:
+    """Write the member's missing or outdated keys."""
+    group, identifier = local.group, local.peer.identifier
+    member = find_stored(state, local)[0]
     key = keys.build_member_key(group, identifier)
     operations: list[Operation] = []
     conditions: list[Condition] = [HasRevision(key=key, mod_revision=0 if member is None else member.revision)]
     if member is None or member.encoded_peer != local.value:
         known = () if member is None else member.peer.registered_services
-        wanted = local.peer_record.registered_services
+        wanted = local.peer.registered_services
         added = (each for each in dict.fromkeys(wanted) if each not in known)
         operations += (
             Put(key=store_keys.build_location_key(each), value=each.service_name, lease=lease.number) for each in added
         )
         outdated = tuple(each for each in known if each not in wanted)
-        operations += _plan_location_deletes(state, local, outdated, now, rules)
+        operations += _delete_locations(state, local, outdated, now, rules)
         operations.append(Put(key=key, value=local.value, lease=lease.number))
-    if local.peer_record.may_lead and find_own_candidate(state, local) is None:
+    if local.peer.may_lead and find_own_candidate(state, local) is None:
         candidate = keys.build_candidate_key(group, lease.number, identifier)
         operations.append(Put(key=candidate, value=identifier, lease=lease.number))
         conditions.append(HasRevision(key=candidate, mod_revision=0))
     return (operations, conditions) if operations else None
 
 
-def _plan_making_candidate_next_leader(state: PeersSession, local: LocalMember) -> KeyTransaction | None:
-    """Return the transaction that puts the requested next leader second in line in the election.
-
-    The candidates before it go to the end of the line.
-    """
+def _plan_next_leader(state: PeersSession, local: LocalMember) -> Transaction | None:
+    """Put the requested next leader second in line. The candidates before it go to the end."""
     group, own = state.get_group(local), find_own_candidate(state, local)
     asked = group.hand_over
     if own is None or own is not group.leader or asked is None or asked.token != group.token:
         return None
-    ahead = list_candidates_ahead(group, asked.next_leader)[:MAX_CANDIDATES_MOVED_PER_WRITE]
+    ahead = list_ahead(group, asked.next_leader)[:MAX_MOVED_CANDIDATES]
     if not ahead:
         return None
     # While this leader's key is there, the others do not lead.
@@ -124,34 +115,23 @@ def _plan_making_candidate_next_leader(state: PeersSession, local: LocalMember) 
     return [Delete(key=each.key) for each in ahead], [*unchanged]
 
 
-def _plan_election_exit(state: PeersSession, local: LocalMember, now: float) -> KeyTransaction | None:
-    """Return the transaction that takes a member out of the election, if it must no longer lead.
-
-    That is the case if the member may not lead any more, or has handed over.
-    """
+def _plan_withdrawal(state: PeersSession, local: LocalMember, now: float) -> Transaction | None:
+    """Take a member out of the election, if it may not lead any more or has handed over."""
     own = find_own_candidate(state, local)
-    if (
-        own is None
-        or now < local.leadership_expires_at
-        or not (local.has_stopped_leading or not local.peer_record.may_lead)
-    ):
+    if own is None or now < local.leads_until or not (local.has_stopped or not local.peer.may_lead):
         return None
-    why = _build_end_reason_put(
-        state, local, local.stop_reason or ("its work has ended" if local.peer_record.may_lead else "it is on standby")
-    )
+    reason = local.stop_reason or ("its work has ended" if local.peer.may_lead else "it is on standby")
+    why = _put_reason(state, local, reason)
     return [Delete(key=own.key), *why], [HasRevision(key=own.key, mod_revision=own.mod_revision)]
 
 
-def _plan_key_deletion(
+def _plan_deletion(
     state: PeersSession, local: LocalMember, now: float, rules: SessionSettings, *, why: str
-) -> KeyTransaction | None:
-    """Return the transaction that deletes all keys of a member.
-
-    The keys stay as long as the member may believe that it leads.
-    """
-    if now < local.leadership_expires_at:
+) -> Transaction | None:
+    """Delete all keys of a member. They stay as long as the member may believe that it leads."""
+    if now < local.leads_until:
         return None
-    member, is_own = find_stored_member(state, local)
+    member, is_own = find_stored(state, local)
     own = find_own_candidate(state, local)
     operations: list[Operation] = []
     conditions: list[Condition] = []
@@ -160,58 +140,39 @@ def _plan_key_deletion(
         conditions.append(HasRevision(key=own.key, mod_revision=own.mod_revision))
     if member is not None and is_own:
         key = keys.build_member_key(*local.name)
-        operations += (Delete(key=key), *_plan_location_deletes(state, local, member.peer.services, now, rules))
+        operations += (Delete(key=key), *_delete_locations(state, local, member.peer.services, now, rules))
         conditions.append(HasRevision(key=key, mod_revision=member.revision))
-    return ([*operations, *_build_end_reason_put(state, local, why)], conditions) if operations else None
+    return ([*operations, *_put_reason(state, local, why)], conditions) if operations else None
 
 
-def _plan_location_deletes(
+def _delete_locations(
     state: PeersSession, local: LocalMember, services: tuple[Location, ...], now: float, rules: SessionSettings
 ) -> list[Operation]:
-    """Return the deletes for a member's locations, except those that another member serves on a shared port."""
+    """Delete a member's locations, except those that another member serves on a shared port."""
 
     def is_serving(other: LocalMember) -> bool:
         is_over = (
-            other.membership_end_reason
-            or other.peer_record.is_drained
-            or other.has_heartbeat_timed_out(now, rules)
-            or other.peer_record.is_same_process(local.peer_record)
+            other.end_reason
+            or other.peer.is_drained
+            or other.is_silent(now, rules)
+            or other.peer.is_same_process(local.peer)
         )
-        return not is_over and (other.has_joined or other.pending_transaction_number is not None)
+        return not is_over and (other.has_joined or other.transaction is not None)
 
-    held = {
-        each
-        for each in services
-        for number in state.connections_by_name_or_location.get(each, ())
-        if is_serving(state.local_members[number])
-    }
+    held = {each for each in services for number in state.index.get(each, ()) if is_serving(state.members[number])}
     return [Delete(key=store_keys.build_location_key(each)) for each in services if each not in held]
 
 
-def _is_location_being_removed(state: PeersSession, local: LocalMember, now: float, rules: SessionSettings) -> bool:
+def _is_location_leaving(state: PeersSession, local: LocalMember, now: float, rules: SessionSettings) -> bool:
     """Return whether one of the member's locations is being removed on behalf of another member."""
-    others = (
-        state.local_members[number] for each in local.services for number in state.connections_by_name_or_location[each]
-    )
-    return any(
-        each.membership_end_reason
-        or (each.pending_transaction_number is not None and each.has_heartbeat_timed_out(now, rules))
-        for each in others
-    )
+    others = (state.members[number] for each in local.services for number in state.index[each])
+    return any(each.end_reason or (each.transaction is not None and each.is_silent(now, rules)) for each in others)
 
 
-def _build_end_reason_put(state: PeersSession, local: LocalMember, why: str) -> list[Put]:
-    """Return the etcd put that records why a member's key is deleted.
-
-    The list is empty if etcd is full, because etcd would then refuse the deletion together with the put.
-    """
+def _put_reason(state: PeersSession, local: LocalMember, why: str) -> list[Put]:
+    """Record why a key is deleted, except in a full etcd, which would refuse the deletion together with the put."""
     if is_database_full_error(state.last_error):
         return []
     lease = NO_LEASE if state.lease is None else state.lease.number
-    return [
-        Put(
-            key=keys.build_end_reason_key(local.group),
-            value=encode_end_reason(local.peer_record.identifier, why),
-            lease=lease,
-        )
-    ]
+    reason = encode_end_reason(local.peer.identifier, why)
+    return [Put(key=keys.build_end_reason_key(local.group), value=reason, lease=lease)]

@@ -25,33 +25,28 @@ class PeerRecord:
 
     identifier: str
     host: str = ""
-    """The host at which other members reach this member.
-
-    The host and `port` are only for the group's own use.
-    """
+    """With `port`, where other members reach this one. Both are only for the group's own use."""
     port: int = 0
     metadata: JsonObject = field(default_factory=dict, hash=False)
-    """The member's metadata, which may be any JSON object."""
     standby: bool = False
-    """Whether the member is on standby, and so never leads."""
+    """A member on standby never leads."""
     is_in_election: bool = True
-    """Whether the member takes part in elections. In a group without a leader, no member does."""
+    """False for all members of a group without a leader."""
     machine: str = ""
-    """The name of the member's machine."""
     boot: str = ""
-    """The identifier of the machine's boot in which the process runs."""
+    """The ID of the machine's boot in which the process runs."""
     process: ProcessId = _NO_PROCESS
     since: float = 0.0
-    """The time at which the member joined, in seconds since the epoch."""
+    """The Unix time at which the member joined."""
     services: tuple[Location, ...] = ()
-    """The locations at which the member serves. They are registered for the balancer while it is a member."""
+    """These locations are registered for the balancer as long as the process is a member."""
     daemon_address: str = ""
     """The address at which the member's peers daemon accepts messages from other hosts, or empty if none."""
     cluster: str | None = None
     """The cluster that supervises the process, or empty if none does. It is None from a daemon of version 0.2."""
     agent: str = ""
     is_drained: bool = False
-    """Whether the member's host is drained. It then leads only if no other member can."""
+    """A member on a drained host leads only if no other member can."""
 
     @property
     def registered_services(self) -> tuple[Location, ...]:
@@ -60,16 +55,13 @@ class PeerRecord:
 
     @property
     def may_lead(self) -> bool:
-        """Whether the member can be elected."""
         return self.is_in_election and not self.standby
 
     def is_same_process(self, other: PeerRecord) -> bool:
-        """Return whether both records describe the same process."""
         return self.process == other.process and self.boot == other.boot
 
 
 def encode_peer(peer: PeerRecord) -> str:
-    """Return a member's record as the JSON text that is stored under its etcd key."""
     services = [store_keys.build_location_key(each) for each in peer.services]
     own: dict[str, Json] = {
         "votes": peer.is_in_election,
@@ -101,38 +93,35 @@ def to_document(peer: PeerRecord) -> GroupMemberJson:
 
 
 def decode_peer(identifier: str, text: str) -> PeerRecord:
-    """Decode a member's record from the JSON text under its etcd key.
-
-    Fields that are missing or unusable get their defaults.
-    """
+    """Fields that are missing or unusable get their defaults."""
     try:
         found = json.loads(text)
     except (ValueError, RecursionError):
         found = None
     document = found if isinstance(found, dict) else {}
 
-    def read_field(name: str, kind: type[_Value] | tuple[type[_Value], ...], default: _Value) -> _Value:
+    def read(name: str, kind: type[_Value] | tuple[type[_Value], ...], default: _Value) -> _Value:
         given = document.get(name, default)
         return given if isinstance(given, kind) else default
 
     return PeerRecord(
         identifier=identifier,
-        host=read_field("host", str, ""),
-        port=read_field("port", int, 0),
-        metadata=read_field("metadata", dict, {}),
-        standby=read_field("standby", bool, False),  # noqa: FBT003 - a default
-        is_in_election=read_field("votes", bool, True),  # noqa: FBT003 - a default
-        machine=read_field("machine", str, ""),
-        boot=read_field("boot", str, ""),
-        process=ProcessId(pid=read_field("pid", int, 0), start_ticks=read_field("start", int, 0)),
-        since=float(read_field("since", (int, float), 0.0)),
+        host=read("host", str, ""),
+        port=read("port", int, 0),
+        metadata=read("metadata", dict, {}),
+        standby=read("standby", bool, False),  # noqa: FBT003 - a default
+        is_in_election=read("votes", bool, True),  # noqa: FBT003 - a default
+        machine=read("machine", str, ""),
+        boot=read("boot", str, ""),
+        process=ProcessId(pid=read("pid", int, 0), start_ticks=read("start", int, 0)),
+        since=float(read("since", (int, float), 0.0)),
         services=tuple(
             location
-            for key in read_field("drained" if "drained" in document else "services", list, [])
+            for key in read("drained" if "drained" in document else "services", list, [])
             if isinstance(key, str) and (location := store_keys.parse_location_key(key)) is not None
         ),
-        daemon_address=read_field("link", str, ""),
-        cluster=read_field("cluster", str, "") if "cluster" in document else None,
-        agent=read_field("agent", str, ""),
+        daemon_address=read("link", str, ""),
+        cluster=read("cluster", str, "") if "cluster" in document else None,
+        agent=read("agent", str, ""),
         is_drained="drained" in document,
     )

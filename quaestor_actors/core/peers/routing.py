@@ -9,21 +9,19 @@ from quaestor_actors.core.peers.group import GroupState, StoredMember
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import FailureKind
 
-MAX_MEMBERS_IN_ERROR_TEXT = 10
+MAX_NAMES_SHOWN = 10
 
 RECEIVER_ABSENT: Final = "absent"
-"""The failure kind for a receiver that was not there, and so did not get the message."""
+"""The receiver was not there, and so did not get the message."""
 CONNECTION_CUT: Final = "cut"
-"""The failure kind for a broken connection or an ended receiver. The message may have been handled."""
+"""The connection broke, or the receiver ended. The message may have been handled."""
 NOT_LEADER: Final = "not_leader"
-"""The failure kind for a receiver that does not lead, and has not handled the message."""
-RETRYABLE_FAILURE_KINDS = frozenset({RECEIVER_ABSENT, CONNECTION_CUT, NOT_LEADER})
-"""The failure kinds after which a message is sent again, to the same member or to the next leader."""
+"""The receiver does not lead, and has not handled the message."""
+RETRIED_FAILURES = frozenset({RECEIVER_ABSENT, CONNECTION_CUT, NOT_LEADER})
+"""After these, a message is sent again, to the same member or to the next leader."""
 
 
 class DeliveryFailure(NamedTuple):
-    """The reason why a message gets no answer."""
-
     kind: FailureKind
     reason: str
 
@@ -33,18 +31,14 @@ def select_receiver(
 ) -> StoredMember | DeliveryFailure | None:
     """Return the member that gets a message, a failure, or None to wait for the next leader.
 
-    Args:
-        group: the name of the group.
-        known: the group's current state.
-        to: the identifier of the member; None: the leader.
-        is_repeat: whether the message may have arrived before.
+    `to` is None for the leader. `is_repeat` says that the message may have arrived before.
     """
     if to is not None:
         if (found := known.members.get(to)) is not None:
             return found
         if is_repeat:
             return DeliveryFailure("lost", f"{to} has ended, and may have handled the message or not")
-        return DeliveryFailure("no_member", f"{group} has no member {to}; it has {_format_member_names(known)}")
+        return DeliveryFailure("no_member", f"{group} has no member {to}; it has {_list_names(known)}")
     if known.leader is None or known.is_being_restored:
         return None
     if (found := known.members.get(known.leader.value)) is not None:
@@ -54,7 +48,7 @@ def select_receiver(
     )
 
 
-def _format_member_names(known: GroupState) -> str:
+def _list_names(known: GroupState) -> str:
     names = sorted(known.members)
-    more = f" and {len(names) - MAX_MEMBERS_IN_ERROR_TEXT} more" if names[MAX_MEMBERS_IN_ERROR_TEXT:] else ""
-    return ", ".join(names[:MAX_MEMBERS_IN_ERROR_TEXT]) + more
+    more = f" and {len(names) - MAX_NAMES_SHOWN} more" if names[MAX_NAMES_SHOWN:] else ""
+    return ", ".join(names[:MAX_NAMES_SHOWN]) + more

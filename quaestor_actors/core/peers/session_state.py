@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from quaestor_actors.core import follower
 from quaestor_actors.core.follower import GrantedLease, KeyWatcherState
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.peers.group import GroupMembershipChange, GroupState
+from quaestor_actors.core.peers.group import GroupChange, GroupState
 from quaestor_actors.core.peers.peer import PeerRecord
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.sharded_map import copy_with
@@ -25,117 +25,95 @@ from quaestor_actors.util.data_classes import dataclass
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import FailureKind, RefusalKind
 
-MemberNameOrLocation = tuple[str, str] | Location
+IndexKey = tuple[str, str] | Location
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SessionSettings:
-    """The settings of a peers daemon's session with etcd.
-
-    Times are seconds.
-    """
-
     boot: str
     """The identifier of this machine's current boot."""
     ttl_s: float = 5.0
-    """The lease's time to live. A lost host, or a silent member, is replaced after this time."""
+    """A lost host, or a silent member, is replaced after this time."""
 
     @property
     def refresh_interval_s(self) -> float:
-        """The seconds between two renewals of the lease, and between two heartbeats of a member."""
+        """The time between two renewals of the lease, and between two heartbeats of a member."""
         return compute_lease_renewal_interval_s(self.ttl_s)
 
     @property
     def lease_margin_s(self) -> float:
-        """The number of seconds before the end of the lease at which its members stop leading."""
+        """How long before the end of the lease its members stop leading."""
         return follower.compute_lease_safety_margin_s(self.ttl_s)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalMember:
-    """A group member that has joined through this peers daemon.
-
-    Its keys are, or will be, under the daemon's lease.
-    """
+    """A member that has joined through this daemon. Its keys are, or will be, under the daemon's lease."""
 
     group: str
-    peer_record: PeerRecord
+    peer: PeerRecord
     value: str
-    """The JSON encoding of `peer_record`, which is stored under the member's etcd key."""
+    """`peer`, as it is stored in etcd."""
     is_connected: bool = True
-    last_heartbeat_at: float
-    """The time of the member's last heartbeat."""
+    heard_at: float
+    """The time of the last heartbeat."""
     has_joined: bool = False
     """Whether the member was told that it has joined."""
-    duplicate_identifier_deadline: float = inf
-    """The time at which the join is refused if another member still has the same identifier.
-
-    It is infinite if no other member has the identifier.
-    """
+    refuse_at: float = inf
+    """The time at which the join is refused if another member still has the same identifier."""
     token: int = 0
     """The fencing token that the member was last sent, or 0 if it was told that it does not lead."""
     is_heartbeat_answered: bool = False
-    """Whether the member has had an answer to its last heartbeat."""
-    leadership_expires_at: float = 0.0
+    leads_until: float = 0.0
     """The time until which the member may believe that it leads."""
     stop_reason: str = ""
-    """The reason why the member was asked to stop leading, or empty if it was not asked."""
-    has_stopped_leading: bool = False
+    """Why the member was asked to stop leading, or empty if it was not asked."""
+    has_stopped: bool = False
     """Whether the member has given up its place in the election, and needs a new election key to lead again.
 
     Either the member has reported that it stopped leading, or the daemon has asked etcd to delete its election key.
-
     That deletion may take effect at any later time.
     """
-    membership_end_reason: str = ""
-    """The reason why the membership has ended, or empty if it continues."""
-    pending_transaction_number: int | None = None
-    """The number of the etcd transaction on the member's keys that is in flight, if any."""
-    next_transaction_at: float = 0.0
-    """The earliest time for the next etcd transaction on the member's keys."""
+    end_reason: str = ""
+    """Why the membership has ended, or empty if it continues."""
+    transaction: int | None = None
+    """The number of the transaction on the member's keys that is in flight."""
+    write_at: float = 0.0
+    """The earliest time for the next transaction."""
     retry_delay_s: float = 0.0
-    """The delay before the member's failed etcd transaction is retried, or 0 after a success."""
-    last_write_revision: int = 0
-    """The etcd revision of the member's last transaction, which the watch must reach before the next one."""
-    next_reconcile_at: float = inf
-    """The time at which the member is next reconciled, even if no event arrives."""
+    written_revision: int = 0
+    """The revision of the last transaction, which the watch must reach before the next one."""
+    wake_at: float = inf
 
     @property
     def name(self) -> tuple[str, str]:
-        """The member's group and identifier."""
-        return self.group, self.peer_record.identifier
+        return self.group, self.peer.identifier
 
     @property
     def services(self) -> tuple[Location, ...]:
-        """The locations at which the member serves."""
-        return self.peer_record.services
+        return self.peer.services
 
-    def has_heartbeat_timed_out(self, now: float, rules: SessionSettings) -> bool:
-        """Return whether the member has sent no heartbeat for the lease's time to live.
-
-        Heartbeats begin when the member is told that it has joined.
-        """
-        return (self.has_joined or not self.is_connected) and now >= self.last_heartbeat_at + rules.ttl_s
+    def is_silent(self, now: float, rules: SessionSettings) -> bool:
+        """Heartbeats begin when the member is told that it has joined."""
+        return (self.has_joined or not self.is_connected) and now >= self.heard_at + rules.ttl_s
 
     @property
-    def name_and_locations(self) -> Iterable[MemberNameOrLocation]:
-        """The keys under which `PeersSession.connections_by_name_or_location` lists the member."""
+    def index_keys(self) -> Iterable[IndexKey]:
         yield self.name
         yield from dict.fromkeys(self.services)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PendingHandOver:
-    """A request for a change of leader that has not been answered yet."""
-
-    requester_connection_number: int
+    number: int
+    """The requester's connection."""
     request_number: int
     group: str
     to: str
     token: int
     """The fencing token of the leader's term that is to end."""
     change: int
-    """The number of the etcd transaction that stores this hand-over request, where the leader will see it."""
+    """The number of the transaction that stores this request, where the leader will see it."""
     deadline: float
 
 
@@ -144,60 +122,46 @@ class PeersSession:
     """The state of a peers daemon for one etcd. Times are seconds of a clock that runs during a suspend."""
 
     follower: KeyWatcherState = field(default_factory=KeyWatcherState)
-    last_transaction_failed_at: float = -inf
-    """The time at which a change of the store last failed."""
+    failed_at: float = -inf
+    """The time at which a transaction last failed."""
     groups: Mapping[str, GroupState] = field(default_factory=dict)
-    fencing_token_offset: int = 0
-    """The offset that is added to etcd revisions to give the fencing tokens that members see.
+    offset: int = 0
+    """The value of `keys.FENCING_TOKEN_OFFSET_KEY`, which is added to the tokens that members see.
 
-    It is the value of `keys.FENCING_TOKEN_OFFSET_KEY`. The tokens in this state are the store's plain revisions.
+    The tokens in this state are the store's plain revisions.
     """
-    has_reread_keys_after_lease_loss: bool = False
-    """Whether the daemon has read all group keys again since it last feared that its lease had expired.
+    has_reread: bool = False
+    """Whether the daemon has read all keys again since it last feared that its lease had expired.
 
     If the lease has expired, etcd has deleted the keys under it, so an older reading cannot be trusted.
     """
-    is_taking_over_lease: bool = False
-    """Whether this daemon has restarted, and has not finished taking over the previous daemon's etcd lease.
+    members: Mapping[int, LocalMember] = field(default_factory=dict)
+    """The members under this daemon's lease, by connection number. Those without a connection have negative ones."""
+    index: Mapping[IndexKey, tuple[int, ...]] = field(default_factory=dict)
+    """The connection numbers of the members, by name and by location. Usually there is one for each."""
+    writers: Mapping[int, int] = field(default_factory=dict)
+    """The member's connection number for each transaction in flight."""
+    last_transaction: int = 0
+    last_placeholder: int = 0
+    """The last number that was given to a member without a connection."""
+    hand_overs: tuple[PendingHandOver, ...] = ()
+    wake_at: float = inf
+
+    is_taking_over: bool = False
+    """Whether this daemon has restarted, and has not finished taking over the previous daemon's lease.
 
     During that time, requests of the previous daemon may still take effect. So members get no updates, and the
     leaders among them keep leading.
     """
-    lease_takeover_revision: int = 0
-    """The etcd revision of the key that a restarted daemon writes to take over the lease, or 0 without one.
-
-    Each transaction on a member's keys requires this revision, so late requests of a previous daemon fail.
-
-    `keys.build_daemon_key` builds the key.
-    """
-    local_members: Mapping[int, LocalMember] = field(default_factory=dict)
-    """The members under this daemon's lease, by connection number.
-
-    Members without a connection have negative numbers.
-    """
-    connections_by_name_or_location: Mapping[MemberNameOrLocation, tuple[int, ...]] = field(default_factory=dict)
-    """The connection numbers of the local members, indexed by member name and by location.
-
-    Usually there is one number for each.
-    """
-    connections_by_pending_transaction: Mapping[int, int] = field(default_factory=dict)
-    """The member's connection number for each etcd transaction in flight, by transaction number."""
-    last_transaction_number: int = 0
-    last_placeholder_connection_number: int = 0
-    lease_takeover_transaction_number: int | None = None
-    """The number of the etcd transaction that takes over the previous daemon's lease, while in flight."""
-    has_locked_out_previous_daemon: bool = False
-    """Whether this restarted daemon has written the key that makes the previous daemon's requests fail.
-
-    It is true only during the takeover of the lease, until the etcd watch has delivered all earlier changes.
-    """
-    pending_hand_overs: tuple[PendingHandOver, ...] = ()
-    next_reconcile_at: float = inf
-    """The earliest time at which a local member must be reconciled, even if no event arrives."""
+    takeover_transaction: int | None = None
+    """The number of the transaction that writes the daemon's key (`keys.build_daemon_key`), while it is in flight."""
+    has_locked_out: bool = False
+    """Whether that key is written, and the watch has yet to deliver all earlier changes."""
+    takeover_revision: int = 0
+    """The revision of that key, or 0. Each transaction requires it, so late requests of a previous daemon fail."""
 
     @property
     def lease(self) -> GrantedLease | None:
-        """The daemon's lease."""
         return self.follower.lease
 
     @property
@@ -207,52 +171,39 @@ class PeersSession:
 
     @property
     def are_keys_up_to_date(self) -> bool:
-        """Whether the groups' keys have been read from etcd, so that the watch can continue from there."""
+        """Whether the keys have been listed, so that the watch can continue from there."""
         return self.follower.are_keys_up_to_date
 
     @property
     def last_error(self) -> str:
-        """The reason why the store does not answer, or empty if it answers."""
+        """Why the store does not answer, or empty if it does."""
         return "" if self.follower.outage is None else self.follower.outage.reason
 
     def has_valid_lease(self, now: float, rules: SessionSettings) -> bool:
-        """Return whether the lease is certain to be still valid, so that members may lead under it."""
         return self.follower.has_valid_lease(now, rules)
 
     def get_group(self, local: LocalMember) -> GroupState:
-        """Return the group of a local member."""
         return self.groups.get(local.group) or GroupState()
 
-    def with_local_member(self, number: int, local: LocalMember) -> PeersSession:
-        """Return a copy of the session in which a local member is added or updated.
-
-        A member's name and its services never change.
-        """
-        state = replace(
-            self,
-            local_members=copy_with(self.local_members, {number: local}),
-            next_reconcile_at=min(self.next_reconcile_at, local.next_reconcile_at),
-        )
-        if number in self.local_members:
+    def with_member(self, number: int, local: LocalMember) -> PeersSession:
+        """Add or update a member. Its name and its services never change."""
+        members = copy_with(self.members, {number: local})
+        state = replace(self, members=members, wake_at=min(self.wake_at, local.wake_at))
+        if number in self.members:
             return state
-        member_numbers = self.connections_by_name_or_location
-        for each in local.name_and_locations:
-            member_numbers = copy_with(member_numbers, {each: (*member_numbers.get(each, ()), number)})
-        return replace(state, connections_by_name_or_location=member_numbers)
+        index = self.index
+        for each in local.index_keys:
+            index = copy_with(index, {each: (*index.get(each, ()), number)})
+        return replace(state, index=index)
 
-    def drop_local_member(self, number: int) -> PeersSession:
-        """Return a copy of the session from which a local member is removed."""
-        local, member_numbers = self.local_members[number], self.connections_by_name_or_location
-        for each in local.name_and_locations:
-            others = tuple(other for other in member_numbers[each] if other != number)
-            member_numbers = copy_with(member_numbers, {each: others} if others else {}, (each,))
-        pending = () if local.pending_transaction_number is None else (local.pending_transaction_number,)
-        return replace(
-            self,
-            local_members=copy_with(self.local_members, {}, (number,)),
-            connections_by_name_or_location=member_numbers,
-            connections_by_pending_transaction=copy_with(self.connections_by_pending_transaction, {}, pending),
-        )
+    def without_member(self, number: int) -> PeersSession:
+        local, index = self.members[number], self.index
+        for each in local.index_keys:
+            others = tuple(other for other in index[each] if other != number)
+            index = copy_with(index, {each: others} if others else {}, (each,))
+        pending = () if local.transaction is None else (local.transaction,)
+        members, writers = copy_with(self.members, {}, (number,)), copy_with(self.writers, {}, pending)
+        return replace(self, members=members, index=index, writers=writers)
 
 
 # Events
@@ -260,8 +211,6 @@ class PeersSession:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JoinRequested:
-    """A process asks to join a group."""
-
     number: int
     group: str
     peer: PeerRecord
@@ -270,8 +219,6 @@ class JoinRequested:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HeartbeatReceived:
-    """A member has sent a heartbeat."""
-
     number: int
 
 
@@ -309,18 +256,14 @@ class PeerDisconnected:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerProcessEnded:
-    """The process of a member has ended."""
-
     number: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HandOverRequested:
-    """A member or an operator asks a group's leader to pass the leadership to another member."""
-
     number: int
     request_number: int = 0
-    """The number of the request, which is returned with the answer."""
+    """It is returned with the answer."""
     group: str
     to: str
     requester: str
@@ -345,11 +288,8 @@ Event = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WatchProcessEffect:
-    """Watch for the end of a member's process.
-
-    The answer is `PeerProcessEnded`, which comes at once if there is no such process.
-    """
+class WatchProcess:
+    """The answer is `PeerProcessEnded`, which comes at once if there is no such process."""
 
     number: int
     process: ProcessId
@@ -357,18 +297,14 @@ class WatchProcessEffect:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JoinAccepted:
-    """A member has joined."""
-
     number: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JoinRefused:
-    """A member cannot join."""
-
     number: int
     kind: RefusalKind
-    """The kind of refusal: `taken` if the identifier is in use, `etcd` if etcd refuses the user or write."""
+    """`taken` if the identifier is in use, `etcd` if etcd refuses the user or write."""
     reason: str
 
 
@@ -378,16 +314,13 @@ class LeadershipStatus:
 
     number: int
     token: int
-    """The fencing token of the member's term, or 0 if the member does not lead."""
+    """0 if the member does not lead."""
     until: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StopLeading:
-    """Ask a member to stop working as the leader.
-
-    The answer is `StoppedLeading`.
-    """
+    """The answer is `StoppedLeading`."""
 
     number: int
     token: int
@@ -395,28 +328,25 @@ class StopLeading:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ForgetMemberEffect:
-    """Forget a member whose keys are gone."""
+class ForgetMember:
+    """The member's keys are gone."""
 
     number: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupChanged:
-    """The members or the leader of a group have changed.
-
-    `PeersSession.groups` has the group's new state.
-    """
+    """The members or the leader have changed. `PeersSession.groups` has the new state."""
 
     group: str
-    change: GroupMembershipChange
+    change: GroupChange
     is_initial_snapshot: bool
     """Whether the group existed before, and the daemon has only just learned of it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AnswerHandOverEffect:
-    """Tell the requester of a leadership hand-over who leads now, or why the request failed."""
+class AnswerHandOver:
+    """Tell the requester who leads now, or why the request failed."""
 
     number: int
     request_number: int
@@ -430,12 +360,12 @@ class AnswerHandOverEffect:
 Request = follower.KeyWatcherRequest | ChangeStore
 Effect = (
     Request
-    | WatchProcessEffect
+    | WatchProcess
     | JoinAccepted
     | JoinRefused
     | LeadershipStatus
     | StopLeading
-    | ForgetMemberEffect
+    | ForgetMember
     | GroupChanged
-    | AnswerHandOverEffect
+    | AnswerHandOver
 )

@@ -13,7 +13,7 @@ from testbed.ports import free_port
 from quaestor_actors.adapters.records.store_file import ClusterHost
 from quaestor_actors.core.peers.join_request import UnusableMessageError
 from quaestor_actors.core.spec import StoreSpec
-from quaestor_actors.peers.neighbours import HostLinkManager
+from quaestor_actors.peers.neighbours import Neighbours
 from quaestor_actors.peers.stores import ChosenEtcd
 
 
@@ -24,7 +24,7 @@ def test__first_daemon_has_the_fixed_port__the_next_one_of_the_range__and_then_n
     host = ClusterHost("a1", "127.0.0.1", str(cookie), peers_port=fixed, member_ports=range(spare, spare + 1))
     store = ChosenEtcd(StoreSpec(endpoints=()), is_own=False, cookie_file=str(cookie), cluster_host=host)
     # Without its task, an unused link stays open.
-    daemons = [HostLinkManager((), None, SimpleNamespace(spawn=lambda task: task.close())) for _ in range(3)]
+    daemons = [Neighbours((), None, SimpleNamespace(spawn=lambda task: task.close())) for _ in range(3)]
 
     async def open_links() -> None:
         try:

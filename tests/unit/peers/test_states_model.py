@@ -41,9 +41,9 @@ KEYS = ("apple", "pear")
 PREFIX = keys.build_shared_state_prefix("shop", "stock")
 LOCAL = LocalMember(
     group="shop",
-    peer_record=PeerRecord(identifier="a", process=ProcessId(pid=1, start_ticks=1)),
+    peer=PeerRecord(identifier="a", process=ProcessId(pid=1, start_ticks=1)),
     value="",
-    last_heartbeat_at=0.0,
+    heard_at=0.0,
 )
 CONNECTION = Mock(number=1)
 LATE_S = (0.0, 0.3, 1.5, 4.0, 30.0)
@@ -160,7 +160,7 @@ class World:
         lease = self.session.lease.number
         with suppress(StoreError):
             revision = await self.store.put(keys.build_daemon_key(lease), "", lease=lease)
-            self.session = PeersSession(follower=self.session.follower, lease_takeover_revision=revision)
+            self.session = PeersSession(follower=self.session.follower, takeover_revision=revision)
         self.start_daemon()
 
     async def lose_lease(self) -> None:
@@ -193,7 +193,7 @@ class World:
                 write.outcome = await asyncio.shield(answer)
         except TimeoutError:
             # The member waits no longer.
-            self.daemon.cancel_request(CONNECTION, write.number)
+            self.daemon.cancel(CONNECTION, write.number)
         except StoreError as error:
             # The daemon says this to the member.
             write.outcome = {"kind": "etcd", "reason": str(error)}

@@ -13,10 +13,10 @@ from quaestor_actors.core.location import Location
 from quaestor_actors.core.peers import keys, session
 from quaestor_actors.core.peers.peer import PeerRecord
 from quaestor_actors.core.peers.session_state import (
-    AnswerHandOverEffect,
+    AnswerHandOver,
     Effect,
     Event,
-    ForgetMemberEffect,
+    ForgetMember,
     GroupChanged,
     HandOverRequested,
     HeartbeatReceived,
@@ -32,7 +32,7 @@ from quaestor_actors.core.peers.session_state import (
     SessionSettings,
     StopLeading,
     StoppedLeading,
-    WatchProcessEffect,
+    WatchProcess,
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.store import WatchBatch
@@ -191,7 +191,7 @@ class Process:
             case JoinRefused(reason=reason):
                 self.refusals.append(reason)
                 self.lose_connection(connection, after_s=1.0)
-            case ForgetMemberEffect():
+            case ForgetMember():
                 self.lose_connection(connection)
 
     def lose_connection(self, number: int, *, after_s: float = 0.0) -> None:
@@ -366,11 +366,11 @@ class Host:
                 self._ask(partial(self._watch, effect), ListOrWatchFailed(number=number, reason="no answer"))
             case ChangeStore(number=number):
                 self._ask(partial(self._transact, effect), TransactionFailed(number=number, reason="no answer"))
-            case WatchProcessEffect(number=number, process=process):
+            case WatchProcess(number=number, process=process):
                 self.watched.setdefault(process, []).append(number)
                 if not any(each.id == process and each.is_alive for each in self.world.processes):
                     self.daemon.soon(partial(self.on, PeerProcessEnded(number=number)))
-            case AnswerHandOverEffect():
+            case AnswerHandOver():
                 self.answers.append((effect.kind or effect.to, effect.reason))
             case _ if not isinstance(effect, GroupChanged) and effect.number in self.connections:
                 member = self.connections[effect.number]

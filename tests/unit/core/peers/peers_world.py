@@ -232,4 +232,4 @@ class World:
         assert services == {store_keys.build_location_key(location) for each in members for location in each.services}
         for host in self.hosts:
             assert not host.state.last_error, host.state.last_error
-            assert len(host.state.local_members) == sum(each.host is host for each in members)
+            assert len(host.state.members) == sum(each.host is host for each in members)

@@ -101,7 +101,7 @@ def test__members__stay_while_etcd_fails_and_the_daemon_tries_less_and_less_ofte
                 assert not refusals(more)
     assert now > 60.0
     assert requests < (20 if refused else 150)
-    assert len(state.local_members) == 0 or state.last_error
+    assert len(state.members) == 0 or state.last_error
 
 
 class FullPeers(ManyPeers):
@@ -125,7 +125,7 @@ def test__leader_ends_while_etcd_is_full__the_next_member_leads() -> None:
     daemon.now += 0.1
     daemon.on(ClockAdvanced())
     assert list(daemon.state.groups["shop"].members) == ["m2"]
-    assert daemon.state.local_members[2].token
+    assert daemon.state.members[2].token
 
 
 def test__full_etcd_keeps_an_ended_member__its_successor_waits_and_joins_later() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from quaestor_actors.cluster.snapshot_states import EtcdHostState
 from quaestor_actors.core.etcd.majority import describe_missing_majority
-from quaestor_actors.core.peers.host_watch import WatchedHost, record_host_check
+from quaestor_actors.core.peers.hosts import WatchedHost, record_check
 
 SERVES, LOST, WAITS = EtcdHostState.SERVES, EtcdHostState.LOST, EtcdHostState.WAITS
 
@@ -15,8 +15,8 @@ def test__a_single_missing_answer_changes_nothing() -> None:
     known = WatchedHost()
     seen = []
     for now, answer in enumerate([SERVES, LOST, SERVES, LOST, LOST, LOST, WAITS, SERVES]):
-        known = record_host_check(known, answer, now)
-        seen.append((known.etcd_host_state, known.since))
+        known = record_check(known, answer, now)
+        seen.append((known.state, known.since))
     assert seen == [
         (SERVES, None),
         (SERVES, None),

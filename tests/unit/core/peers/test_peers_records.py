@@ -144,7 +144,7 @@ def test__keys__of_etcds_own_election_belong_to_no_member() -> None:
 def test__group__is_led_by_the_member_that_came_first() -> None:
     group, change = apply_group_events(GroupState(), [*joined("b", 5), *joined("a", 3)])
     assert (group.leader and group.leader.value, group.token) == ("a", 3)
-    assert (change.joined_identifiers, change.has_new_leader, change.leader_change_reason) == (
+    assert (change.joined, change.has_new_leader, change.reason) == (
         {"a", "b"},
         True,
         "it was first in line",
@@ -154,7 +154,7 @@ def test__group__is_led_by_the_member_that_came_first() -> None:
 def test__group__says_why_a_member_left_and_why_the_leader_changed() -> None:
     group = apply_group_events(GroupState(), [*joined("a", 3), *joined("b", 5)])[0]
     group, change = apply_group_events(group, left("a", 6, "its process has ended (pid 1)"))
-    assert [(peer.identifier, why) for peer, why in change.departed_peers] == [("a", "its process has ended (pid 1)")]
+    assert [(peer.identifier, why) for peer, why in change.departed] == [("a", "its process has ended (pid 1)")]
     assert (group.token, group.leader_change_reason, group.leader_change_count) == (
         5,
         "a: its process has ended (pid 1)",
@@ -165,12 +165,12 @@ def test__group__says_why_a_member_left_and_why_the_leader_changed() -> None:
 def test__group__takes_a_member_without_a_reason_for_lost() -> None:
     group = apply_group_events(GroupState(), joined("a", 3))[0]
     _, change = apply_group_events(group, left("a", 6, "")[:2])
-    assert change.departed_peers == ((PeerRecord(identifier="a"), HOST_LOST_REASON),)
+    assert change.departed == ((PeerRecord(identifier="a"), HOST_LOST_REASON),)
 
 
 def test__group__that_was_there_before_has_no_new_leader_for_the_daemon() -> None:
     group, change = apply_group_events(GroupState(), joined("a", 3), is_initial_snapshot=True)
-    assert (group.token, group.leader_change_count, group.leader_change_reason, change.leader_change_reason) == (
+    assert (group.token, group.leader_change_count, group.leader_change_reason, change.reason) == (
         3,
         0,
         "",
@@ -181,7 +181,7 @@ def test__group__that_was_there_before_has_no_new_leader_for_the_daemon() -> Non
 def test__group__is_not_touched_by_keys_that_it_knows() -> None:
     group = apply_group_events(GroupState(), [*joined("a", 3), *joined("b", 5)])[0]
     after, change = apply_group_events(group, [*joined("a", 3), *joined("b", 5)])
-    assert (after, change.changed_peers, change.affected_identifiers) == (group, (), ("a",))
+    assert (after, change.changed, change.affected) == (group, (), ("a",))
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"token": "x", "to": "", "by": ""}', '{"token": null}'])
