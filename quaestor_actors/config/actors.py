@@ -7,13 +7,13 @@ import subprocess
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.agent_hosts import reject_keys_that_need_hosts, resolve_host_names
+from quaestor_actors.config.agent_hosts import reject_host_keys, resolve_hosts
 from quaestor_actors.config.checks.supervision import check_restart_period
 from quaestor_actors.config.context import LoadContext
+from quaestor_actors.config.keys.entries import read_json_value
 from quaestor_actors.config.keys.filling import build_spec
-from quaestor_actors.config.keys.messages import suggest_known_name
-from quaestor_actors.config.keys.plain_data import read_json_value
-from quaestor_actors.config.yaml.values import format_safe_excerpt
+from quaestor_actors.config.keys.messages import suggest_name
+from quaestor_actors.config.yaml.values import excerpt
 from quaestor_actors.core.keys.cluster import ActorKeys
 from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.spec import ActorSpec
@@ -31,29 +31,18 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
     from quaestor_actors.core.keys.cluster import ClusterKeys
 
-_CLASS_IMPORT_TIMEOUT_S: Final = 10.0
-"""The seconds allowed for importing an actor's class. Imports should take far less."""
+_IMPORT_TIMEOUT_S: Final = 10.0
 
 
 def read_actors(
     cluster: ConfigSection[ClusterKeys], hosts: ConfiguredHosts, agent_types: Iterable[str], context: LoadContext
 ) -> tuple[ActorSpec, ...]:
-    """Return the specifications of the user's actors in `clusterConfig`, and report their errors.
-
-    If an actor may run on this host, its class is imported as a test, and the capabilities that the class requires are
-    added.
-
-    Args:
-        cluster: the keys of `clusterConfig`.
-        hosts: the hosts of the cluster.
-        agent_types: names that are taken.
-        context: its directory may hold the modules of the classes.
-    """
+    """If an actor may run on this host, its class is imported as a test, and adds the capabilities that it requires."""
     taken = {agent_type.lower() for agent_type in agent_types}
     actors = []
     for name, place, section in cluster.read_named("actors", ActorKeys, context.report):
         if name.lower() in taken:
-            message = f"an agent already has the name {format_safe_excerpt(name)}; use another one"
+            message = f"an agent already has the name {excerpt(name)}; use another one"
             context.report.add_error(place, message)
         actors.append(_read_actor(name, section, hosts, context))
     return tuple(actors)
@@ -75,106 +64,92 @@ def _read_actor(
         class_name=keys.class_name or "",
         folder=str(directory.absolute()),
         release=find_release_directory(directory, str(directory.absolute()), links=context.links),
-        settings=_read_actor_settings(section.get_valid_entry("settings"), report),
-        hosts=_read_actor_hosts(section, hosts, report),
+        settings=_read_settings(section.get_valid_entry("settings"), report),
+        hosts=_read_hosts(section, hosts, report),
         requires=tuple(dict.fromkeys(keys.requires)),
         intensity=None if keys.intensity is None else Intensity(limit=keys.intensity, period_s=keys.period_seconds),
     )
-    _check_required_capabilities(spec, section, hosts, report)
-    if len(report.errors) > before or section.invalid_keys or not _may_run_on_this_host(spec, hosts):
+    _check_placement(spec, section, hosts, report)
+    if len(report.errors) > before or section.invalid_keys or not _may_run_here(spec, hosts):
         return spec
-    return _add_capabilities_required_by_class(spec, section, hosts, report)
+    return _add_class_needs(spec, section, hosts, report)
 
 
 # The hosts of an actor
 
 
-def _read_actor_hosts(
-    section: ConfigSection[ActorKeys], hosts: ConfiguredHosts, report: ConfigReport
-) -> tuple[str, ...]:
+def _read_hosts(section: ConfigSection[ActorKeys], hosts: ConfiguredHosts, report: ConfigReport) -> tuple[str, ...]:
     if not hosts.has_hosts_key:
-        reject_keys_that_need_hosts(section, ("hosts", "requires"), report)
+        reject_host_keys(section, ("hosts", "requires"), report)
         return ()
     if (entry := section.get_valid_entry("hosts")) is None:
         return ()
     if not section.keys.hosts:
         report.add_error(section.locate_key("hosts"), "names no host; remove it to allow all hosts")
-    return resolve_host_names(entry, section.keys.hosts, hosts, report)
+    return resolve_hosts(entry, section.keys.hosts, hosts, report)
 
 
-def _check_required_capabilities(
+def _check_placement(
     spec: ActorSpec, section: ConfigSection[ActorKeys], hosts: ConfiguredHosts, report: ConfigReport
 ) -> None:
-    """Report an error if no host has a capability that an actor requires.
-
-    Also report an error if a host that the actor names in `hosts` lacks such a capability.
-    """
-    if not hosts.are_all_valid or not hosts.valid_host_specs or section.invalid_keys & {"hosts", "requires"}:
+    if not hosts.are_all_valid or not hosts.specs or section.invalid_keys & {"hosts", "requires"}:
         return
     entry = section.entries.get("requires")
     for at, capability in enumerate(section.keys.requires):
-        if entry is not None and (problem := _explain_unknown_capability(capability, hosts)):
+        if entry is not None and (problem := _explain_capability(capability, hosts)):
             report.add_error(entry.locate_item(at), problem)
             return
     place = section.locate_key("hosts") if spec.hosts else section.locate_key("requires")
-    if problem := _explain_unplaceable_actor(spec, hosts):
+    if problem := _explain_placement(spec, hosts):
         report.add_error(place, problem)
 
 
-def _explain_unknown_capability(capability: str, hosts: ConfiguredHosts) -> str:
-    known = sorted({each for host in hosts.valid_host_specs for each in host.capabilities})
+def _explain_capability(capability: str, hosts: ConfiguredHosts) -> str:
+    known = sorted({each for host in hosts.specs for each in host.capabilities})
     if capability in known:
         return ""
-    hint = suggest_known_name(capability, known) if known else "none has any"
-    return f"no host has the capability {format_safe_excerpt(capability)} ({hint})"
+    hint = suggest_name(capability, known) if known else "none has any"
+    return f"no host has the capability {excerpt(capability)} ({hint})"
 
 
-def _explain_unplaceable_actor(spec: ActorSpec, hosts: ConfiguredHosts) -> str:
-    """Return the reason why an actor cannot run on its hosts, or an empty string if it can."""
-    for host in hosts.valid_host_specs:
+def _explain_placement(spec: ActorSpec, hosts: ConfiguredHosts) -> str:
+    for host in hosts.specs:
         if host.name in spec.hosts and (missing := list_missing_capabilities(spec.requires, host.capabilities)):
             return f"{host.name} lacks the required capability {missing[0]}"
-    if spec.requires and not select_actor_hosts(spec, hosts.valid_host_specs):
+    if spec.requires and not select_actor_hosts(spec, hosts.specs):
         return f"no host has all of {', '.join(spec.requires)}"
     return ""
 
 
-def _may_run_on_this_host(spec: ActorSpec, hosts: ConfiguredHosts) -> bool:
+def _may_run_here(spec: ActorSpec, hosts: ConfiguredHosts) -> bool:
     if not hosts.has_hosts_key:
         return True
-    return hosts.own_host is not None and hosts.own_host.name in select_actor_hosts(spec, hosts.valid_host_specs)
+    return hosts.own_host is not None and hosts.own_host.name in select_actor_hosts(spec, hosts.specs)
 
 
 # The class of an actor
 
 
-def _add_capabilities_required_by_class(
+def _add_class_needs(
     spec: ActorSpec, section: ConfigSection[ActorKeys], hosts: ConfiguredHosts, report: ConfigReport
 ) -> ActorSpec:
-    """Return an actor's specification with the capabilities added that its class requires.
-
-    A class that cannot be used is reported.
-    """
     place = section.locate_key("class")
-    own = _import_class_in_subprocess(spec, place, report)
-    if not hosts.valid_host_specs:
+    own = _try_class(spec, place, report)
+    if not hosts.specs:
         # Capabilities only choose between hosts.
         return spec
     spec = replace(spec, requires=tuple(dict.fromkeys((*spec.requires, *own))))
     for capability in own:
-        if problem := _explain_unknown_capability(capability, hosts):
+        if problem := _explain_capability(capability, hosts):
             report.add_error(place, f"{spec.class_name} requires a capability: {problem}")
             return spec
-    if problem := _explain_unplaceable_actor(spec, hosts):
+    if problem := _explain_placement(spec, hosts):
         report.add_error(place, f"{spec.class_name} requires {', '.join(own)}: {problem}")
     return spec
 
 
-def _import_class_in_subprocess(spec: ActorSpec, place: PlaceInFile, report: ConfigReport) -> tuple[str, ...]:
-    """Import an actor's class as a test, and return the capabilities that the class requires.
-
-    The import runs in a separate process, because the class is the user's code.
-    """
+def _try_class(spec: ActorSpec, place: PlaceInFile, report: ConfigReport) -> tuple[str, ...]:
+    """Return the capabilities that a class requires. It is the user's code, so another process imports it."""
     # The actor does not load classes from the current directory, either.
     command = running_code.build_module_command("quaestor_actors.adapters.actor_class")
     request = {
@@ -188,13 +163,11 @@ def _import_class_in_subprocess(spec: ActorSpec, place: PlaceInFile, report: Con
             input=json.dumps(request).encode(),
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
-            timeout=_CLASS_IMPORT_TIMEOUT_S,
+            timeout=_IMPORT_TIMEOUT_S,
             check=False,
         )
     except subprocess.TimeoutExpired:
-        report.add_missing_prerequisite(
-            place, f"{spec.class_name} takes longer than {_CLASS_IMPORT_TIMEOUT_S:g} s to import"
-        )
+        report.add_lack(place, f"{spec.class_name} takes longer than {_IMPORT_TIMEOUT_S:g} s to import")
         return ()
     try:
         answer = json.loads(trial.stdout or b"")
@@ -202,13 +175,13 @@ def _import_class_in_subprocess(spec: ActorSpec, place: PlaceInFile, report: Con
         report.add_error(place, f"the process exited with code {trial.returncode} while it imported {spec.class_name}")
         return ()
     if answer.get("mayPass"):
-        report.add_missing_prerequisite(place, answer["problem"])
+        report.add_lack(place, answer["problem"])
     elif "problem" in answer:
         report.add_error(place, answer["problem"])
     return tuple(answer.get("requires", ()))
 
 
-def _read_actor_settings(entry: KeyEntry | None, report: ConfigReport) -> JsonObject:
+def _read_settings(entry: KeyEntry | None, report: ConfigReport) -> JsonObject:
     if entry is None:
         return {}
     found = read_json_value(entry.value_node, entry.value_place.key_path, report)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
 
 
-def assign_agents_to_hosts(
+def place_agents(
     agents: Iterable[AgentSection], hosts: ConfiguredHosts, report: ConfigReport
 ) -> tuple[AgentSection, ...]:
     """Return the agents with their hosts, process count and address resolved for this host."""
@@ -28,58 +28,54 @@ def assign_agents_to_hosts(
     types = {agent.agent_type for agent in agents}
     if not hosts.has_hosts_key:
         for agent in agents:
-            _reject_multi_host_keys(agent, report)
+            _reject_placement(agent, report)
         return agents
     # An agent whose type is missing or wrong may be the etcd.
     has_etcd = bool(types & {KEY_VALUE_STORE, ""})
     return tuple(
-        _apply_etcd_hosts(agent, hosts, report)
+        _place_etcd(agent, hosts, report)
         if agent.agent_type == KEY_VALUE_STORE
-        else _fill_in_missing_host_name(
-            _apply_floating_section(_apply_pinned_hosts(agent, hosts, report), hosts, has_etcd=has_etcd, report=report),
-            hosts,
-        )
+        else _add_host_name(_let_float(_pin(agent, hosts, report), hosts, has_etcd=has_etcd, report=report), hosts)
         for agent in agents
     )
 
 
-def _reject_multi_host_keys(agent: AgentSection, report: ConfigReport) -> None:
-    section = agent.parsed_section
+def _reject_placement(agent: AgentSection, report: ConfigReport) -> None:
     is_nearly_etcd = agent.agent_type.lower() == KEY_VALUE_STORE.lower()
     # `keyvaluestore` is an error in the type. Its `hosts` are right.
     keys = ("floating",) if is_nearly_etcd or not agent.agent_type else ("floating", "hosts")
-    reject_keys_that_need_hosts(section, keys, report)
+    reject_host_keys(agent.section, keys, report)
 
 
-def reject_keys_that_need_hosts(section: ConfigSection[Any], keys: Iterable[str], report: ConfigReport) -> None:
+def reject_host_keys(section: ConfigSection[Any], keys: Iterable[str], report: ConfigReport) -> None:
     """Report each of these keys that a section has, in a cluster without `hosts`."""
     for key in keys:
         if entry := section.entries.get(key):
             report.add_error(entry.key_place, "clusterConfig has no hosts; add them there, or remove this")
 
 
-def _apply_pinned_hosts(agent: AgentSection, hosts: ConfiguredHosts, report: ConfigReport) -> AgentSection:
-    section = agent.parsed_section
+def _pin(agent: AgentSection, hosts: ConfiguredHosts, report: ConfigReport) -> AgentSection:
+    section = agent.section
     if (entry := section.get_valid_entry("hosts")) is None:
-        return replace(agent, runs_on_this_host=hosts.own_host is not None)
+        return replace(agent, runs_here=hosts.own_host is not None)
     if not section.keys.hosts:
         report.add_error(
             entry.value_place, "names no host; remove it to run on all hosts, or set processCount: 0 to run on none"
         )
-    names = resolve_host_names(entry, section.keys.hosts, hosts, report)
-    return replace(agent, hosts=names, runs_on_this_host=hosts.own_host is not None and hosts.own_host.name in names)
+    names = resolve_hosts(entry, section.keys.hosts, hosts, report)
+    return replace(agent, hosts=names, runs_here=hosts.own_host is not None and hosts.own_host.name in names)
 
 
-def resolve_host_names(
+def resolve_hosts(
     entry: KeyEntry, names: tuple[str, ...], hosts: ConfiguredHosts, report: ConfigReport
 ) -> tuple[str, ...]:
     """Return host names as `clusterConfig` spells them, and report unknown and repeated names."""
     known: dict[str, None] = {}
     for at, name in enumerate(names):
-        host = hosts.find_host(name)
+        host = hosts.find(name)
         if host is None:
             if hosts.are_all_valid:
-                report.add_error(entry.locate_item(at), hosts.describe_unknown_host(name))
+                report.add_error(entry.locate_item(at), hosts.describe_unknown(name))
         elif host.name in known:
             report.add_error(entry.locate_item(at), f"{host.name} is named twice; remove one")
         else:
@@ -87,10 +83,8 @@ def resolve_host_names(
     return tuple(known)
 
 
-def _apply_floating_section(
-    agent: AgentSection, hosts: ConfiguredHosts, *, has_etcd: bool, report: ConfigReport
-) -> AgentSection:
-    section = agent.parsed_section
+def _let_float(agent: AgentSection, hosts: ConfiguredHosts, *, has_etcd: bool, report: ConfigReport) -> AgentSection:
+    section = agent.section
     if (entry := section.get_valid_entry("floating")) is None:
         return agent
     if "hosts" in section.entries:
@@ -117,65 +111,55 @@ def _apply_floating_section(
     inner = read_section(entry.value_node, FloatingKeys, report=report, place=entry.value_place)
     prefer: tuple[str, ...] = ()
     if "prefer" in inner.entries:
-        prefer = resolve_host_names(inner.entries["prefer"], inner.keys.prefer, hosts, report)
+        prefer = resolve_hosts(inner.entries["prefer"], inner.keys.prefer, hosts, report)
     floating = build_spec(Floating, inner.keys, agent=agent.agent_type, count=inner.keys.count, prefer=prefer)
     if agent.is_builtin_balancer:
         return agent
     keys = section.keys.with_values(process_count=floating.count)
     # With a wrong count, the right number of ports is unknown.
     broken = section.invalid_keys | ({"processCount"} if "count" in inner.invalid_keys else set())
-    return replace(
-        agent, parsed_section=replace(section, keys=keys, invalid_keys=broken), floating_placement_settings=floating
-    )
+    return replace(agent, section=replace(section, keys=keys, invalid_keys=broken), floating=floating)
 
 
-def _fill_in_missing_host_name(agent: AgentSection, hosts: ConfiguredHosts) -> AgentSection:
-    """Return the agent with this host's address as its `hostName`, if it has none and needs one.
-
-    An agent needs one if other hosts must find it.
-    """
-    section = agent.parsed_section
+def _add_host_name(agent: AgentSection, hosts: ConfiguredHosts) -> AgentSection:
+    """An agent that other hosts must find gets this host's address, unless it has a `hostName`."""
+    section = agent.section
     is_own_given = not section.lacks("hostName")
     if hosts.own_host is None or is_own_given or not (belongs_in_registry(agent) or agent.is_builtin_balancer):
         return agent
-    return replace(
-        agent, parsed_section=replace(section, keys=section.keys.with_values(host_name=hosts.own_host.address))
-    )
+    return replace(agent, section=replace(section, keys=section.keys.with_values(host_name=hosts.own_host.address)))
 
 
-def _apply_etcd_hosts(agent: AgentSection, hosts: ConfiguredHosts, report: ConfigReport) -> AgentSection:
-    """Return the etcd agent with the names in its `hosts` replaced by addresses.
-
-    Its process count is 0 if this host does not run etcd.
-    """
-    section, keys = agent.parsed_section, agent.parsed_section.keys
+def _place_etcd(agent: AgentSection, hosts: ConfiguredHosts, report: ConfigReport) -> AgentSection:
+    """Replace the names in etcd's `hosts` by addresses. Its process count is 0 if this host does not run it."""
+    section, keys = agent.section, agent.keys
     if "floating" in section.entries:
         message = "etcd cannot float, as its data stay on their host; name its hosts, and remove this"
         report.add_error(section.entries["floating"].key_place, message)
     is_managed = keys.process_count > 0
     if not keys.hosts:
         is_open = not section.invalid_keys & {"hosts", "executablePath", "processCount"}
-        if is_managed and is_open and len(hosts.valid_host_specs) > 1 and "executablePath" not in section.entries:
+        if is_managed and is_open and len(hosts.specs) > 1 and "executablePath" not in section.entries:
             message = (
                 "each host would have a separate etcd; name the hosts that run it in hosts, or set processCount: 0"
             )
-            report.add_error(agent.agent_name_position, message)
-        return replace(agent, runs_on_this_host=hosts.own_host is not None)
-    by_address = {host.address: host for host in hosts.valid_host_specs}
+            report.add_error(agent.place, message)
+        return replace(agent, runs_here=hosts.own_host is not None)
+    by_address = {host.address: host for host in hosts.specs}
     addresses, names = [], []
     for at, written in enumerate(keys.hosts):
-        host = hosts.find_host(written) or by_address.get(written)
+        host = hosts.find(written) or by_address.get(written)
         addresses.append(written if host is None else host.address)
         if host is not None:
             names.append(host.name)
         elif is_managed and hosts.are_all_valid:
-            report.add_error(section.entries["hosts"].locate_item(at), hosts.describe_unknown_host(written))
+            report.add_error(section.entries["hosts"].locate_item(at), hosts.describe_unknown(written))
     is_here = hosts.own_host is not None and (not is_managed or hosts.own_host.name in names)
     count = keys.process_count if is_here else 0
     keys = keys.with_values(hosts=tuple(addresses), process_count=count)
     return replace(
         agent,
-        parsed_section=replace(section, keys=keys),
+        section=replace(section, keys=keys),
         hosts=tuple(names) if is_managed else (),
-        runs_on_this_host=is_here,
+        runs_here=is_here,
     )

@@ -34,7 +34,7 @@ from quaestor_actors.util.directory_names import find_release_directory, replace
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from quaestor_actors.config.checks.process import MemberExecutable
+    from quaestor_actors.config.checks.process import Executable
     from quaestor_actors.config.keys.agents import AgentSection
     from quaestor_actors.core.keys.agent import AgentKeys
 
@@ -44,24 +44,17 @@ def build_agent_spec(
     *,
     process_count: int,
     environ: Mapping[str, str],
-    executable: MemberExecutable | None = None,
+    executable: Executable | None = None,
     working_directory: str | None = None,
     depends_on: tuple[tuple[str, Condition], ...] = (),
     tls: ClientTls | None = None,
 ) -> AgentSpec:
-    """Build the specification of an agent from its validated configuration keys.
+    """Turn an agent's validated keys into its specification.
 
-    Args:
-        agent: the agent as the file gives it.
-        process_count: the number of members.
-        environ: the environment of this process.
-        executable: the program of the members, or None if the cluster does not start them.
-        working_directory: an absolute path, or None for the current directory.
-        depends_on: the types of the agents that must start before this one, each with its condition.
-        tls: the certificates for connections to members, or None for the system's roots.
+    `executable` is None if the cluster does not start the members. Without `tls`, the system's roots are trusted.
     """
-    keys = agent.parsed_section.keys
-    has_drain_time = "drainSeconds" in agent.parsed_section.entries
+    keys = agent.keys
+    has_drain_time = "drainSeconds" in agent.section.entries
     longest_call_s = (keys.max_call_seconds or 0) + OVERRUN_FOUND_S
     is_job = keys.schedule is not None
     return build_spec(
@@ -69,19 +62,19 @@ def build_agent_spec(
         keys,
         agent_type=agent.agent_type,
         executable=None if executable is None else executable.path,
-        places=() if executable is None else executable.candidate_paths,
+        places=() if executable is None else executable.places,
         process_count=process_count,
         hosts=agent.hosts,
-        floating=agent.floating_placement_settings,
-        numbers=None if agent.floating_placement_settings is None else (),
+        floating=agent.floating,
+        numbers=None if agent.floating is None else (),
         tls=tls or ClientTls(),
         working_directory=working_directory,
         # The caller reads the files of `envFile`, for members that start on this host.
         secrets=(),
         output=build_spec(OutputSpec, keys),
-        probe=_build_probe_spec(keys, environ=environ),
+        probe=_build_probe(keys, environ=environ),
         depends_on=depends_on,
-        restart=_build_restart_spec(keys),
+        restart=_build_restart(keys),
         stop=build_spec(
             StopSpec,
             keys,
@@ -95,25 +88,17 @@ def build_agent_spec(
         else None,
         max_run_s=None if is_job else keys.max_run_seconds,
         # Another host may start a floating member as soon as this cluster stops.
-        shutdown_action=ShutdownAction(keys.cluster_shutdown_action)
-        if agent.floating_placement_settings is None
-        else ShutdownAction.KILL,
+        shutdown_action=ShutdownAction(keys.cluster_shutdown_action) if agent.floating is None else ShutdownAction.KILL,
     )
 
 
-def _build_probe_spec(keys: AgentKeys, *, environ: Mapping[str, str]) -> ProbeSpec:
-    """Build the settings of the health check for an agent's members.
-
-    Args:
-        keys: the keys of the agent.
-        environ: the environment of this process. It may turn health checks off, as may the agent's own variables.
-    """
+def _build_probe(keys: AgentKeys, *, environ: Mapping[str, str]) -> ProbeSpec:
     if keys.schedule is not None or parse_assume_healthy(keys.environment_variables) or parse_assume_healthy(environ):
         return ProbeSpec(kind=ProbeKind.NONE)
     return build_spec(ProbeSpec, keys, notify_access=keys.notify_access.value)
 
 
-def _build_restart_spec(keys: AgentKeys) -> RestartSpec:
+def _build_restart(keys: AgentKeys) -> RestartSpec:
     return build_spec(
         RestartSpec,
         keys,
@@ -123,25 +108,16 @@ def _build_restart_spec(keys: AgentKeys) -> RestartSpec:
     )
 
 
-def with_resolved_release_directory(
-    spec: AgentSpec, directory: Path, links: Mapping[str, str], *, is_one_off: bool
-) -> AgentSpec:
-    """Return an agent's specification with `release` set to the directory of the deployed version.
+def with_release(spec: AgentSpec, directory: Path, links: Mapping[str, str], *, is_one_off: bool) -> AgentSpec:
+    """Set `release` to the target of the symbolic link in the path of an agent's program or files.
 
-    That directory is the target of the symbolic link in the path of the agent's program or files. If only the
-    command of its health check lies behind the link, the health check records the target.
-
-    Args:
-        spec: the specification of the agent.
-        directory: the directory of the configuration, from `make_absolute_keeping_symlinks`.
-        links: the symbolic links in the path of that directory.
-        is_one_off: whether the agent is a one-off step, which runs for every release. A migration that is left out does
-            harm, and one too many does not.
+    If only the command of its health check lies behind the link, the health check records the target.
+    A one-off step runs for every release: a migration that is left out does harm, and one too many does not.
     """
     if not links:
         return spec
     # A new release does not concern etcd: it keeps its data, and reads changed certificates by itself.
-    files = () if spec.agent_type == KEY_VALUE_STORE else _list_argument_files(spec, directory, links)
+    files = () if spec.agent_type == KEY_VALUE_STORE else _iter_named_files(spec, directory, links)
     release = find_release_directory(
         directory, spec.executable, spec.working_directory, *files, str(directory) if is_one_off else None, links=links
     )
@@ -152,7 +128,7 @@ def with_resolved_release_directory(
     return spec
 
 
-def _list_argument_files(spec: AgentSpec, directory: Path, links: Mapping[str, str]) -> Iterator[str]:
+def _iter_named_files(spec: AgentSpec, directory: Path, links: Mapping[str, str]) -> Iterator[str]:
     """Yield the existing files that an agent's arguments name, such as an interpreter's script."""
     start = Path(spec.working_directory or directory)
     for word in shlex.split(spec.arguments):

@@ -6,34 +6,27 @@ import subprocess
 from typing import TYPE_CHECKING
 
 from quaestor_actors.config.agent_spec import build_agent_spec
-from quaestor_actors.config.checks.certificate import check_ca_file, check_client_tls, check_server_certificate
+from quaestor_actors.config.checks.agent_keys import ETCD_CLIENT_KEYS, ETCD_MEMBER_KEYS, reject_etcd_keys
+from quaestor_actors.config.checks.certificate import check_ca_file, check_client_tls, check_server_tls
 from quaestor_actors.config.checks.ports import (
     PortClaim,
-    check_port_conflicts,
+    check_conflicts,
     check_port_count,
     is_same_host,
-    list_port_claims,
-    normalize_host_name,
+    list_claims,
+    normalize_host,
 )
 from quaestor_actors.config.context import LoadContext
 from quaestor_actors.config.digest import compute_config_digest
-from quaestor_actors.config.discovery import read_dns_section, read_xds_section
-from quaestor_actors.config.files import ConfigFiles, open_config_files
+from quaestor_actors.config.files import ConfigFiles, open_files
 from quaestor_actors.config.keys.agents import AgentSection, read_agents
 from quaestor_actors.config.keys.filling import build_spec
-from quaestor_actors.config.keys.original_project import translate_legacy_keys
+from quaestor_actors.config.keys.original_project import translate_legacy
 from quaestor_actors.config.keys.sections import ConfigSection, read_entries, read_section
 from quaestor_actors.config.loaded import LoadedClusterConfig
-from quaestor_actors.config.metrics import read_metrics_section
-from quaestor_actors.config.services import read_services_section, warn_of_unknown_services
-from quaestor_actors.config.store import (
-    ETCD_CLIENT_KEYS,
-    ETCD_MEMBER_KEYS,
-    build_etcd_store_spec,
-    check_etcd_hosts,
-    list_external_etcd_addresses,
-    reject_misplaced_etcd_keys,
-)
+from quaestor_actors.config.servers import read_dns, read_metrics, read_xds
+from quaestor_actors.config.services import read_services, warn_of_unknown_services
+from quaestor_actors.config.store import build_store, check_etcd_hosts, list_endpoints
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile, locate_node
 from quaestor_actors.config.yaml.values import is_null
 from quaestor_actors.core.configuration import LOAD_BALANCER_FILE
@@ -58,7 +51,7 @@ if TYPE_CHECKING:
 
     from quaestor_actors.core.configuration import Configuration
 
-_SERVICE_LOCATION_KEYS = frozenset(
+_LOCATION_KEYS = frozenset(
     {
         "agentType",
         "processCount",
@@ -73,10 +66,7 @@ _SERVICE_LOCATION_KEYS = frozenset(
         *ETCD_CLIENT_KEYS,
     }
 )
-"""The keys of an agent that say where its services are and how to connect to them.
-
-The other keys concern its processes and their health checks.
-"""
+"""The keys of an agent that say where its services are and how to connect to them."""
 
 _PROBE_KEYS = frozenset(
     {
@@ -98,27 +88,19 @@ _BUILTIN_RANKINGS = frozenset({"least_loaded", "original"})
 _NO_MODULE_EXIT_CODE = 3
 """The exit code of `adapters.balancing.ranking_plugin` when it cannot find the plugin's module."""
 
-_RANKING_TEST_TIMEOUT_S = 10.0
-"""The seconds allowed for importing and testing a user's ranking plugin.
-
-No import should take that long.
-"""
+_RANKING_TIMEOUT_S = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BalancerFile:
-    """The parsed contents of the load balancer's configuration file."""
-
     section: ConfigSection[LoadBalancerKeys]
     """Its `loadBalancerConfig`."""
     spec: BalancerSpec
-    """The balancer's specification, with the default for every key that has an error."""
+    """It has the default for every key with an error."""
     stores: tuple[tuple[PlaceInFile, StoreSpec], ...]
-    """The etcd clusters that may hold the registry, each with its position in the file, in file order."""
     metrics: MetricsSpec | None
-    """The metrics settings. Only a balancer that runs alone uses them."""
-    service_places_in_file: Mapping[str, PlaceInFile]
-    """The position in the file of each service name under `services`."""
+    """Only a balancer that runs alone uses them."""
+    service_places: Mapping[str, PlaceInFile]
     agents: tuple[AgentSection, ...]
     gateways: Mapping[str, ConfigSection[GatewayKeys]]
 
@@ -126,14 +108,11 @@ class BalancerFile:
 def read_balancer_file(
     file: Path, files: ConfigFiles, *, report: ConfigReport, environ: Mapping[str, str]
 ) -> BalancerFile | None:
-    """Read the balancer's file and report its errors, or return None if it has no usable YAML.
-
-    A file with errors is read as far as possible.
-    """
-    root = files.load_expanded_document(file, report, environ=environ)
+    """Return None if the file has no usable YAML. A file with errors is read as far as possible."""
+    root = files.load(file, report, environ=environ)
     if root is None:
         return None
-    root = translate_legacy_keys(root, report, starts_agents=False)
+    root = translate_legacy(root, report, starts_agents=False)
     entries = read_entries(root, ("loadBalancerConfig", "agents", "clusterConfig"), report=report, path="")
     entries = {key: entry for key, entry in entries.items() if not is_null(entry.value_node)}
     agents = read_agents(entries.get("agents"), report)
@@ -141,37 +120,29 @@ def read_balancer_file(
     if is_cluster_file:
         agents = tuple(agent for agent in agents if agent.agent_type in {"", WORKER, KEY_VALUE_STORE})
     for agent in agents:
-        _check_external_agent(agent, report, is_cluster_file=is_cluster_file)
+        _check_agent(agent, report, is_cluster_file=is_cluster_file)
     config = entries.get("loadBalancerConfig")
     place = locate_node(root, "loadBalancerConfig") if config is None else config.value_place
     node = None if config is None else config.value_node
     section = read_section(node, LoadBalancerKeys, report=report, place=place)
-    context = LoadContext(
-        directory=files.absolute_config_directory, links=files.symlink_targets, environ=environ, report=report
-    )
+    context = LoadContext(directory=files.folder, links=files.links, environ=environ, report=report)
     return read_balancer_section(section, agents, context)
 
 
 def read_balancer_section(
     section: ConfigSection[LoadBalancerKeys], agents: tuple[AgentSection, ...], context: LoadContext
 ) -> BalancerFile:
-    """Read the `loadBalancerConfig` section, and report its errors.
-
-    Args:
-        section: the keys of `loadBalancerConfig`.
-        agents: the external services that the file names.
-        context: the surroundings, and the report.
-    """
+    """Read `loadBalancerConfig`. `agents` are the external services that its file names."""
     directory, report = context.directory, context.report
-    certificate, key = check_server_certificate(section, directory=directory, report=report)
+    certificate, key = check_server_tls(section, directory=directory, report=report)
     ca_file = check_ca_file(section, section.keys.ca_certificate_file, directory=directory, report=report)
     _check_mutual_tls(section, report)
-    _check_ranking_plugin(section, report)
-    metrics, claims_of_metrics = read_metrics_section(section, report)
-    xds, claims_of_xds = read_xds_section(section, report)
-    dns, claims_of_dns = read_dns_section(section, report)
-    _check_balancer_port_conflicts(section, agents, report, (*claims_of_metrics, *claims_of_xds, *claims_of_dns))
-    services, service_places, gateways = read_services_section(section, report)
+    _check_ranking(section, report)
+    metrics, metrics_claims = read_metrics(section, report)
+    xds, xds_claims = read_xds(section, report)
+    dns, dns_claims = read_dns(section, report)
+    _check_ports(section, agents, report, (*metrics_claims, *xds_claims, *dns_claims))
+    services, service_places, gateways = read_services(section, report)
     spec = build_spec(
         BalancerSpec,
         section.keys,
@@ -181,13 +152,10 @@ def read_balancer_section(
         xds=xds,
         dns=dns,
         services=services,
-        agents=tuple(_build_external_agent_spec(agent, ca_file, context) for agent in agents),
+        agents=tuple(_build_agent(agent, ca_file, context) for agent in agents),
     )
     stores = tuple(
-        (
-            agent.agent_name_position,
-            build_etcd_store_spec(agent, list_external_etcd_addresses(agent), read.tls, context),
-        )
+        (agent.place, build_store(agent, list_endpoints(agent), read.tls, context))
         for agent, read in zip(agents, spec.agents, strict=True)
         if agent.agent_type == KEY_VALUE_STORE
     )
@@ -196,7 +164,7 @@ def read_balancer_section(
         spec=spec,
         stores=stores,
         metrics=metrics,
-        service_places_in_file=service_places,
+        service_places=service_places,
         agents=agents,
         gateways=gateways,
     )
@@ -206,10 +174,10 @@ def warn_of_unknown_workers(
     file: BalancerFile | None, managed_claims: Iterable[PortClaim], report: ConfigReport
 ) -> None:
     """Warn of each `Worker` address in the balancer's file at which the cluster runs no service."""
-    known = {(own.port, normalize_host_name(own.host_name)) for own in managed_claims}
+    known = {(own.port, normalize_host(own.host_name)) for own in managed_claims}
     workers = () if file is None else (agent for agent in file.agents if agent.agent_type == WORKER)
-    for worker in list_port_claims(workers):
-        is_known = (worker.port, normalize_host_name(worker.host_name)) in known
+    for worker in list_claims(workers):
+        is_known = (worker.port, normalize_host(worker.host_name)) in known
         if not is_known and worker.place is not None:
             address = join_address(worker.host_name, worker.port)
             report.warn(worker.place, f"{address} is not balanced; the cluster runs no such service")
@@ -225,11 +193,8 @@ def _check_mutual_tls(section: ConfigSection[LoadBalancerKeys], report: ConfigRe
         report.warn(section.locate_key("enforceMutualTls"), message)
 
 
-def _check_ranking_plugin(section: ConfigSection[LoadBalancerKeys], report: ConfigReport) -> None:
-    """Test the user's own algorithm for ranking locations, and report an error if it fails.
-
-    The test runs in a separate process, because the plugin is the user's code.
-    """
+def _check_ranking(section: ConfigSection[LoadBalancerKeys], report: ConfigReport) -> None:
+    """Try the user's own ranking. It is the user's code, so another process runs it."""
     if "ranking" in section.invalid_keys or section.keys.ranking in _BUILTIN_RANKINGS:
         return
     place = section.locate_key("ranking")
@@ -241,11 +206,11 @@ def _check_ranking_plugin(section: ConfigSection[LoadBalancerKeys], report: Conf
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE,
-            timeout=_RANKING_TEST_TIMEOUT_S,
+            timeout=_RANKING_TIMEOUT_S,
             check=False,
         )
     except subprocess.TimeoutExpired:
-        message = f"{section.keys.ranking} takes longer than {_RANKING_TEST_TIMEOUT_S:g} s to import and rank"
+        message = f"{section.keys.ranking} takes longer than {_RANKING_TIMEOUT_S:g} s to import and rank"
         report.add_error(place, message, may_be_temporary=True)
         return
     if trial.returncode == 0:
@@ -258,20 +223,17 @@ def _check_ranking_plugin(section: ConfigSection[LoadBalancerKeys], report: Conf
     )
     if trial.returncode == _NO_MODULE_EXIT_CODE:
         # The balancer ranks by least_loaded until its next start.
-        report.add_missing_prerequisite(place, why)
+        report.add_lack(place, why)
     else:
         report.add_error(place, why)
 
 
-def _check_external_agent(agent: AgentSection, report: ConfigReport, *, is_cluster_file: bool) -> None:
-    """Validate an agent in the balancer's configuration file, and warn of keys that the balancer ignores.
-
-    With `is_cluster_file`, the file also configures a cluster, which may need those keys, so they get no warning.
-    """
-    section = agent.parsed_section
+def _check_agent(agent: AgentSection, report: ConfigReport, *, is_cluster_file: bool) -> None:
+    """A file that also configures a cluster may need the keys that the balancer ignores, so they get no warning."""
+    section = agent.section
     if "processCount" in section.entries:
         check_port_count(agent, report)
-    reject_misplaced_etcd_keys(agent, report)
+    reject_etcd_keys(agent, report)
     match agent.agent_type:
         case "":
             return
@@ -284,14 +246,14 @@ def _check_external_agent(agent: AgentSection, report: ConfigReport, *, is_clust
             check_etcd_hosts(agent, report)
         case _:
             message = f"has no effect here; the balancer only uses {WORKER} and {KEY_VALUE_STORE} agents"
-            report.warn(agent.agent_name_position, message)
-    used = _SERVICE_LOCATION_KEYS if agent.agent_type == KEY_VALUE_STORE else _SERVICE_LOCATION_KEYS | ETCD_MEMBER_KEYS
+            report.warn(agent.place, message)
+    used = _LOCATION_KEYS if agent.agent_type == KEY_VALUE_STORE else _LOCATION_KEYS | ETCD_MEMBER_KEYS
     for key in () if is_cluster_file else section.entries.keys() - used:
         why = "always checks services by gRPC" if key in _PROBE_KEYS else "starts no process"
         report.warn(section.entries[key].key_place, f"has no effect here; the balancer {why}")
 
 
-def _check_balancer_port_conflicts(
+def _check_ports(
     section: ConfigSection[LoadBalancerKeys],
     agents: tuple[AgentSection, ...],
     report: ConfigReport,
@@ -300,16 +262,14 @@ def _check_balancer_port_conflicts(
     own = []
     if "port" not in section.invalid_keys:
         keys = section.keys
-        own = [
-            PortClaim(program_label="the load balancer", host_name=keys.host_name, port=keys.port, place=section.place)
-        ]
+        own = [PortClaim(owner="the load balancer", host_name=keys.host_name, port=keys.port, place=section.place)]
     # With `hosts` the ports belong to those hosts.
-    here = (agent for agent in agents if not agent.parsed_section.keys.hosts)
-    check_port_conflicts([*own, *others, *list_port_claims(here)], report=report, is_same_interface=is_same_host)
+    here = (agent for agent in agents if not agent.keys.hosts)
+    check_conflicts([*own, *others, *list_claims(here)], report=report, is_same_interface=is_same_host)
 
 
-def _build_external_agent_spec(agent: AgentSection, ca_file: str | None, context: LoadContext) -> AgentSpec:
-    count = len(agent.parsed_section.keys.ports)
+def _build_agent(agent: AgentSection, ca_file: str | None, context: LoadContext) -> AgentSpec:
+    count = len(agent.keys.ports)
     tls = check_client_tls(agent, default_ca_file=ca_file, directory=context.directory, report=context.report)
     return build_agent_spec(agent, process_count=count, environ=context.environ, tls=tls)
 
@@ -317,30 +277,24 @@ def _build_external_agent_spec(agent: AgentSection, ca_file: str | None, context
 def load_standalone_balancer(
     directory: Path, *, environ: Mapping[str, str], is_tolerant: bool = False, previous: Configuration | None = None
 ) -> LoadedClusterConfig:
-    """Load the configuration of a standalone balancer, which serves external services only.
+    """Load a balancer that serves only external services, as a cluster without members.
 
-    The result is a cluster without members.
-
-    Args:
-        directory: the directory of the file.
-        environ: the environment of this process.
-        is_tolerant: run the parts that can run. Something that this machine lacks for one part is then only a warning.
-        previous: load this configuration, whatever is in the directory now.
+    The arguments are as for `load_cluster`.
 
     Raises:
         ConfigError: with all errors, in file order.
     """
-    files = open_config_files(directory, previous)
-    file = files.find_main_file(LOAD_BALANCER_FILE)
+    files = open_files(directory, previous)
+    file = files.find_main(LOAD_BALANCER_FILE)
     report = ConfigReport(file=str(file), is_tolerant=is_tolerant, assumed_links=files.assumed_links)
-    files.warn_of_unread_files(file, LOAD_BALANCER_FILE, report)
+    files.warn_of_unread(file, LOAD_BALANCER_FILE, report)
     balancer = read_balancer_file(file, files, report=report, environ=environ)
     for gateway in () if balancer is None else balancer.gateways.values():
         report.add_error(gateway.place, "a balancer without a cluster starts no process; use `quaestor cluster`")
     if report.errors or balancer is None:
         raise ConfigError(report.list_sorted_errors())
     named = (agent for agent in balancer.agents if agent.agent_type == WORKER)
-    warn_of_unknown_services(balancer.service_places_in_file, named, report, has_etcd=bool(balancer.stores))
+    warn_of_unknown_services(balancer.service_places, named, report, has_etcd=bool(balancer.stores))
     workers = (agent for agent in balancer.spec.agents if agent.agent_type == WORKER)
     spec = ClusterSpec(
         name=f"loadbalancer-{balancer.spec.port}",
@@ -348,7 +302,7 @@ def load_standalone_balancer(
         static_agents=tuple(agent for agent in workers if not agent.exclude_from_registry),
         stores=tuple(store for _, store in balancer.stores),
         metrics=balancer.metrics,
-        digest=compute_config_digest(filter(None, [files.unexpanded_yaml_by_file[file]])),
+        digest=compute_config_digest(filter(None, [files.unexpanded[file]])),
     )
     if not spec.static_agents and not spec.stores:
         message = f"no {WORKER} agent is registered, so only services that register themselves are balanced"
@@ -357,5 +311,5 @@ def load_standalone_balancer(
         spec=spec,
         files=(file,),
         configuration=files.build_configuration(spec.digest),
-        warnings=report.list_warning_lines(),
+        warnings=report.list_warnings(),
     )

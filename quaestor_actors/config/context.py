@@ -19,10 +19,8 @@ class LoadContext:
     links: Mapping[str, str]
     """The target of each symbolic link in the path of that directory."""
     environ: Mapping[str, str]
-    """The environment of this process."""
     report: ConfigReport
 
     @property
     def search_path(self) -> str:
-        """The directories in which programs are found, in the form of PATH."""
         return self.environ.get("PATH", os.defpath)

@@ -14,8 +14,8 @@ from quaestor_actors.config.yaml.text import LINE_BREAK, decode_yaml_file
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.secrets.configuration_masking import SECRET_MASK, is_secret_name, mask_secrets
 
-_DIFF_CONTEXT_LINES: Final = 3
-"""The number of unchanged lines around a change, as in `diff -u`."""
+_CONTEXT_LINES: Final = 3
+"""As in `diff -u`."""
 
 
 def diff_configurations(old: Configuration, new: Configuration) -> tuple[str, ...]:
@@ -27,7 +27,7 @@ def diff_configurations(old: Configuration, new: Configuration) -> tuple[str, ..
     found: list[str] = []
     for name in dict.fromkeys((*before, *after)):
         one, other = old.files.get(before.get(name, ""), b""), new.files.get(after.get(name, ""), b"")
-        if hunks := list(_format_hunks(*_split_and_mask_lines(one), *_split_and_mask_lines(other))):
+        if hunks := list(_format_hunks(*_split_lines(one), *_split_lines(other))):
             found += [f"--- {before.get(name, '/dev/null')}", f"+++ {after.get(name, '/dev/null')}", *hunks]
     return tuple(found)
 
@@ -36,10 +36,10 @@ def _format_hunks(
     old: Sequence[str], old_masked: Sequence[str], new: Sequence[str], new_masked: Sequence[str]
 ) -> Iterator[str]:
     # The original lines are compared, so a changed secret is a change, too.
-    for group in SequenceMatcher(None, old, new).get_grouped_opcodes(_DIFF_CONTEXT_LINES):
+    for group in SequenceMatcher(None, old, new).get_grouped_opcodes(_CONTEXT_LINES):
         _, old_start, _, new_start, _ = group[0]
         _, _, old_end, _, new_end = group[-1]
-        yield f"@@ -{_format_hunk_range(old_start, old_end)} +{_format_hunk_range(new_start, new_end)} @@"
+        yield f"@@ -{_format_range(old_start, old_end)} +{_format_range(new_start, new_end)} @@"
         for kind, start, end, other_start, other_end in group:
             if kind == "equal":
                 yield from (f" {line}" for line in old_masked[start:end])
@@ -48,12 +48,12 @@ def _format_hunks(
             yield from (f"+{line}" for line in new_masked[other_start:other_end])
 
 
-def _format_hunk_range(start: int, end: int) -> str:
+def _format_range(start: int, end: int) -> str:
     # An empty range begins at the line before it.
     return f"{start + (end > start)},{end - start}"
 
 
-def _split_and_mask_lines(content: bytes) -> tuple[list[str], list[str]]:
+def _split_lines(content: bytes) -> tuple[list[str], list[str]]:
     """Return the lines of a file, and the same lines with their secrets masked."""
     text = decode_yaml_file(content, ConfigReport(file=""))
     if text is None or not text.text:
@@ -63,33 +63,28 @@ def _split_and_mask_lines(content: bytes) -> tuple[list[str], list[str]]:
     root = parse_document(content, ConfigReport(file=""))
     # From the end, so that the places before stay valid.
     places = (
-        {}
-        if root is None
-        else {(node.start_mark.line, node.start_mark.column): node for node in _find_secret_nodes(root)}
+        {} if root is None else {(node.start_mark.line, node.start_mark.column): node for node in _find_secrets(root)}
     )
     for _, node in sorted(places.items(), reverse=True, key=lambda place: place[0]):
         _mask_value(masked_lines, node)
     return lines, [mask_secrets(line) for line in masked_lines]
 
 
-def _find_secret_nodes(node: yaml.Node, *, is_under_secret_key: bool = False) -> Iterator[yaml.Node]:
-    """Yield the YAML values that may be secrets, and so must be masked.
-
-    They are those under a key that is named like a secret, and multi-line texts with a secret inside.
-    """
+def _find_secrets(node: yaml.Node, *, is_secret: bool = False) -> Iterator[yaml.Node]:
+    """Yield the values under a key that is named like a secret, and multi-line texts with a secret inside."""
     if isinstance(node, yaml.MappingNode):
         for key, value in node.value:
             is_named = isinstance(key, yaml.ScalarNode) and is_secret_name(key.value)
-            yield from _find_secret_nodes(value, is_under_secret_key=is_under_secret_key or is_named)
+            yield from _find_secrets(value, is_secret=is_secret or is_named)
     elif isinstance(node, yaml.SequenceNode):
         for item in node.value:
-            yield from _find_secret_nodes(item, is_under_secret_key=is_under_secret_key)
-    elif is_under_secret_key or (node.end_mark.line > node.start_mark.line and mask_secrets(node.value) != node.value):
+            yield from _find_secrets(item, is_secret=is_secret)
+    elif is_secret or (node.end_mark.line > node.start_mark.line and mask_secrets(node.value) != node.value):
         yield node
 
 
 def _mask_value(lines: list[str], node: yaml.Node) -> None:
-    """Overwrite a YAML value in `lines` with the mask, without changing the number of lines."""
+    """The number of lines stays the same."""
     start, end = node.start_mark, node.end_mark
     if start.line == end.line:
         lines[start.line] = lines[start.line][: start.column] + SECRET_MASK + lines[start.line][end.column :]

@@ -8,10 +8,10 @@ from __future__ import annotations
 import shlex
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.checks.private_file import SecretFileRequirement, read_private_file
-from quaestor_actors.config.files import report_cached_copy_used
+from quaestor_actors.config.checks.private_file import FileNeed, read_private_file
+from quaestor_actors.config.files import report_copy_used
 from quaestor_actors.config.yaml.report import PlaceInFile
-from quaestor_actors.config.yaml.text import decode_with_detected_encoding, locate_end_of_text
+from quaestor_actors.config.yaml.text import decode_text, locate_end
 from quaestor_actors.core.keys.value_types import EnvFileFormat
 from quaestor_actors.core.placeholders import fill_placeholders
 from quaestor_actors.core.secrets.variable_files import VariableFile, parse_variable_file
@@ -29,21 +29,13 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
 
 MAX_ENV_FILE_BYTES: Final = 128 * 1024
-"""The maximum size of an `envFile` in bytes.
-
-Linux starts no process with a longer variable; see MAX_ARG_STRLEN in execve(2).
-"""
+"""Linux starts no process with a longer variable; see MAX_ARG_STRLEN in execve(2)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentSecrets:
-    """The environment variables that were read from an agent's `envFile` files."""
-
     variables: tuple[tuple[str, str], ...] = ()
-    """The names and values of the environment variables, sorted by name.
-
-    They are sorted so that their order in the files is no reason to replace a member.
-    """
+    """Sorted by name, so that their order in the files is no reason to replace a member."""
     missing_file: str | None = None
 
 
@@ -51,30 +43,26 @@ class EnvFileReader:
     """Reads the `envFile` files of one configuration, each only once however many agents name it."""
 
     def __init__(self, files: ConfigFiles, report: ConfigReport) -> None:
-        """Start with an empty cache; files are read on demand."""
         self._files = files
         self._report = report
-        self._texts_by_path: dict[str, str] = {}
+        self._texts: dict[str, str] = {}
         self._last_parsed: dict[tuple[str, EnvFileFormat | None], VariableFile] = {}
 
-    def read_agent_secrets(self, agent: AgentSection) -> AgentSecrets:
-        """Return the environment variables from an agent's `envFile` files, and report their errors.
-
-        Of two variables with the same name, the later one wins.
-        """
-        section = agent.parsed_section
+    def read_secrets(self, agent: AgentSection) -> AgentSecrets:
+        """Of two variables with the same name, the later one wins."""
+        section = agent.section
         variables: dict[str, str] = {}
         missing = None
         overriding = section.keys.environment_variables
         for at, item in enumerate(section.keys.env_file):
-            path = make_absolute(self._files.absolute_config_directory / item.path)
+            path = make_absolute(self._files.folder / item.path)
             place = section.entries["envFile"].locate_item(at)
-            if path not in self._texts_by_path and (content := self._read_content(path, place)) is not None:
-                self._texts_by_path[path] = _decode_env_file(content, self._report.create_report_for_other_file(path))
-            if path not in self._texts_by_path:
+            if path not in self._texts and (content := self._read(path, place)) is not None:
+                self._texts[path] = _decode(content, self._report.for_file(path))
+            if path not in self._texts:
                 missing = missing or path
                 continue
-            found = self._parse_variables(path, item.format, earlier=variables, overriding=overriding)
+            found = self._parse(path, item.format, earlier=variables, overriding=overriding)
             if overriding and at >= section.entries["envFile"].default_count:
                 defaults = list(overriding)[: section.entries["environmentVariables"].default_count]
                 for name in (name for name in defaults if found.get(name, overriding[name]) != overriding[name]):
@@ -87,7 +75,7 @@ class EnvFileReader:
             del variables[name]
         return AgentSecrets(variables=tuple(sorted(variables.items())), missing_file=missing)
 
-    def _parse_variables(
+    def _parse(
         self, path: str, file_format: EnvFileFormat | None, *, earlier: Mapping[str, str], overriding: Mapping[str, str]
     ) -> Mapping[str, str]:
         """Return the variables of a file that has been read, and report those of its problems that are new."""
@@ -101,30 +89,30 @@ class EnvFileReader:
             for name, value in overriding.items()
             if fill_placeholders(value, host_name="", port=0, number=0, value="") == value
         }
-        parsed = parse_variable_file(self._texts_by_path[path], file_format, earlier=earlier, overriding=plain)
+        parsed = parse_variable_file(self._texts[path], file_format, earlier=earlier, overriding=plain)
         self._last_parsed[path, file_format] = parsed
-        report = self._report.create_report_for_other_file(path)
+        report = self._report.for_file(path)
         for problem in () if before is not None and before.problems == parsed.problems else parsed.problems:
             place = PlaceInFile(line=problem.line, column=problem.column, key_path=problem.name)
             (report.add_error if problem.is_error else report.warn)(place, problem.message)
         return parsed.variables
 
-    def _read_content(self, path: str, place: PlaceInFile) -> bytes | None:
-        """Return the content of an `envFile`, or None after reporting why it cannot be used."""
-        self._files.watch_file(path)
-        if path in self._files.archived_secret_values:
-            return self._files.record_secret_file(path, self._files.archived_secret_values[path])
+    def _read(self, path: str, place: PlaceInFile) -> bytes | None:
+        """Return None after reporting why the file cannot be used."""
+        self._files.watch(path)
+        if path in self._files.archived_secrets:
+            return self._files.keep_secret(path, self._files.archived_secrets[path])
         try:
-            require_responsive_file_system(replace_symlinks_with_targets(path, self._files.symlink_targets))
+            require_responsive_file_system(replace_symlinks_with_targets(path, self._files.links))
         except UnresponsiveError as error:
-            if (in_force := self._files.configuration_in_force) is not None and path in in_force.secrets:
-                report_cached_copy_used(error, place, self._report)
-                return self._files.record_secret_file(path, in_force.secrets[path])
+            if (in_force := self._files.in_force) is not None and path in in_force.secrets:
+                report_copy_used(error, place, self._report)
+                return self._files.keep_secret(path, in_force.secrets[path])
         file = read_private_file(
-            replace_symlinks_with_targets(path, self._files.symlink_targets),
+            replace_symlinks_with_targets(path, self._files.links),
             ENV_FILE_RULES,
-            SecretFileRequirement.MAY_BE_MISSING,
-            creation_hint=f"create it with: install -m 600 /dev/null {shlex.quote(path)}",
+            FileNeed.MAY_BE_MISSING,
+            hint=f"create it with: install -m 600 /dev/null {shlex.quote(path)}",
             place=place,
             report=self._report,
             max_bytes=MAX_ENV_FILE_BYTES + 1,
@@ -136,22 +124,19 @@ class EnvFileReader:
                 place, f"{path} is larger than {MAX_ENV_FILE_BYTES >> 10} KiB; give the program its path instead"
             )
             return None
-        return self._files.record_secret_file(path, file.content)
+        return self._files.keep_secret(path, file.content)
 
 
-def _decode_env_file(content: bytes, report: ConfigReport) -> str:
-    """Decode the bytes of an `envFile` to text.
-
-    Bytes that are not UTF-8 reach the members unchanged.
-    """
+def _decode(content: bytes, report: ConfigReport) -> str:
+    """Bytes that are not UTF-8 reach the members unchanged."""
     try:
-        text = decode_with_detected_encoding(content)
+        text = decode_text(content)
     except UnicodeError as error:
         report.add_error(PlaceInFile(), f"{error}; save it as UTF-8")
         return ""
     if "\0" in text:
         report.add_error(
-            locate_end_of_text(text.partition("\0")[0]), "a NUL, which no variable can hold; save the file as UTF-8"
+            locate_end(text.partition("\0")[0]), "a NUL, which no variable can hold; save the file as UTF-8"
         )
         return ""
     return text

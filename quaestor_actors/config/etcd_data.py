@@ -22,27 +22,23 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EtcdDataLocator:
-    """Finds the data directory of etcd, and holds the values on which that directory depends."""
-
+class DataLocator:
     cluster: str
     directory: Path
-    """The directory against which relative paths in the configuration are resolved."""
     environ: Mapping[str, str]
 
-    def find_data_directory(self, agent: AgentSection, port: int) -> Path | None:
-        """Return etcd's data directory: the configured `dataDirectory`, or else the default one.
+    def find(self, agent: AgentSection, port: int) -> Path | None:
+        """Return `dataDirectory` or the default, or None if the default is needed and the user has no home.
 
-        The default is below the user's directory for persistent data, not in the runtime directory, because the data
-        must survive a reboot. Return None if the default is needed and the user has no home directory.
+        The default is not in the runtime directory, because the data must survive a reboot.
         """
-        if (given := agent.parsed_section.keys.data_directory) is not None:
+        if (given := agent.keys.data_directory) is not None:
             return Path(make_absolute(self.directory / given))
         state = _find_state_directory(self.environ)
         return None if state is None else state / "quaestor" / self.cluster / f"etcd-{port}"
 
 
-def should_add_etcd_data_dir_flag(agent: AgentSection, locator: EtcdDataLocator, port: int) -> bool:
+def needs_data_flag(agent: AgentSection, locator: DataLocator, port: int) -> bool:
     """Return whether quaestor must add `--data-dir` to the command line of a user's own etcd executable.
 
     An etcd agent with `executablePath` and without `hosts` is normally started exactly as configured. Without
@@ -51,7 +47,7 @@ def should_add_etcd_data_dir_flag(agent: AgentSection, locator: EtcdDataLocator,
     So the flag is added if the agent sets `dataDirectory`, or if quaestor's default directory already holds data. It is
     not added if etcd already has data in the current directory.
     """
-    section, keys = agent.parsed_section, agent.parsed_section.keys
+    section, keys = agent.section, agent.keys
     if (
         keys.process_count != 1
         or section.invalid_keys & {"commandLineArguments", "environmentVariables"}
@@ -65,42 +61,35 @@ def should_add_etcd_data_dir_flag(agent: AgentSection, locator: EtcdDataLocator,
     if flags.keys() & {"data-dir", "config-file"} or "ETCD_DATA_DIR" in locator.environ:
         return False
     starts = (locator.directory / (keys.working_directory or ""), find_current_directory())
-    if any(_has_etcd_data(start / f"{flags.get('name', 'default')}.etcd") for start in starts):
+    if any(_has_data(start / f"{flags.get('name', 'default')}.etcd") for start in starts):
         return False
-    path = locator.find_data_directory(agent, port)
-    return keys.data_directory is not None or (path is not None and _has_etcd_data(path))
+    path = locator.find(agent, port)
+    return keys.data_directory is not None or (path is not None and _has_data(path))
 
 
-def check_data_directory(agent: AgentSection, locator: EtcdDataLocator, port: int, report: ConfigReport) -> str:
-    """Validate etcd's data directory, and return its absolute path.
-
-    Report a directory that etcd cannot use, and existing data that etcd would not find there.
-    """
-    section, keys = agent.parsed_section, agent.parsed_section.keys
+def check_data_directory(agent: AgentSection, locator: DataLocator, port: int, report: ConfigReport) -> str:
+    """Return the absolute path. Report a directory that etcd cannot use, and data that etcd would not find there."""
+    section, keys = agent.section, agent.keys
     is_default = keys.data_directory is None
     if is_default and keys.user is not None and not section.invalid_keys & {"user", "dataDirectory"}:
         report.add_error(
             section.locate_key("user"), f"needs dataDirectory, a directory that the user {keys.user} can write"
         )
-    place = agent.agent_name_position if is_default else section.locate_key("dataDirectory")
-    if (path := locator.find_data_directory(agent, port)) is None:
+    place = agent.place if is_default else section.locate_key("dataDirectory")
+    if (path := locator.find(agent, port)) is None:
         report.add_error(place, "needs dataDirectory, as this user has no home directory", may_be_temporary=True)
         return ""
     if keys.user is None:
         _check_writable(path, place=place, report=report)
-    if keys.process_count and not _has_etcd_data(path):
-        if (other := _find_etcd_data_in_other_directory(locator)) is not None:
+    if keys.process_count and not _has_data(path):
+        if (other := _find_other_data(locator)) is not None:
             report.warn(place, f"{path} has no data, and {other} has; if that is this etcd's, name it in dataDirectory")
-        elif (
-            len(keys.hosts) <= 1
-            and _exists_within_timeout(path / START_RECORD_FILE)
-            and not _exists_within_timeout(path / "member")
-        ):
+        elif len(keys.hosts) <= 1 and _exists(path / START_RECORD_FILE) and not _exists(path / "member"):
             report.warn(place, f"the data in {path} is gone, so etcd starts empty; `quaestor restore` loads a backup")
     return str(path)
 
 
-def _find_etcd_data_in_other_directory(locator: EtcdDataLocator) -> Path | None:
+def _find_other_data(locator: DataLocator) -> Path | None:
     """Return a directory in which an earlier etcd of this cluster has left data, or None.
 
     The candidates are quaestor's default directories for any port, and `default.etcd`, which etcd uses when the user's
@@ -111,14 +100,14 @@ def _find_etcd_data_in_other_directory(locator: EtcdDataLocator) -> Path | None:
         with suppress(OSError):
             parent = state / "quaestor" / locator.cluster
             found += bounded.read_with_timeout(str(parent), lambda: sorted(parent.glob("etcd-*")))
-    return next(filter(_has_etcd_data, found), None)
+    return next(filter(_has_data, found), None)
 
 
-def _has_etcd_data(directory: Path) -> bool:
-    return _exists_within_timeout(directory / "member" / "wal")
+def _has_data(directory: Path) -> bool:
+    return _exists(directory / "member" / "wal")
 
 
-def _exists_within_timeout(path: Path) -> bool:
+def _exists(path: Path) -> bool:
     try:
         return bounded.read_with_timeout(str(path), os.path.exists, str(path))
     except UnresponsiveError:
@@ -126,10 +115,7 @@ def _exists_within_timeout(path: Path) -> bool:
 
 
 def _find_state_directory(environ: Mapping[str, str]) -> Path | None:
-    """Return the directory for this user's persistent data, or None if the user has no home.
-
-    Some containers have such users.
-    """
+    """Return None if the user has no home, as in some containers."""
     if os.geteuid() == 0:
         return Path("/var/lib")
     if state := environ.get("XDG_STATE_HOME"):
@@ -141,18 +127,15 @@ def _find_state_directory(environ: Mapping[str, str]) -> Path | None:
 
 
 def _check_writable(path: Path, *, place: PlaceInFile, report: ConfigReport) -> None:
-    """Report a path that is not a directory, or that this user can neither write nor create."""
     try:
         require_responsive_file_system(path)
     except UnresponsiveError as error:
-        report.add_missing_prerequisite(place, str(error))
+        report.add_lack(place, str(error))
         return
     # os.path.lexists, because Path.exists raises if a directory may not be entered.
     nearest = next(each for each in (path, *path.parents) if os.path.lexists(each))
     if not is_directory(nearest):
-        report.add_missing_prerequisite(
-            place, f"{nearest} is not a directory, and etcd needs {path}; name another dataDirectory"
-        )
+        report.add_lack(place, f"{nearest} is not a directory, and etcd needs {path}; name another dataDirectory")
     elif not os.access(nearest, os.W_OK | os.X_OK):
         message = f"this user cannot write {nearest}, and etcd needs {path}; name another dataDirectory"
-        report.add_missing_prerequisite(place, message)
+        report.add_lack(place, message)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import yaml
 
-from quaestor_actors.config.checks.certificate import check_client_tls, explain_refused_certificate
+from quaestor_actors.config.checks.certificate import check_client_tls, try_handshake
 from quaestor_actors.config.checks.registered_host import belongs_in_registry, is_wildcard
 from quaestor_actors.config.keys.agents import AgentSection
 from quaestor_actors.config.keys.filling import build_spec
@@ -38,7 +38,7 @@ WATCHDOG_S: Final = 30.0
 LAST_ANSWER_S: Final = 45.0
 
 
-def build_gateway_agents(
+def build_gateways(
     gateways: Mapping[str, ConfigSection[GatewayKeys]],
     balancer: BalancerSpec,
     agents: Sequence[AgentSection],
@@ -54,22 +54,22 @@ def build_gateway_agents(
     for name, section in gateways.items():
         scope, service = name.split("/", 1) if "/" in name else ("", name)
         agent_type = f"{name.lstrip('/').replace('/', '-')}-gateway"
-        if problem := _explain_bad_name(agent_type, agents):
+        if problem := _explain_name(agent_type, agents):
             report.add_error(section.place, f"would be the agent {agent_type}, but {problem}")
             continue
         if "{" in section.keys.host:
             report.add_error(section.locate_key("host"), "takes no placeholder; write 0.0.0.0 for all addresses")
             continue
-        if problem := explain_refused_certificate(balancer, host, report):
+        if problem := try_handshake(balancer, host, report):
             report.add_error(section.place, f"could not connect to the balancer: {problem}")
-        workers = [each for each in agents if belongs_in_registry(each) and name in _get_keys(each).service_names]
-        if not scope and not any(_get_keys(each).service_names for each in agents):
+        workers = [each for each in agents if belongs_in_registry(each) and name in each.keys.service_names]
+        if not scope and not any(each.keys.service_names for each in agents):
             report.warn(section.place, f"no agent offers this service; give one serviceNames: [{service}]")
-        if workers and all(_get_keys(each).probe is ProbeKind.GRPC for each in workers):
+        if workers and all(each.keys.probe is ProbeKind.GRPC for each in workers):
             report.warn(section.place, f"forwards only HTTP/1.1, but {workers[0].agent_type} has probe grpc")
         # The agent's own check reports the errors of these files.
         ignored = ConfigReport(file="", assumed_links=report.assumed_links)
-        with_tls = (each for each in workers if _get_keys(each).use_tls)
+        with_tls = (each for each in workers if each.keys.use_tls)
         files = (
             check_client_tls(each, default_ca_file=ca_file, directory=directory, report=ignored) for each in with_tls
         )
@@ -77,19 +77,14 @@ def build_gateway_agents(
             GatewaySpec,
             section.keys,
             port=section.keys.port or 0,
-            max_call_s=min(filter(None, (_get_keys(each).max_call_seconds for each in workers)), default=None),
+            max_call_s=min(filter(None, (each.keys.max_call_seconds for each in workers)), default=None),
             service=service,
             scope=scope,
             balancer=join_address(host, balancer.port),
             balancer_tls=_build_balancer_tls(balancer),
             member_tls=next(files, None),
         )
-        yield replace(
-            beside,
-            parsed_section=_build_section(spec, section),
-            agent_type=agent_type,
-            agent_name_position=section.place,
-        )
+        yield replace(beside, section=_build_section(spec, section), agent_type=agent_type, place=section.place)
 
 
 def find_gateways(config: yaml.Node) -> list[yaml.Node]:
@@ -105,7 +100,7 @@ def refuse_gateways(config: KeyEntry, report: ConfigReport) -> None:
         report.add_error(config.key_place, "a gateway needs the balancer; add `LoadBalancer: {}` to the agents")
 
 
-def _explain_bad_name(name: str, agents: Sequence[AgentSection]) -> str:
+def _explain_name(name: str, agents: Sequence[AgentSection]) -> str:
     if any(each.agent_type.lower() == name.lower() for each in agents):
         return "another has that name; rename that one"
     return "that is no valid name; give the service a shorter, plain one" if find_name_error(name) else ""
@@ -138,7 +133,3 @@ def _build_section(spec: GatewaySpec, gateway: ConfigSection[GatewayKeys]) -> Co
     node = port.value_node
     ports = replace(port, value_node=yaml.SequenceNode(node.tag, [node], node.start_mark, node.end_mark))
     return ConfigSection(keys=keys, entries={"ports": ports}, invalid_keys=frozenset(), place=gateway.place)
-
-
-def _get_keys(agent: AgentSection) -> AgentKeys:
-    return agent.parsed_section.keys

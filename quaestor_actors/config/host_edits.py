@@ -28,11 +28,8 @@ _HOSTS: Final = (_CLUSTER, "hosts")
 def edit_host_list(files: Mapping[str, bytes], edit: HostListEdit) -> dict[str, bytes]:
     """Return the new content of each file that an edit changes. Files that have the edit already stay as they are.
 
-    The files keep their comments, layout and encoding.
-
-    Args:
-        files: the files of a `Configuration`, the main one first.
-        edit: the hosts to add and to remove. A removed host also leaves each list that names it.
+    `files` are those of a `Configuration`, the main one first. They keep their comments, layout and encoding.
+    A removed host also leaves each list that names it.
 
     Raises:
         OperationError: a file cannot be edited safely, or something would be left without a host.
@@ -93,7 +90,7 @@ def _remove_host(main: EditableYaml, name: str) -> None:
 
 
 def _remove_references(document: EditableYaml, name: str, address: str) -> None:
-    for label, section in _iter_placed_sections(document.root):
+    for label, section in _iter_sections(document.root):
         # The hosts of the cluster's etcd may be addresses. An external etcd stays on the machine.
         is_own_etcd = label in {"etcd", KEY_VALUE_STORE} and _get_text(section, "processCount") != "0"
         spellings = {name.lower(), address} if is_own_etcd else {name.lower()}
@@ -118,7 +115,7 @@ def _remove_references(document: EditableYaml, name: str, address: str) -> None:
     document.commit()
 
 
-def _iter_placed_sections(root: yaml.Node | None) -> Iterator[tuple[str, yaml.Node | None]]:
+def _iter_sections(root: yaml.Node | None) -> Iterator[tuple[str, yaml.Node | None]]:
     """Yield each section that may name hosts, with its name for messages."""
     yield "etcd", _find_node(root, _CLUSTER, "etcd")
     yield "agentDefaults", _find_node(root, "agentDefaults")

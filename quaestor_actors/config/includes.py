@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Final
 
 import yaml
 
-from quaestor_actors.config.files import report_cached_copy_used
+from quaestor_actors.config.files import report_copy_used
 from quaestor_actors.config.keys.sections import read_entries
 from quaestor_actors.config.yaml.document import MAX_CONFIG_BYTES
 from quaestor_actors.config.yaml.lists import to_list_node
 from quaestor_actors.config.yaml.report import locate_node
-from quaestor_actors.config.yaml.values import describe_node, format_safe_excerpt, is_null
+from quaestor_actors.config.yaml.values import describe_node, excerpt, is_null
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.data_classes import dataclass
 
@@ -26,31 +26,26 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
 MAX_INCLUDED_FILES: Final = 3000
-"""The maximum number of included files. The launcher checks each of them once a second."""
+"""The launcher checks each of them once a second."""
 
-_MAIN_FILE_ONLY_KEYS: Final = ("clusterConfig", "loadBalancerConfig", "agentDefaults", "include")
+_MAIN_FILE_KEYS: Final = ("clusterConfig", "loadBalancerConfig", "agentDefaults", "include")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IncludedFile:
-    """A file that the `include` key names, with the agents that it defines."""
-
     file: Path
     agents: KeyEntry | None
-    """The `agents` entry of the file; None if it has no agents, or has an error."""
+    """None if the file has no agents, or has an error."""
 
 
 def read_includes(
     entry: KeyEntry | None, files: ConfigFiles, *, environ: Mapping[str, str], report: ConfigReport
 ) -> tuple[IncludedFile, ...]:
-    """Read the files that `include` names, and report their errors.
-
-    They are read pattern by pattern, in the order of their names.
-    """
+    """Read the files pattern by pattern, in the order of their names."""
     if entry is None:
         return ()
-    patterns = _read_include_patterns(entry, report)
-    matches = [_expand_include_pattern(pattern, place, files, report) for place, pattern in patterns]
+    patterns = _read_patterns(entry, report)
+    matches = [_expand(pattern, place, files, report) for place, pattern in patterns]
     found = dict.fromkeys(file for each in matches for file in each)
     if len(found) > MAX_INCLUDED_FILES:
         report.add_error(
@@ -60,7 +55,7 @@ def read_includes(
         return ()
     included = []
     for file in found:
-        included.append(IncludedFile(file=file, agents=_read_agents_entry(file, files, environ, report)))
+        included.append(IncludedFile(file=file, agents=_read_agents(file, files, environ, report)))
         if files.total_bytes > MAX_CONFIG_BYTES:
             report.add_error(
                 entry.value_place, f"the files have more than {MAX_CONFIG_BYTES >> 20} MiB together, which is too large"
@@ -70,7 +65,7 @@ def read_includes(
     return tuple(included)
 
 
-def _read_include_patterns(entry: KeyEntry, report: ConfigReport) -> Iterator[tuple[PlaceInFile, str]]:
+def _read_patterns(entry: KeyEntry, report: ConfigReport) -> Iterator[tuple[PlaceInFile, str]]:
     node = to_list_node(entry.value_node)
     for item in node.value if isinstance(node, yaml.SequenceNode) else [node]:
         place = locate_node(item, entry.value_place.key_path)
@@ -84,48 +79,38 @@ def _read_include_patterns(entry: KeyEntry, report: ConfigReport) -> Iterator[tu
             yield place, item.value
 
 
-def _expand_include_pattern(pattern: str, place: PlaceInFile, files: ConfigFiles, report: ConfigReport) -> list[Path]:
-    """Return the files that match an `include` pattern.
-
-    A pattern may match no file, but a plain path must exist.
-    """
+def _expand(pattern: str, place: PlaceInFile, files: ConfigFiles, report: ConfigReport) -> list[Path]:
+    """A pattern may match no file, but a plain path must exist."""
     try:
-        found = files.list_matching_files(pattern)
+        found = files.list_matches(pattern)
     except UnresponsiveError as error:
-        return _list_last_known_included_files(pattern, error, place, files, report)
+        return _list_last_known(pattern, error, place, files, report)
     if not found and glob.escape(pattern) == pattern:
-        message = f"there is no file {files.absolute_config_directory / pattern}; create it, or remove it here"
+        message = f"there is no file {files.folder / pattern}; create it, or remove it here"
         report.add_error(place, message, may_be_temporary=True)
     stem, ending = os.path.splitext(pattern)  # noqa: PTH122 - a pattern
     if ending in {".yml", ".yaml"} and "*" in stem:
-        for other in files.list_unread_files(set(found), f"{stem}.[yY]*[lL]"):
-            report.warn(
-                place, f"{format_safe_excerpt(pattern)} does not match {other}; rename the file if it has agents"
-            )
+        for other in files.list_unread(set(found), f"{stem}.[yY]*[lL]"):
+            report.warn(place, f"{excerpt(pattern)} does not match {other}; rename the file if it has agents")
     return found
 
 
-def _list_last_known_included_files(
+def _list_last_known(
     pattern: str, error: UnresponsiveError, place: PlaceInFile, files: ConfigFiles, report: ConfigReport
 ) -> list[Path]:
-    """Return the last known files of an `include` pattern whose directory does not respond.
-
-    They come from the running configuration, so that the agents in those files do not seem to have been removed.
-    """
-    if found := files.list_matching_files_in_force(pattern):
-        report_cached_copy_used(error, place, report)
-    elif report.is_tolerant or files.configuration_in_force is not None:
-        report.add_missing_prerequisite(place, str(error))
+    """If a directory does not answer, take its files from the configuration in force, so that their agents stay."""
+    if found := files.list_matches_in_force(pattern):
+        report_copy_used(error, place, report)
+    elif report.is_tolerant or files.in_force is not None:
+        report.add_lack(place, str(error))
     else:
         report.add_error(place, f"{error}; bring its file system back")
     return found
 
 
-def _read_agents_entry(
-    file: Path, files: ConfigFiles, environ: Mapping[str, str], report: ConfigReport
-) -> KeyEntry | None:
-    file_report = report.create_report_for_other_file(str(file))
-    root = files.load_expanded_document(file, file_report, environ=environ, may_be_empty=True)
+def _read_agents(file: Path, files: ConfigFiles, environ: Mapping[str, str], report: ConfigReport) -> KeyEntry | None:
+    file_report = report.for_file(str(file))
+    root = files.load(file, file_report, environ=environ, may_be_empty=True)
     if root is None or is_null(root):
         return None
     if isinstance(root, yaml.SequenceNode):
@@ -135,7 +120,7 @@ def _read_agents_entry(
         return None
     entries = read_entries(root, None, report=file_report, path="")
     for name, entry in entries.items():
-        if name.lower() in map(str.lower, _MAIN_FILE_ONLY_KEYS):
+        if name.lower() in map(str.lower, _MAIN_FILE_KEYS):
             file_report.add_error(
                 entry.key_place, "an included file has only agents; move this into the cluster's file"
             )

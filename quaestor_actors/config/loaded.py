@@ -1,4 +1,4 @@
-"""Defines what the configuration loader returns: the cluster's settings, files and warnings."""
+"""What the loader returns."""
 
 from __future__ import annotations
 
@@ -19,10 +19,9 @@ class LoadedClusterConfig:
 
     spec: ClusterSpec
     files: tuple[Path, ...]
-    """The configuration files that were read, with the main file first."""
+    """The main file comes first."""
     configuration: Configuration
-    """The contents of the configuration files, as the history stores them."""
+    """The contents of the files, as the history stores them."""
     warnings: tuple[str, ...] = ()
-    """The warnings in file order; each starts with `file:line:column: path: `."""
+    """In file order. Each starts with `file:line:column: path: `."""
     included_files: tuple[Path, ...] = ()
-    """The files that were read because the `include` key names them."""

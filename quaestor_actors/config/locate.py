@@ -26,28 +26,17 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
 
 LEGACY_COMBINED_FILE = "quaestor.config.yml"
-"""The name of the old configuration file that holds the settings of both cluster and balancer.
+"""The .NET Quaestor, which this project derives from, had this file for cluster and balancer before version 0.9."""
 
-The .NET Quaestor, which this project derives from, used it before version 0.9.
-"""
+_TYPO_SIMILARITY: Final = 0.8
+"""`quaestor.cluster.yml` is that similar to the name of the cluster's file, but the balancer's file is not."""
 
-_MISSPELT_NAME_SIMILARITY: Final = 0.8
-"""The minimum similarity, from 0 to 1, for a file name to count as a typo of the expected name.
+_STEM_AND_SUFFIX: Final = re.compile(r"(.*?)((?:\.?ya?ml)*(?:\.txt)?)")
 
-For example, `quaestor.cluster.yml` counts as a typo of `quaestor.cluster.config.yml`, but the name of the balancer's
-file does not.
-"""
+_OVERLAY_FILE: Final = re.compile(r"quaestor\.config\.\w+\.yml", re.IGNORECASE)
+"""The .NET Quaestor read files such as `quaestor.config.Production.yml` before version 0.9."""
 
-_STEM_AND_SUFFIX_PATTERN: Final = re.compile(r"(.*?)((?:\.?ya?ml)*(?:\.txt)?)")
-"""The pattern that splits a lower-case name into its stem and the suffixes of a YAML or text file."""
-
-_OVERLAY_FILE_PATTERN: Final = re.compile(r"quaestor\.config\.\w+\.yml", re.IGNORECASE)
-"""The pattern of per-environment override files, such as `quaestor.config.Production.yml`.
-
-Releases before 0.9 read these files.
-"""
-
-_FILE_COPY_SUFFIX_PATTERN: Final = re.compile(r"\(\d+\)|\b(copy|kopie)\b")
+_COPY_SUFFIX: Final = re.compile(r"\(\d+\)|\b(copy|kopie)\b")
 
 
 def find_default_config_directory() -> Path:
@@ -68,21 +57,17 @@ def find_default_config_directory() -> Path:
 
 
 def find_config_directory(explicit: Path | None, file_name: str, *, cwd: Path, defaults: Path | None = None) -> Path:
-    """Return the first searched directory that contains the configuration file `file_name`.
+    """Return the first searched directory that has `CLUSTER_FILE` or `LOAD_BALANCER_FILE`, as `file_name` says.
 
-    Args:
-        explicit: the directory that the user named, or the file in it; no other directory is searched then.
-        file_name: `CLUSTER_FILE` or `LOAD_BALANCER_FILE`.
-        cwd: the current directory, searched first.
-        defaults: the directory of the installed defaults; None means `find_default_config_directory()`.
+    If the user has named a directory, or the file in it, only that is searched. Otherwise `cwd` and `defaults` are.
 
     Raises:
         ConfigError: no directory has the file. The error names all searched directories, and a file with a similar
             name.
     """
     if explicit is not None and is_file(explicit):
-        return _check_user_named_file(explicit, file_name)
-    searched = _list_search_directories(explicit, cwd, defaults)
+        return _check_named_file(explicit, file_name)
+    searched = _list_searched(explicit, cwd, defaults)
     alike: list[Path] = []
     for directory in searched:
         # A dangling link and a directory of that name count, too. The loader then reports what is wrong with them.
@@ -90,7 +75,7 @@ def find_config_directory(explicit: Path | None, file_name: str, *, cwd: Path, d
             directory, LEGACY_COMBINED_FILE
         ):
             return directory
-        alike = _find_misnamed_config_files(directory, file_name)
+        alike = _find_misnamed(directory, file_name)
         # A directory with the other file, or with this one under a wrong name, is the user's choice, not the defaults.
         if alike or any(find_files_in_any_spelling(directory, name) for name in (CLUSTER_FILE, LOAD_BALANCER_FILE)):
             searched = searched[: searched.index(directory) + 1]
@@ -103,71 +88,53 @@ def find_config_directory(explicit: Path | None, file_name: str, *, cwd: Path, d
 
 
 def find_main_config_file(explicit: Path | None, *, cwd: Path, defaults: Path | None = None) -> tuple[Path, str]:
-    """Return the configuration directory and the name of its main file.
-
-    The main file is the cluster's, or the balancer's for a standalone balancer.
-
-    Args:
-        explicit: the directory that the user named, or the file in it.
-        cwd: the current directory, searched first if the user named none.
-        defaults: the directory of the installed defaults; None means `find_default_config_directory()`.
+    """Search like `find_config_directory` for the cluster's file or else the balancer's, and also return its name.
 
     Raises:
         ConfigError: there is neither file.
     """
-    for place in _list_search_directories(explicit, cwd, defaults):
+    for place in _list_searched(explicit, cwd, defaults):
         for file_name in (CLUSTER_FILE, LOAD_BALANCER_FILE):
             with suppress(ConfigError):
                 return find_config_directory(place, file_name, cwd=cwd), file_name
-        if alike := [name for name in (CLUSTER_FILE, LOAD_BALANCER_FILE) if _find_misnamed_config_files(place, name)]:
+        if alike := [name for name in (CLUSTER_FILE, LOAD_BALANCER_FILE) if _find_misnamed(place, name)]:
             # Raises the error that says how to rename the file.
             return find_config_directory(place, alike[0], cwd=cwd), alike[0]
     return find_config_directory(explicit, CLUSTER_FILE, cwd=cwd, defaults=defaults), CLUSTER_FILE
 
 
-def _list_search_directories(explicit: Path | None, cwd: Path, defaults: Path | None) -> list[Path]:
-    """Return the directories in which to search for configuration files, in order of precedence."""
+def _list_searched(explicit: Path | None, cwd: Path, defaults: Path | None) -> list[Path]:
     if explicit is not None:
         return [explicit]
     return list(dict.fromkeys([cwd, defaults or find_default_config_directory()]))
 
 
-def _check_user_named_file(file: Path, file_name: str) -> Path:
-    """Validate a configuration file that the user named, and return the directory that contains it.
-
-    Raise `ConfigError` if the loader would ignore the file, because its name is wrong or another file takes precedence.
-    """
-    if not _matches_config_file_name(file.name, file_name) and not _matches_config_file_name(
-        file.name, LEGACY_COMBINED_FILE
-    ):
-        remedy = "rename it to" if _is_misspelt_file_name(file.name, file_name) else "name the directory that contains"
-        raise _build_file_error(str(file), f"is not read; {remedy} {file_name}")
+def _check_named_file(file: Path, file_name: str) -> Path:
+    """Return the file's directory, unless the loader would ignore the file."""
+    if not _is_spelling_of(file.name, file_name) and not _is_spelling_of(file.name, LEGACY_COMBINED_FILE):
+        remedy = "rename it to" if _is_misspelt(file.name, file_name) else "name the directory that contains"
+        raise _build_error(str(file), f"is not read; {remedy} {file_name}")
     counts = select_main_config_file(file.parent, file_name)
     if not counts.samefile(file):
-        raise _build_file_error(str(file), f"is not read, because {counts.name} takes precedence; remove one of them")
+        raise _build_error(str(file), f"is not read, because {counts.name} takes precedence; remove one of them")
     return file.parent
 
 
 def find_files_in_any_spelling(directory: Path, file_name: str) -> list[Path]:
-    """Return the files in a directory that are named `file_name`, in any case or with `.yaml`.
-
-    The usual spelling comes first.
-    """
+    """Return the files that are named `file_name`, in any case or with `.yaml`. The usual spelling comes first."""
     require_responsive_file_system(directory.absolute())
     usual = directory / file_name
     found = [usual] if os.path.lexists(usual) else []
-    for name in _list_file_names(directory):
+    for name in _list_names(directory):
         # One file may have several names: links, or any case on some file systems.
         other = directory / name
-        if _matches_config_file_name(name, file_name) and not any(_is_same_file(other, known) for known in found):
+        if _is_spelling_of(name, file_name) and not any(_is_same_file(other, known) for known in found):
             found.append(other)
     return found
 
 
 def select_config_file(directory: Path, file_name: str) -> Path:
-    """Return the path of the configuration file `file_name`, accepting any case and the suffix `.yaml`.
-
-    If several files match, or none does, return the path with exactly the name `file_name`.
+    """Return the file of this name in any spelling. If several match, or none does, return the usual path.
 
     Raises:
         ConfigError: there are several files, and none has the usual name.
@@ -176,55 +143,38 @@ def select_config_file(directory: Path, file_name: str) -> Path:
     found = find_files_in_any_spelling(directory, file_name) or [usual]
     if len(found) > 1 and found[0] != usual:
         names = " and ".join(path.name for path in found)
-        raise _build_file_error(str(usual), f"found {names}; keep only one of them")
+        raise _build_error(str(usual), f"found {names}; keep only one of them")
     return found[0]
 
 
 def select_main_config_file(directory: Path, file_name: str) -> Path:
-    """Return the path of the main configuration file, or of the legacy combined file if it is missing.
-
-    The main file is that of a cluster, or of a standalone balancer.
-
-    Raises:
-        ConfigError: as `select_config_file` does.
-    """
-    is_combined_file = not find_files_in_any_spelling(directory, file_name) and bool(
+    """As `select_config_file`, but return the legacy combined file if only that exists."""
+    is_combined = not find_files_in_any_spelling(directory, file_name) and bool(
         find_files_in_any_spelling(directory, LEGACY_COMBINED_FILE)
     )
-    return select_config_file(directory, LEGACY_COMBINED_FILE if is_combined_file else file_name)
+    return select_config_file(directory, LEGACY_COMBINED_FILE if is_combined else file_name)
 
 
-def warn_of_unread_files(file: Path, file_name: str, report: ConfigReport) -> None:
-    """Warn of unread files that a user may confuse with the configuration file.
-
-    Args:
-        file: the configuration file; it need not exist.
-        file_name: `CLUSTER_FILE` or `LOAD_BALANCER_FILE`.
-        report: collects the warnings.
-    """
+def warn_of_unread(file: Path, file_name: str, report: ConfigReport) -> None:
+    """Warn of files that a user may confuse with `file`, which need not exist. `file_name` is its usual name."""
     if not os.path.lexists(file):
-        for other in _find_misnamed_config_files(file.parent, file_name):
-            _warn_about_file(report, f"not found; rename {other.name} if that is the file")
+        for other in _find_misnamed(file.parent, file_name):
+            _warn(report, f"not found; rename {other.name} if that is the file")
         return
-    is_combined_file = _matches_config_file_name(file.name, LEGACY_COMBINED_FILE)
-    rivals = find_files_in_any_spelling(file.parent, LEGACY_COMBINED_FILE if is_combined_file else file_name)
+    is_combined = _is_spelling_of(file.name, LEGACY_COMBINED_FILE)
+    rivals = find_files_in_any_spelling(file.parent, LEGACY_COMBINED_FILE if is_combined else file_name)
     # The warning about the old file comes once, with the main file.
-    if not is_combined_file and (
-        file_name == CLUSTER_FILE or not find_files_in_any_spelling(file.parent, CLUSTER_FILE)
-    ):
+    if not is_combined and (file_name == CLUSTER_FILE or not find_files_in_any_spelling(file.parent, CLUSTER_FILE)):
         rivals += find_files_in_any_spelling(file.parent, LEGACY_COMBINED_FILE)
     for other in rivals:
         if other != file:
-            _warn_about_file(
-                report, f"{other.name} is not read, because this file takes precedence; remove one of them"
-            )
-    for name in _list_file_names(file.parent) if is_combined_file else ():
-        if _OVERLAY_FILE_PATTERN.fullmatch(name):
-            _warn_about_file(report, f"{name} is not read; move its contents into this file")
+            _warn(report, f"{other.name} is not read, because this file takes precedence; remove one of them")
+    for name in _list_names(file.parent) if is_combined else ():
+        if _OVERLAY_FILE.fullmatch(name):
+            _warn(report, f"{name} is not read; move its contents into this file")
 
 
-def _warn_about_file(report: ConfigReport, message: str) -> None:
-    """Add a warning about a configuration file as a whole, without a line number."""
+def _warn(report: ConfigReport, message: str) -> None:
     report.warn(PlaceInFile(), escape_unprintable(message))
 
 
@@ -235,18 +185,18 @@ def list_files_to_watch(files: tuple[Path, ...], *file_names: str) -> tuple[Path
     return tuple(dict.fromkeys((*files, *not_yet_there)))
 
 
-def _build_file_error(file: str, message: str) -> ConfigError:
+def _build_error(file: str, message: str) -> ConfigError:
     return ConfigError((ConfigFault(file=file, line=0, column=0, path="", message=escape_unprintable(message)),))
 
 
-def _list_file_names(directory: Path) -> list[str]:
+def _list_names(directory: Path) -> list[str]:
     # A directory without read permission cannot be listed. Files with the usual names are found there all the same.
     with suppress(OSError):
         return sorted(os.listdir(directory))  # noqa: PTH208 - names are what is compared
     return []
 
 
-def _matches_config_file_name(name: str, file_name: str) -> bool:
+def _is_spelling_of(name: str, file_name: str) -> bool:
     return normalize_file_name(name) == file_name
 
 
@@ -256,32 +206,24 @@ def _is_same_file(one: Path, other: Path) -> bool:
     return False
 
 
-def _find_misnamed_config_files(place: Path, file_name: str) -> list[Path]:
-    """Return the files whose names look like a misspelt `file_name`.
-
-    Notepad, browsers and typing errors produce such names.
-
-    Backup files of editors and package managers do not count.
-    """
-    files = [place] if is_file(place) else [place / name for name in _list_file_names(place)]
-    return [file for file in files if _is_misspelt_file_name(file.name, file_name)]
+def _find_misnamed(place: Path, file_name: str) -> list[Path]:
+    """Notepad, browsers and typing errors produce such names. Backups of editors and package managers do not count."""
+    files = [place] if is_file(place) else [place / name for name in _list_names(place)]
+    return [file for file in files if _is_misspelt(file.name, file_name)]
 
 
-def _is_misspelt_file_name(name: str, file_name: str) -> bool:
-    stem, wanted = _normalize_file_stem(name), _normalize_file_stem(file_name)
+def _is_misspelt(name: str, file_name: str) -> bool:
+    stem, wanted = _normalize_stem(name), _normalize_stem(file_name)
     # A longer name is deliberate, like that of an example.
-    if len(stem) > len(wanted) or _matches_config_file_name(name, file_name):
+    if len(stem) > len(wanted) or _is_spelling_of(name, file_name):
         return False
-    return SequenceMatcher(None, stem, wanted).ratio() >= _MISSPELT_NAME_SIMILARITY
+    return SequenceMatcher(None, stem, wanted).ratio() >= _TYPO_SIMILARITY
 
 
-def _normalize_file_stem(name: str) -> str:
-    """Return the letters and digits of a file name without its suffix, for comparing names.
-
-    Return an empty string for a file of another type.
-    """
-    parts = _STEM_AND_SUFFIX_PATTERN.fullmatch(name.strip().lower())
+def _normalize_stem(name: str) -> str:
+    """Return the letters and digits of a name without its suffix, or "" for a file of another type."""
+    parts = _STEM_AND_SUFFIX.fullmatch(name.strip().lower())
     stem, ending = parts.groups() if parts else ("", "")
     if name.startswith((".", "#")) or not (ending or stem.endswith("config")):
         return ""
-    return re.sub("[^a-z0-9]", "", _FILE_COPY_SUFFIX_PATTERN.sub("", stem))
+    return re.sub("[^a-z0-9]", "", _COPY_SUFFIX.sub("", stem))

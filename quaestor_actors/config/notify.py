@@ -7,12 +7,12 @@ import shlex
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.checks.private_file import SecretFileRequirement, read_private_file
+from quaestor_actors.config.checks.private_file import FileNeed, read_private_file
 from quaestor_actors.config.checks.process import ProgramCannotStartError, find_executable
 from quaestor_actors.config.context import LoadContext
+from quaestor_actors.config.keys.entries import read_json_value
 from quaestor_actors.config.keys.filling import build_spec
-from quaestor_actors.config.keys.messages import suggest_known_name
-from quaestor_actors.config.keys.plain_data import read_json_value
+from quaestor_actors.config.keys.messages import suggest_name
 from quaestor_actors.core.alerts.placeholders import (
     PLACEHOLDER_NAMES,
     iter_template_strings,
@@ -33,26 +33,19 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
     from quaestor_actors.core.keys.cluster import ClusterKeys
 
-_DELIVERY_METHOD_KEYS: Final = ("program", "webhook", "mail")
-_SECRET_IN_WEBHOOK_URL_PATTERN: Final = re.compile(r"/(?=[\w-]*\d)(?=[\w-]*[A-Za-z])[\w-]{20,}", re.ASCII)
-"""The pattern of a secret token inside a webhook URL."""
-_PLACEHOLDER_PATTERN: Final = re.compile(r"(?<![{$])\{([A-Za-z]+)\}", re.ASCII)
+_WAYS: Final = ("program", "webhook", "mail")
+_TOKEN_IN_URL: Final = re.compile(r"/(?=[\w-]*\d)(?=[\w-]*[A-Za-z])[\w-]{20,}", re.ASCII)
+_PLACEHOLDER: Final = re.compile(r"(?<![{$])\{([A-Za-z]+)\}", re.ASCII)
 
 
-def read_notify_section(
+def read_receivers(
     cluster: ConfigSection[ClusterKeys], subjects: Sequence[str], context: LoadContext
 ) -> tuple[ReceiverSpec, ...]:
-    """Read the alert receivers in `notify` of `clusterConfig`, and report their errors.
-
-    Args:
-        cluster: the keys of `clusterConfig`.
-        subjects: the names of all agents and actors.
-        context: the surroundings, and the report.
-    """
+    """`subjects` are the names of all agents and actors."""
     report, receivers = context.report, []
     for name, _, section in cluster.read_named("notify", NotifyKeys, report):
-        ways = [way for way in _DELIVERY_METHOD_KEYS if way in section.entries]
-        if len(ways) != 1 and not section.invalid_keys & set(_DELIVERY_METHOD_KEYS):
+        ways = [way for way in _WAYS if way in section.entries]
+        if len(ways) != 1 and not section.invalid_keys & set(_WAYS):
             found = f"found {' and '.join(ways)}; give each a receiver of its own" if ways else "found none"
             report.add_error(section.place, f"expected one of program, webhook and mail, {found}")
         keys = section.keys
@@ -60,26 +53,25 @@ def read_notify_section(
             ReceiverSpec,
             keys,
             name=name,
-            program=_read_receiver_command(section, context),
+            program=_read_program(section, context),
             webhook=_read_webhook(section, report),
             mail=_read_mail(section, report),
             secrets_file=None if keys.secrets_file is None else make_absolute(context.directory / keys.secrets_file),
             incidents=keys.incidents or tuple(IncidentKind),
-            agents=_read_agent_filter(section, subjects, report),
+            agents=_read_agents(section, subjects, report),
         )
-        _check_receiver_secrets_file(receiver, section, report)
-        if "api" not in cluster.entries and any("{Link}" in text for text in _list_webhook_texts(receiver.webhook)):
+        _check_secrets(receiver, section, report)
+        if "api" not in cluster.entries and any("{Link}" in text for text in _list_texts(receiver.webhook)):
             report.warn(section.locate_key("webhook"), "{Link} is empty without `api`; add `api: {port: 5180}`")
         receivers.append(receiver)
     return tuple(receivers)
 
 
-def _list_webhook_texts(webhook: WebhookSpec | None) -> list[str]:
+def _list_texts(webhook: WebhookSpec | None) -> list[str]:
     return [] if webhook is None else list(iter_template_strings((webhook.url, dict(webhook.headers), webhook.body)))
 
 
-def _read_receiver_command(section: ConfigSection[NotifyKeys], context: LoadContext) -> tuple[str, ...]:
-    """Return the command line of a receiver's `program`, and report if the program is missing."""
+def _read_program(section: ConfigSection[NotifyKeys], context: LoadContext) -> tuple[str, ...]:
     if not section.keys.program:
         return ()
     name, *arguments = shlex.split(section.keys.program)
@@ -88,18 +80,16 @@ def _read_receiver_command(section: ConfigSection[NotifyKeys], context: LoadCont
             name, directories=[context.directory], links=context.links, search_path=context.search_path
         )
     except ProgramCannotStartError as error:
-        context.report.add_missing_prerequisite(section.locate_key("program"), str(error))
+        context.report.add_lack(section.locate_key("program"), str(error))
     return name, *arguments
 
 
-def _read_agent_filter(
-    section: ConfigSection[NotifyKeys], subjects: Sequence[str], report: ConfigReport
-) -> tuple[str, ...]:
+def _read_agents(section: ConfigSection[NotifyKeys], subjects: Sequence[str], report: ConfigReport) -> tuple[str, ...]:
     known = {name.lower(): name for name in subjects}
     for at, name in enumerate(section.keys.agents):
         if name.lower() not in known:
             place = section.entries["agents"].locate_item(at)
-            message = f"there is no agent or actor {name} ({suggest_known_name(name, subjects)})"
+            message = f"there is no agent or actor {name} ({suggest_name(name, subjects)})"
             report.add_error(place, message, may_be_temporary=report.may_lack_agents)
     return tuple(known.get(name.lower(), name) for name in section.keys.agents)
 
@@ -113,18 +103,17 @@ def _read_webhook(section: ConfigSection[NotifyKeys], report: ConfigReport) -> W
     keys = inner.keys
     for key, value in (("url", keys.url), ("headers", keys.headers), ("body", data)):
         for text in iter_template_strings(value):
-            if problem := _find_misspelt_placeholder(text):
+            if problem := _explain_typo(text):
                 report.add_error(inner.locate_key(key), problem)
-            elif mask_secrets(bare := strip_placeholders(text)) != bare or _SECRET_IN_WEBHOOK_URL_PATTERN.search(bare):
+            elif mask_secrets(bare := strip_placeholders(text)) != bare or _TOKEN_IN_URL.search(bare):
                 report.warn(
                     inner.locate_key(key), "has a secret; write it into secretsFile, and {secret:NAME} in its place"
                 )
     return build_spec(WebhookSpec, keys, url=keys.url or "", body=data)
 
 
-def _find_misspelt_placeholder(text: str) -> str:
-    """Return an error message if a text has a misspelt placeholder, or else an empty string."""
-    for name in _PLACEHOLDER_PATTERN.findall(text):
+def _explain_typo(text: str) -> str:
+    for name in _PLACEHOLDER.findall(text):
         close = get_close_matches(name.capitalize()[:100], PLACEHOLDER_NAMES, n=1, cutoff=0.75)
         if name not in PLACEHOLDER_NAMES and close:
             return f"unknown placeholder {{{name}}} (did you mean {{{close[0]}}}?)"
@@ -146,27 +135,19 @@ def _read_mail(section: ConfigSection[NotifyKeys], report: ConfigReport) -> Mail
     return build_spec(MailSpec, keys, host=keys.host or "", sender=keys.sender or "", to=keys.to)
 
 
-def _check_receiver_secrets_file(
-    receiver: ReceiverSpec, section: ConfigSection[NotifyKeys], report: ConfigReport
-) -> None:
-    """Report if other users can read a receiver's secrets file, or if a needed secret is not in it."""
+def _check_secrets(receiver: ReceiverSpec, section: ConfigSection[NotifyKeys], report: ConfigReport) -> None:
     password = "" if receiver.mail is None else receiver.mail.password
-    needed = list_secret_names((*_list_webhook_texts(receiver.webhook), password))
+    needed = list_secret_names((*_list_texts(receiver.webhook), password))
     if (path := receiver.secrets_file) is None:
         if needed:
-            place = section.locate_missing_key("secretsFile")
+            place = section.locate_missing("secretsFile")
             report.add_error(place, f"missing; name the file with the secret {needed[0]}")
         return
     place = section.locate_key("secretsFile")
     name = needed[0] if needed else "NAME"
     to_make = f'make it with: (umask 077; echo "{name} SECRET" > {shlex.quote(path)})'
     file = read_private_file(
-        path,
-        PRIVATE_FILE_RULES,
-        SecretFileRequirement.MAY_BE_MISSING,
-        creation_hint=to_make,
-        place=place,
-        report=report,
+        path, PRIVATE_FILE_RULES, FileNeed.MAY_BE_MISSING, hint=to_make, place=place, report=report
     )
     if file is None:
         return

@@ -6,9 +6,9 @@ from difflib import get_close_matches
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.keys.filling import build_spec
-from quaestor_actors.config.keys.messages import suggest_known_name
+from quaestor_actors.config.keys.messages import suggest_name
 from quaestor_actors.config.keys.sections import ConfigSection
-from quaestor_actors.config.server import read_server_section
+from quaestor_actors.config.servers import read_server
 from quaestor_actors.core.keys.balancer import BalancingKeys, GatewayKeys, LoadBalancerKeys
 from quaestor_actors.core.spec import ServiceSpec
 
@@ -18,22 +18,19 @@ if TYPE_CHECKING:
     from quaestor_actors.config.keys.agents import AgentSection
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
-_MISSPELT_NAME_SIMILARITY: Final = 0.8
-"""The similarity, from 0 to 1, above which a service name counts as a typo of another.
-
-An example is `Greter` for `Greeter`.
-"""
+_TYPO_SIMILARITY: Final = 0.8
+"""`Greter` and `Greeter` are more similar than this."""
 
 _GATEWAY_PACKAGES: Final = ("aiohttp", "httptools", "uvloop")
 
 
-def read_services_section(
+def read_services(
     balancer: ConfigSection[LoadBalancerKeys], report: ConfigReport
 ) -> tuple[tuple[ServiceSpec, ...], dict[str, PlaceInFile], dict[str, ConfigSection[GatewayKeys]]]:
-    """Read the `services` section, and return each service's balancing settings, file position and gateway.
+    """Return the services' settings, their places in the file, and their gateways.
 
-    Errors are reported. The settings are sorted by name, and services that have only default values are left out. Thus
-    reordering the services, or writing out a default, does not count as a configuration change.
+    The settings are sorted by name, and services that have only default values are left out. Thus reordering the
+    services, or writing out a default, does not count as a change of the configuration.
     """
     services, places, gateways = [], {}, {}
     for name, place, section in sorted(balancer.read_named("services", BalancingKeys, report)):
@@ -51,7 +48,7 @@ def read_services_section(
             report.warn(section.entries["maxWaitingCalls"].key_place, "has no effect without queue: true")
         if "xdsRetries" in section.entries and balancer.lacks("xds"):
             report.warn(section.entries["xdsRetries"].key_place, "has no effect without xds in loadBalancerConfig")
-        gateway = read_server_section(section, "gateway", GatewayKeys, report, port=8000, packages=_GATEWAY_PACKAGES)
+        gateway = read_server(section, "gateway", GatewayKeys, report, port=8000, packages=_GATEWAY_PACKAGES)
         if gateway and gateway.keys.port is not None:
             gateways[name] = gateway
         if gateway and not keys.queue and "queue" not in section.invalid_keys:
@@ -68,15 +65,9 @@ def warn_of_unknown_services(
 ) -> None:
     """Warn of settings for a service that probably does not exist.
 
-    Args:
-        places: the place of each name in `services`.
-        agents: all agents whose services the balancer may offer, on any host.
-        report: collects the warnings.
-        has_etcd: other clusters may offer any service, so only a name that resembles a typing error is suspect.
+    With etcd, other clusters may offer any service, so only a name that resembles a typing error is suspect.
     """
-    registering = [
-        agent.parsed_section for agent in agents if not agent.parsed_section.keys.exclude_from_service_registry
-    ]
+    registering = [agent.section for agent in agents if not agent.keys.exclude_from_service_registry]
     offered = sorted({name for section in registering for name in section.keys.service_names})
     # Without any such agent, all services register themselves.
     if not offered or any("serviceNames" in section.invalid_keys for section in registering):
@@ -86,9 +77,7 @@ def warn_of_unknown_services(
         # The services of agents have no scope.
         if name in offered or "/" in name:
             continue
-        if not has_etcd or get_close_matches(
-            name.lower()[:100], without_settings, n=1, cutoff=_MISSPELT_NAME_SIMILARITY
-        ):
+        if not has_etcd or get_close_matches(name.lower()[:100], without_settings, n=1, cutoff=_TYPO_SIMILARITY):
             other = "another cluster offers it, or it registers itself" if has_etcd else "it registers itself"
-            hint = suggest_known_name(name, offered)
+            hint = suggest_name(name, offered)
             report.warn(place, f"no agent offers this service ({hint}); the keys have no effect unless {other}")

@@ -10,7 +10,7 @@ import signal
 from collections.abc import Mapping
 from typing import Final
 
-from quaestor_actors.config.yaml.values import BOOLEAN_WORDS, format_safe_excerpt
+from quaestor_actors.config.yaml.values import BOOLEAN_WORDS, excerpt
 from quaestor_actors.core.spec import BYTES_PER_MEGABYTE, MAX_MEMBERS
 from quaestor_actors.importing.references import UntranslatableSettingError
 
@@ -35,7 +35,7 @@ _SECONDS_PER_UNIT: Final = {
 
 def build_value_error(what: str, text: str) -> ValueError:
     """Return a ValueError that says what kind of value was expected and what text was found."""
-    return ValueError(f"expected {what}, found '{format_safe_excerpt(text)}'")
+    return ValueError(f"expected {what}, found '{excerpt(text)}'")
 
 
 def parse_integer(text: str) -> int:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from quaestor_actors.config.yaml.report import escape_unprintable
-from quaestor_actors.config.yaml.text import ESCAPED_BYTE_PATTERN, LINE_BREAK, decode_with_detected_encoding
+from quaestor_actors.config.yaml.text import ESCAPED_BYTE, LINE_BREAK, decode_text
 from quaestor_actors.errors import ConfigError, ConfigFault
 from quaestor_actors.util import paths
 from quaestor_actors.util.directory_names import find_current_directory
@@ -65,15 +65,13 @@ class SourceFile:
         self.comments: dict[int, list[str]] = {}
         """The file's comments, by the number of the code line that they are above or next to."""
         try:
-            text = decode_with_detected_encoding(raw)
+            text = decode_text(raw)
         except UnicodeError:
             raise SourceLine(file).build_error("is no text in UTF-8 or UTF-16; save it as UTF-8") from None
         # A file that was joined from two may have a second byte order mark.
         text = LINE_BREAK.sub("\n", text).replace("\n\ufeff", "\n").lstrip("\ufeff")
-        self._non_utf8_offsets = [found.start() for found in ESCAPED_BYTE_PATTERN.finditer(text)]
-        self.text = ESCAPED_BYTE_PATTERN.sub(
-            lambda found: bytes([ord(found[0]) - 0xDC00]).decode("cp1252", "replace"), text
-        )
+        self._non_utf8_offsets = [found.start() for found in ESCAPED_BYTE.finditer(text)]
+        self.text = ESCAPED_BYTE.sub(lambda found: bytes([ord(found[0]) - 0xDC00]).decode("cp1252", "replace"), text)
         self._line_starts = [0, *(found.end() for found in re.finditer("\n", text))]
         for pattern, message in _REJECTED_CONTENT_PATTERNS:
             if found := pattern.search(text):

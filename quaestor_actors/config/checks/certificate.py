@@ -12,8 +12,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar, assert_never
 
-from quaestor_actors.config.checks.private_file import SecretFileRequirement, read_private_file
-from quaestor_actors.config.checks.windows import is_windows_certificate_name, to_linux_path
+from quaestor_actors.config.checks.private_file import FileNeed, read_private_file
+from quaestor_actors.config.checks.windows import is_store_name, to_linux_path
 from quaestor_actors.config.yaml.report import escape_unprintable
 from quaestor_actors.core.keys.declaration import SectionKeys
 from quaestor_actors.core.location import ClientTls
@@ -33,61 +33,36 @@ if TYPE_CHECKING:
 
 KeysT = TypeVar("KeysT", bound=SectionKeys)
 
-MAX_PEM_FILE_BYTES: Final = 4 * 1024 * 1024
-"""The maximum size of a PEM file in bytes.
-
-It is twenty times the size of a system's trusted roots. A larger file is probably the wrong one.
-"""
+MAX_PEM_BYTES: Final = 4 * 1024 * 1024
+"""Twenty times the size of a system's trusted roots. A larger file is probably the wrong one."""
 
 _OUT_OF_DATE_CODES: Final = 9, 10
-"""OpenSSL's for a certificate that is not valid yet, or no longer."""
+"""OpenSSL's codes for a certificate that is not valid yet, or no longer."""
 
 
-def check_server_certificate(
+def check_server_tls(
     section: ConfigSection[LoadBalancerKeys] | ConfigSection[ApiKeys], *, directory: Path, report: ConfigReport
 ) -> tuple[str | None, str | None]:
-    """Validate a server's TLS certificate and private key, and return their absolute paths.
-
-    Both are None if there is no usable pair.
-
-    Args:
-        section: `loadBalancerConfig`, or `api`.
-        directory: the directory in which relative paths start.
-        report: collects the errors and warnings.
-    """
+    """Return the absolute paths of a server's certificate and key. Both are None if there is no usable pair."""
     given = {key for key in ("certificate", "privateKeyFile") if key in section.entries}
-    if (
-        not given
-        or given & section.invalid_keys
-        or _reject_windows_store_name(section, "certificate", directory, report)
-    ):
+    if not given or given & section.invalid_keys or _reject_store_name(section, "certificate", directory, report):
         return None, None
     if len(given) == 1:
         (one,) = given
         other = "privateKeyFile" if one == "certificate" else "certificate"
         report.add_error(section.locate_key(one), f"{other} is missing; TLS needs both")
         return None, None
-    certificate = _resolve_pem_path(directory, section.keys.certificate or "", report)
-    key = _resolve_pem_path(directory, section.keys.private_key_file or "", report)
+    certificate = _resolve_path(directory, section.keys.certificate or "", report)
+    key = _resolve_path(directory, section.keys.private_key_file or "", report)
     places = section.locate_key("certificate"), section.locate_key("privateKeyFile")
-    _check_certificate_and_key(certificate, key, places=places, report=report)
+    _check_pair(certificate, key, places=places, report=report)
     return certificate, key
 
 
 def check_client_certificate(
     section: ConfigSection[KeysT], certificate: str | None, key: str | None, *, directory: Path, report: ConfigReport
 ) -> tuple[str | None, str | None]:
-    """Validate a client's TLS certificate and private key, and return their absolute paths.
-
-    The path of a file that is not given is None.
-
-    Args:
-        section: the keys with `clientCertificate` and `clientPrivateKeyFile`.
-        certificate: the value of `clientCertificate`. Its file may hold the private key, too.
-        key: the value of `clientPrivateKeyFile`.
-        directory: the directory in which relative paths start.
-        report: collects the errors and warnings.
-    """
+    """Return the absolute paths of a client's certificate and key. The certificate's file may hold the key, too."""
     if section.invalid_keys & {"clientCertificate", "clientPrivateKeyFile"}:
         return None, None
     if certificate is None:
@@ -95,31 +70,24 @@ def check_client_certificate(
             place = section.locate_key("clientPrivateKeyFile")
             report.add_error(place, "clientCertificate is missing; a key is useless without its certificate")
         return None, None
-    if _reject_windows_store_name(section, "clientCertificate", directory, report):
+    if _reject_store_name(section, "clientCertificate", directory, report):
         return None, None
-    certificate = _resolve_pem_path(directory, certificate, report)
-    key = None if key is None else _resolve_pem_path(directory, key, report)
+    certificate = _resolve_path(directory, certificate, report)
+    key = None if key is None else _resolve_path(directory, key, report)
     place = section.locate_key("clientCertificate")
     places = place, place if key is None else section.locate_key("clientPrivateKeyFile")
-    _check_certificate_and_key(certificate, key, places=places, report=report)
+    _check_pair(certificate, key, places=places, report=report)
     return certificate, key
 
 
 def check_ca_file(
     section: ConfigSection[KeysT], file: str | None, *, directory: Path, report: ConfigReport
 ) -> str | None:
-    """Validate the `caCertificateFile` and return its absolute path, or None if none is named.
-
-    Args:
-        section: the keys with `caCertificateFile`.
-        file: the value of `caCertificateFile`.
-        directory: the directory in which relative paths start.
-        report: collects the errors, and a warning when all certificates have expired.
-    """
+    """Check the file of `caCertificateFile`, and return its absolute path."""
     if file is None:
         return None
-    path, place = _resolve_pem_path(directory, file, report), section.locate_key("caCertificateFile")
-    content = _read_pem_file(path, place=place, report=report)
+    path, place = _resolve_path(directory, file, report), section.locate_key("caCertificateFile")
+    content = _read_pem(path, place=place, report=report)
     if content is None:
         return path
     from quaestor_actors.util.pem import parse_ca_bundle
@@ -130,26 +98,15 @@ def check_ca_file(
         report.add_error(place, f"{path} holds no certificate in PEM form")
         return path
     if ends and max(ends) < datetime.now(UTC):
-        _warn_with_escaping(
-            report, place, f"every certificate in {path} has expired, the last one on {max(ends):%Y-%m-%d}; renew it"
-        )
+        _warn(report, place, f"every certificate in {path} has expired, the last one on {max(ends):%Y-%m-%d}; renew it")
     return path
 
 
 def check_client_tls(
     agent: AgentSection, *, default_ca_file: str | None, directory: Path, report: ConfigReport
 ) -> ClientTls:
-    """Validate and return the TLS files for connections to an agent's members.
-
-    Unusable files and keys without effect are reported.
-
-    Args:
-        agent: the agent as the file gives it.
-        default_ca_file: absolute path of the trusted certificates for an agent that names none.
-        directory: the directory in which relative paths start.
-        report: collects the errors and warnings.
-    """
-    section, keys = agent.parsed_section, agent.parsed_section.keys
+    """Check and return the files for TLS connections to an agent's members."""
+    section, keys = agent.section, agent.keys
     certificate, key = check_client_certificate(
         section, keys.client_certificate, keys.client_private_key_file, directory=directory, report=report
     )
@@ -163,7 +120,7 @@ def check_client_tls(
     )
 
 
-def explain_refused_certificate(balancer: BalancerSpec, host: str, report: ConfigReport) -> str:
+def try_handshake(balancer: BalancerSpec, host: str, report: ConfigReport) -> str:
     """Try TLS in memory, between a balancer and a client with the same files. Return the problem with its remedy."""
     if balancer.certificate is None or balancer.private_key_file is None or report.errors:
         return ""
@@ -195,10 +152,10 @@ def explain_refused_certificate(balancer: BalancerSpec, host: str, report: Confi
     return ""
 
 
-def _reject_windows_store_name(section: ConfigSection[Any], key: str, directory: Path, report: ConfigReport) -> bool:
+def _reject_store_name(section: ConfigSection[Any], key: str, directory: Path, report: ConfigReport) -> bool:
     """Return whether a key names a certificate in the Windows certificate store, and report it if so."""
     name = section.entries[key].value_node.value if key in section.entries else ""
-    if not is_windows_certificate_name(name) or exists_or_is_unresponsive(report.follow_links(str(directory / name))):
+    if not is_store_name(name) or exists_or_is_unresponsive(report.follow_links(str(directory / name))):
         return False
     report.add_error(
         section.locate_key(key), "names a certificate in the store of Windows; write the path of a PEM file"
@@ -206,42 +163,31 @@ def _reject_windows_store_name(section: ConfigSection[Any], key: str, directory:
     return True
 
 
-def _resolve_pem_path(directory: Path, name: str, report: ConfigReport) -> str:
-    """Return the absolute path of a certificate or key file, whose name may be a Windows path."""
+def _resolve_path(directory: Path, name: str, report: ConfigReport) -> str:
+    """The name may be a Windows path."""
     paths = [make_absolute(directory / path) for path in (name, to_linux_path(name))]
     return next((path for path in paths if exists_or_is_unresponsive(report.follow_links(path))), paths[0])
 
 
-def _read_pem_file(file: str, *, place: PlaceInFile, report: ConfigReport, is_secret: bool = False) -> bytes | None:
+def _read_pem(file: str, *, place: PlaceInFile, report: ConfigReport, is_secret: bool = False) -> bytes | None:
     rules = PRIVATE_KEY_FILE_RULES if is_secret else ALLOW_ALL_FLAWS_RULES
-    read = read_private_file(
-        file,
-        rules,
-        SecretFileRequirement.MAY_BE_UNREACHABLE,
-        place=place,
-        report=report,
-        max_bytes=MAX_PEM_FILE_BYTES + 1,
-    )
+    need = FileNeed.MAY_BE_UNREACHABLE
+    read = read_private_file(file, rules, need, place=place, report=report, max_bytes=MAX_PEM_BYTES + 1)
     if read is None:
         return None
-    if len(read.content) > MAX_PEM_FILE_BYTES:
-        report.add_error(
-            place, f"{file} is larger than {MAX_PEM_FILE_BYTES >> 20} MiB; name a file of certificates or keys"
-        )
+    if len(read.content) > MAX_PEM_BYTES:
+        report.add_error(place, f"{file} is larger than {MAX_PEM_BYTES >> 20} MiB; name a file of certificates or keys")
         return None
     return read.content
 
 
-def _check_certificate_and_key(
+def _check_pair(
     certificate: str, key: str | None, *, places: tuple[PlaceInFile, PlaceInFile], report: ConfigReport
 ) -> None:
-    """Report the errors of a certificate and its private key.
-
-    Without a key file, the certificate's file holds the key.
-    """
+    """Without a key file, the certificate's file holds the key."""
     place, key_place = places
-    chain = _read_pem_file(certificate, place=place, report=report, is_secret=key is None)
-    secret = chain if key is None else _read_pem_file(key, place=key_place, report=report, is_secret=True)
+    chain = _read_pem(certificate, place=place, report=report, is_secret=key is None)
+    secret = chain if key is None else _read_pem(key, place=key_place, report=report, is_secret=True)
     if chain is None or secret is None:
         return
     from quaestor_actors.util.pem import (
@@ -255,15 +201,15 @@ def _check_certificate_and_key(
         leaf = parse_certificate_with_key(chain, secret).certificate
     except UnusablePemError as error:
         is_keys = error.problem in {PemProblem.NO_KEY, PemProblem.OTHER_KEY}
-        report.add_error(key_place if is_keys else place, _describe_pem_problem(error.problem, certificate, key))
+        report.add_error(key_place if is_keys else place, _describe_problem(error.problem, certificate, key))
         return
     if not allows_digital_signature(leaf):
         what = "peers with gRPC's own library refuse it, because its keyUsage lacks digitalSignature"
-        _warn_with_escaping(report, place, f"{certificate}: {what}; reissue it with that")
-    _warn_of_validity_period(certificate, leaf, place=place, report=report)
+        _warn(report, place, f"{certificate}: {what}; reissue it with that")
+    _check_dates(certificate, leaf, place=place, report=report)
 
 
-def _describe_pem_problem(problem: PemProblem, certificate: str, key: str | None) -> str:
+def _describe_problem(problem: PemProblem, certificate: str, key: str | None) -> str:
     from quaestor_actors.util.pem import SUPPORTED_KEY_TYPES, PemProblem
 
     match problem:
@@ -286,13 +232,13 @@ def _describe_pem_problem(problem: PemProblem, certificate: str, key: str | None
             assert_never(problem)
 
 
-def _warn_of_validity_period(file: str, leaf: x509.Certificate, *, place: PlaceInFile, report: ConfigReport) -> None:
+def _check_dates(file: str, leaf: x509.Certificate, *, place: PlaceInFile, report: ConfigReport) -> None:
     now = datetime.now(UTC)
     if now > leaf.not_valid_after_utc:
-        _warn_with_escaping(report, place, f"{file} has expired on {leaf.not_valid_after_utc:%Y-%m-%d}; renew it")
+        _warn(report, place, f"{file} has expired on {leaf.not_valid_after_utc:%Y-%m-%d}; renew it")
     elif now < leaf.not_valid_before_utc:
-        _warn_with_escaping(report, place, f"{file} is not valid before {leaf.not_valid_before_utc:%Y-%m-%d}")
+        _warn(report, place, f"{file} is not valid before {leaf.not_valid_before_utc:%Y-%m-%d}")
 
 
-def _warn_with_escaping(report: ConfigReport, place: PlaceInFile, message: str) -> None:
+def _warn(report: ConfigReport, place: PlaceInFile, message: str) -> None:
     report.warn(place, escape_unprintable(message))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.keys.messages import format_name_list, suggest_known_name
-from quaestor_actors.config.yaml.values import format_safe_excerpt
+from quaestor_actors.config.keys.messages import format_name_list, suggest_name
+from quaestor_actors.config.yaml.values import excerpt
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, Condition
 
@@ -18,17 +18,16 @@ if TYPE_CHECKING:
 
 Dependencies = tuple[tuple[str, Condition], ...]
 
-_MAX_AGENTS_IN_CYCLE_MESSAGE: Final = 8
-"""The maximum number of agents that the error message for a dependency cycle lists."""
+_MAX_SHOWN_AGENTS: Final = 8
 
 
 def check_dependencies(
     agents: Iterable[AgentSection], report: ConfigReport, *, hosts: tuple[str, ...] = ()
 ) -> dict[str, Dependencies]:
-    """Validate each agent's `dependsOn`, and return the dependencies by agent name.
+    """Return each agent's dependencies, and report those that can never be met.
 
-    Dependencies that can never be met are reported as errors. An agent may wait only for an agent on its own host, for
-    etcd, or for a floating one-off step. The built-in balancer starts with the cluster and waits for nothing.
+    An agent may wait only for an agent on its own host, for etcd, or for a floating one-off step. The built-in balancer
+    starts with the cluster and waits for nothing.
 
     Names in `dependsOn` may be in any case, because no two agents differ by case alone. The result spells them as the
     agents' definitions do.
@@ -37,119 +36,98 @@ def check_dependencies(
     by_name: dict[str, AgentSection] = {}
     for agent in agents:
         by_name.setdefault(agent.agent_type.lower(), agent)
-    found = {agent.agent_type: _filter_valid_dependencies(agent, by_name, report) for agent in waiting}
+    found = {agent.agent_type: _resolve(agent, by_name, report) for agent in waiting}
     for agent in waiting:
-        _check_cross_host_dependencies(agent, by_name, hosts, report)
+        _check_hosts(agent, by_name, hosts, report)
     # Two agents of one type are an error of their own. The links of the later one count here.
     owners = {agent.agent_type: agent for agent in waiting}
     for cycle in _find_cycles({name: [target for target, _ in targets] for name, targets in found.items()}):
-        link = _find_dependency_entry(owners[cycle[0]], cycle[1])
+        link = _find_entry(owners[cycle[0]], cycle[1])
         report.add_error(link.key_place, f"{_format_cycle(cycle)} is a cycle; remove one of these dependencies")
     if KEY_VALUE_STORE in owners:
-        _check_etcd_dependencies(owners, found, report)
+        _check_etcd(owners, found, report)
     return found
 
 
-def _check_etcd_dependencies(
+def _check_etcd(
     owners: Mapping[str, AgentSection], dependencies: Mapping[str, Dependencies], report: ConfigReport
 ) -> None:
-    """Report an etcd that depends, directly or not, on a floating one-off step.
-
-    Such a step needs etcd itself.
-    """
+    """A floating one-off step needs etcd, so etcd cannot wait for one, directly or not."""
     for first, _ in dependencies[KEY_VALUE_STORE]:
         awaited = [first]
         for name in awaited:
             awaited += [other for other, _ in dependencies.get(name, ()) if other not in awaited]
-        if step := next(
-            (name for name in awaited if name in owners and owners[name].floating_placement_settings is not None), None
-        ):
+        if step := next((name for name in awaited if name in owners and owners[name].floating is not None), None):
             message = f"etcd would wait for {step}, which floats and so needs etcd; remove this"
-            report.add_error(_find_dependency_entry(owners[KEY_VALUE_STORE], first).key_place, message)
+            report.add_error(_find_entry(owners[KEY_VALUE_STORE], first).key_place, message)
 
 
-def _find_dependency_entry(agent: AgentSection, target: str) -> KeyEntry:
-    return agent.parsed_section.entries["dependsOn"].find_child(target)
+def _find_entry(agent: AgentSection, target: str) -> KeyEntry:
+    return agent.section.entries["dependsOn"].find_child(target)
 
 
-def _filter_valid_dependencies(
-    agent: AgentSection, by_name: Mapping[str, AgentSection], report: ConfigReport
-) -> Dependencies:
-    """Return the valid entries of an agent's `dependsOn`, and report the invalid ones."""
+def _resolve(agent: AgentSection, by_name: Mapping[str, AgentSection], report: ConfigReport) -> Dependencies:
     possible = []
-    for written, condition in agent.parsed_section.keys.depends_on.items():
+    for written, condition in agent.keys.depends_on.items():
         target = by_name.get(written.lower()) if written else None
         if target is None:
             # An agent whose type is missing or wrong may be the right one.
             if "" not in by_name:
-                place = _find_dependency_entry(agent, written).key_place
-                message = _describe_unknown_agent(written, by_name)
+                place = _find_entry(agent, written).key_place
+                message = _describe_unknown(written, by_name)
                 report.add_error(place, message, may_be_temporary=report.may_lack_agents)
         elif target is agent:
-            report.add_error(
-                _find_dependency_entry(agent, written).key_place, "an agent cannot wait for itself; remove it"
-            )
-        elif "schedule" in target.parsed_section.entries:
+            report.add_error(_find_entry(agent, written).key_place, "an agent cannot wait for itself; remove it")
+        elif "schedule" in target.section.entries:
             remedy = "for a step before the start, use an agent without schedule and with restart: transient"
             report.add_error(
-                _find_dependency_entry(agent, written).key_place,
+                _find_entry(agent, written).key_place,
                 f"{target.agent_type} is a job, so it never becomes ready; {remedy}",
             )
         else:
             possible.append((target.agent_type, condition))
-            if condition is Condition.COMPLETED and (problem := _explain_why_never_completes(target)):
-                report.add_error(_find_dependency_entry(agent, written).value_place, problem)
+            if condition is Condition.COMPLETED and (problem := _explain_endless(target)):
+                report.add_error(_find_entry(agent, written).value_place, problem)
     return tuple(possible)
 
 
-def _check_cross_host_dependencies(
+def _check_hosts(
     agent: AgentSection, by_name: Mapping[str, AgentSection], hosts: tuple[str, ...], report: ConfigReport
 ) -> None:
     """Report an agent's dependencies on agents that may not run on the same host."""
-    for written, condition in agent.parsed_section.keys.depends_on.items():
+    for written, condition in agent.keys.depends_on.items():
         target = by_name.get(written.lower()) if written else None
         if target is None or target is agent or target.agent_type == KEY_VALUE_STORE:
             continue
-        place, name = _find_dependency_entry(agent, written).key_place, target.agent_type
-        if target.floating_placement_settings is not None and condition is not Condition.COMPLETED:
+        place, name = _find_entry(agent, written).key_place, target.agent_type
+        if target.floating is not None and condition is not Condition.COMPLETED:
             remedy = "wait for an agent that does not float, or for completed if it is a one-off step"
             report.add_error(place, f"{name} floats, so it may run on another host; {remedy}")
-        elif target.floating_placement_settings is not None and target.floating_placement_settings.count != 1:
+        elif target.floating is not None and target.floating.count != 1:
             report.add_error(
-                place,
-                (
-                    f"{name} has {target.floating_placement_settings.count} floating members; "
-                    "a one-off step needs count: 1"
-                ),
+                place, f"{name} has {target.floating.count} floating members; a one-off step needs count: 1"
             )
         elif target.hosts and (beyond := sorted(set(agent.hosts or hosts) - set(target.hosts))):
             where = f"{name} does not run on {format_name_list(beyond)}, but {agent.agent_type} does"
             report.add_error(place, f"{where}; let both run there, or remove this")
 
 
-def _describe_unknown_agent(name: str, by_name: Mapping[str, AgentSection]) -> str:
-    hint = suggest_known_name(name, [agent.agent_type for agent in by_name.values()])
-    return f"there is no agent {format_safe_excerpt(name) or 'without a name'} ({hint})"
+def _describe_unknown(name: str, by_name: Mapping[str, AgentSection]) -> str:
+    hint = suggest_name(name, [agent.agent_type for agent in by_name.values()])
+    return f"there is no agent {excerpt(name) or 'without a name'} ({hint})"
 
 
-def _explain_why_never_completes(target: AgentSection) -> str:
-    """Return why an agent can never meet the condition `completed`, or an empty string if it can."""
+def _explain_endless(target: AgentSection) -> str:
     if target.is_builtin_balancer:
         return f"the built-in {LOAD_BALANCER} never completes; wait for serving or started"
-    if (
-        target.parsed_section.keys.restart is not RestartType.PERMANENT
-        or "restart" in target.parsed_section.invalid_keys
-    ):
+    if target.keys.restart is not RestartType.PERMANENT or "restart" in target.section.invalid_keys:
         return ""
     name = target.agent_type
     return f"{name} has restart permanent and never completes; set that to transient or temporary, or wait for serving"
 
 
 def _find_cycles(targets: Mapping[str, list[str]]) -> Iterator[tuple[str, ...]]:
-    """Yield each dependency cycle as a tuple of agents that ends with its first agent again.
-
-    The cycles are found by a depth-first search.
-    """
+    """Search depth first. Each cycle ends with its first agent again."""
     done: set[str] = set()
     for start in targets:
         path = {} if start in done else {start: iter(targets[start])}
@@ -167,6 +145,6 @@ def _find_cycles(targets: Mapping[str, list[str]]) -> Iterator[tuple[str, ...]]:
 
 
 def _format_cycle(cycle: tuple[str, ...]) -> str:
-    if len(cycle) > _MAX_AGENTS_IN_CYCLE_MESSAGE:
-        cycle = (*cycle[: _MAX_AGENTS_IN_CYCLE_MESSAGE - 2], "...", cycle[-1])
+    if len(cycle) > _MAX_SHOWN_AGENTS:
+        cycle = (*cycle[: _MAX_SHOWN_AGENTS - 2], "...", cycle[-1])
     return " -> ".join(cycle)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.yaml.values import BOOLEAN_WORDS, format_safe_excerpt
-from quaestor_actors.core.keys.agent import PROBE_KIND_BY_CONFIG_KEY
+from quaestor_actors.config.yaml.values import BOOLEAN_WORDS, excerpt
+from quaestor_actors.core.keys.agent import PROBE_KIND_BY_KEY
 from quaestor_actors.core.probe import ProbeKind
 
 if TYPE_CHECKING:
@@ -15,37 +15,24 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
 ASSUME_HEALTHY_VARIABLE = "QUAESTOR_ASSUME_PROCESS_ALWAYS_HEALTHY"
-"""The environment variable that turns health checks off if it is `true`.
-
-In the launcher's environment it affects all agents. In an agent's `environmentVariables` it affects only that agent.
-"""
+"""Turns health checks off: for all agents in the launcher's environment, or for one in its `environmentVariables`."""
 
 _BOOLEAN_VALUES: Final = {**BOOLEAN_WORDS, "1": True, "0": False, "": False}
 
 
-def warn_of_invalid_assume_healthy(variables: Mapping[str, str], place: PlaceInFile, report: ConfigReport) -> None:
-    """Warn if the environment variable that turns health checks off is neither true nor false.
-
-    Args:
-        variables: the environment of this process, or the variables of an agent.
-        place: the place of the variables in the file, or the file as a whole.
-        report: collects the warning.
-    """
+def check_assume_healthy(variables: Mapping[str, str], place: PlaceInFile, report: ConfigReport) -> None:
     if parse_assume_healthy(variables) is None:
-        found = format_safe_excerpt(variables[ASSUME_HEALTHY_VARIABLE])
+        found = excerpt(variables[ASSUME_HEALTHY_VARIABLE])
         report.warn(place, f"{ASSUME_HEALTHY_VARIABLE} is '{found}', which has no effect; write true or false")
 
 
 def check_probe_keys(agent: AgentSection, report: ConfigReport) -> None:
-    """Report an agent's health check keys that are missing, or do not fit its kind of `probe`."""
-    section = agent.parsed_section
-    warn_of_invalid_assume_healthy(
-        section.keys.environment_variables, section.locate_key("environmentVariables"), report
-    )
+    section = agent.section
+    check_assume_healthy(section.keys.environment_variables, section.locate_key("environmentVariables"), report)
     if "probe" in section.invalid_keys:
         return
     kind = section.keys.probe
-    for key, needed in PROBE_KIND_BY_CONFIG_KEY.items():
+    for key, needed in PROBE_KIND_BY_KEY.items():
         if key in section.entries and kind is not needed:
             found = f"found probe {kind}" if "probe" in section.entries else f"and {kind} is the default"
             report.add_error(
@@ -59,5 +46,5 @@ def check_probe_keys(agent: AgentSection, report: ConfigReport) -> None:
 
 
 def parse_assume_healthy(variables: Mapping[str, str]) -> bool | None:
-    """Return the value of `ASSUME_HEALTHY_VARIABLE`: False if it is unset, None if its value is no boolean."""
+    """Return False if the variable is not set, and None if its value is no boolean."""
     return _BOOLEAN_VALUES.get(variables.get(ASSUME_HEALTHY_VARIABLE, "").strip().lower())

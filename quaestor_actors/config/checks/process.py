@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 from quaestor_actors.config.checks.windows import find_windows_paths, to_linux_path
 from quaestor_actors.config.context import LoadContext
 from quaestor_actors.config.yaml.report import escape_unprintable
-from quaestor_actors.config.yaml.values import format_safe_excerpt
+from quaestor_actors.config.yaml.values import excerpt
 from quaestor_actors.core.agent.known_programs import detect_program_needs
 from quaestor_actors.core.etcd.advice import format_installation_advice
 from quaestor_actors.core.member.limits import CgroupController
@@ -45,37 +45,23 @@ _ROOT_UID: Final = 0
 
 
 class ProgramCannotStartError(Exception):
-    """Raised when a configured program cannot be started. The text is the message for the user."""
+    """Its text is the message for the user."""
 
 
 class ExecutableNotFoundError(ProgramCannotStartError):
-    """Raised when no file is found for a configured program."""
+    """No file is found for the program."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MemberExecutable:
-    """The executable file that an agent's members run."""
-
+class Executable:
     path: str
-    """The absolute path of the program."""
-    candidate_paths: tuple[str, ...] = ()
-    """The paths at which a missing executable may appear later, with the best one first.
-
-    The tuple is empty if the executable exists.
-    """
+    places: tuple[str, ...] = ()
+    """Where a missing program may appear later, best first. Empty if it exists."""
 
 
-def check_executable(agent: AgentSection, directories: list[Path], context: LoadContext) -> MemberExecutable | None:
-    """Find the executable of an agent's members, or return None if there is nothing to start.
-
-    A missing executable is reported.
-
-    Args:
-        agent: the agent as the file gives it.
-        directories: where relative paths start: that of the configuration, and then the current one.
-        context: the surroundings, and the report.
-    """
-    section, report = agent.parsed_section, context.report
+def check_executable(agent: AgentSection, directories: list[Path], context: LoadContext) -> Executable | None:
+    """Find the program of an agent's members in `directories` or PATH, or return None if there is nothing to start."""
+    section, report = agent.section, context.report
     name, search_path = section.keys.executable_path, context.search_path
     if name is None:
         # An agent whose type has an error may not need an executable.
@@ -84,29 +70,27 @@ def check_executable(agent: AgentSection, directories: list[Path], context: Load
         is_needed = agent.agent_type != KEY_VALUE_STORE or section.keys.process_count > 0
         if not is_needed:
             return None
-        place = section.locate_missing_key("executablePath")
+        place = section.locate_missing("executablePath")
         if agent.agent_type != KEY_VALUE_STORE:
-            report.add_error(place, _describe_missing_program(agent.agent_type))
+            report.add_error(place, _describe_missing(agent.agent_type))
             return None
         if etcd := find_any_etcd(search_path=search_path):
-            return MemberExecutable(path=etcd)
-        report.add_missing_prerequisite(place, _describe_missing_program(agent.agent_type))
-        return _build_missing_executable([], "etcd", search_path)
+            return Executable(path=etcd)
+        report.add_lack(place, _describe_missing(agent.agent_type))
+        return _expect_later([], "etcd", search_path)
     place = section.locate_key("executablePath")
     try:
         found = find_executable(name, directories=directories, links=context.links, search_path=search_path)
-        return MemberExecutable(path=found)
+        return Executable(path=found)
     except ProgramCannotStartError as error:
         if to_linux_path(name) != name:
-            return _find_linux_executable(name, directories, place, context)
-        report.add_missing_prerequisite(place, str(error))
-        return _build_missing_executable(_list_program_candidates_in_dirs(name, directories), name, search_path)
+            return _find_for_linux(name, directories, place, context)
+        report.add_lack(place, str(error))
+        return _expect_later(_list_in_directories(name, directories), name, search_path)
 
 
-def _find_linux_executable(
-    name: str, directories: list[Path], place: PlaceInFile, context: LoadContext
-) -> MemberExecutable | None:
-    """Return the Linux program that has the name of a Windows program; report an error if there is none."""
+def _find_for_linux(name: str, directories: list[Path], place: PlaceInFile, context: LoadContext) -> Executable | None:
+    """Find the Linux program that has the name of a Windows program."""
     here, report = to_linux_path(name), context.report
     try:
         found = find_executable(here, directories=directories, links=context.links, search_path=context.search_path)
@@ -118,19 +102,16 @@ def _find_linux_executable(
         report.add_error(place, str(error))
         return None
     report.warn(place, f"a Windows program; {found} is started instead")
-    return MemberExecutable(path=found)
+    return Executable(path=found)
 
 
-def _build_missing_executable(candidates: list[str], name: str, search_path: str) -> MemberExecutable | None:
-    """Describe a program that is not installed yet, by the paths at which to search for it later.
-
-    Return None if there are no such paths.
-    """
-    places = tuple(dict.fromkeys((*candidates, *_list_program_candidates_in_path_var(search_path, name))))
-    return MemberExecutable(path=places[0], candidate_paths=places) if places else None
+def _expect_later(candidates: list[str], name: str, search_path: str) -> Executable | None:
+    """Describe a program that is not installed yet, by the paths at which to search for it later."""
+    places = tuple(dict.fromkeys((*candidates, *_list_in_path(search_path, name))))
+    return Executable(path=places[0], places=places) if places else None
 
 
-def _describe_missing_program(agent_type: str) -> str:
+def _describe_missing(agent_type: str) -> str:
     if agent_type == KEY_VALUE_STORE:
         remedy = format_installation_advice(platform.machine())
         return f"this machine has no etcd: {remedy}; for an external etcd, set processCount: 0"
@@ -140,22 +121,18 @@ def _describe_missing_program(agent_type: str) -> str:
 
 
 def find_executable(name: str, *, directories: Iterable[Path], links: Mapping[str, str], search_path: str) -> str:
-    """Return the absolute path of the executable `name`, without resolving symbolic links.
+    """Return the absolute path of a program, without resolving symbolic links.
 
-    Args:
-        name: an absolute path, or one relative to the directories. A bare name is also looked up in the search path,
-            after the directories.
-        directories: the directories in which relative paths start, in order of precedence.
-        links: symbolic links, each with the target that counts for it here.
-        search_path: has the form of the variable PATH.
+    A relative name is tried in each of `directories`, and a bare one then in `search_path`.
+    `links` has the target that counts here for each symbolic link.
 
     Raises:
         ProgramCannotStartError: there is no such file, or it is not executable and does not end in `.py`.
     """
-    candidates = _list_program_candidates_in_dirs(name, directories)
+    candidates = _list_in_directories(name, directories)
     bare = os.sep not in name
     unusable = unanswered = ""
-    for candidate in (*candidates, *_list_program_candidates_in_path_var(search_path, name)):
+    for candidate in (*candidates, *_list_in_path(search_path, name)):
         real = replace_symlinks_with_targets(candidate, links) if candidate in candidates else candidate
         try:
             exists, is_executable = bounded.read_with_timeout(real, _stat_executable, real)
@@ -181,30 +158,29 @@ def _stat_executable(path: str) -> tuple[bool, bool]:
     return exists, exists and os.access(path, os.X_OK)
 
 
-def _list_program_candidates_in_path_var(search_path: str, name: str) -> list[str]:
-    """Return the path of a program's name in each directory of PATH, or [] if the name has a slash."""
+def _list_in_path(search_path: str, name: str) -> list[str]:
     directories = [] if os.sep in name or not search_path else search_path.split(os.pathsep)
     return [make_absolute(Path(directory, name)) for directory in directories]
 
 
-def _list_program_candidates_in_dirs(name: str, directories: Iterable[Path]) -> list[str]:
+def _list_in_directories(name: str, directories: Iterable[Path]) -> list[str]:
     found = [name] if name.startswith(os.sep) else [str(directory / name) for directory in directories]
     return list(dict.fromkeys(make_absolute(candidate) for candidate in found))
 
 
-def warn_of_missing_interpreter(agent: AgentSection, spec: AgentSpec, context: LoadContext) -> None:
+def check_interpreter(agent: AgentSection, spec: AgentSpec, context: LoadContext) -> None:
     """Warn of a script that has no `#!` line, or whose line names a program that the members would not find."""
     if spec.executable is None or spec.places:
         return
-    if problem := _describe_script_problem(spec.executable, spec, context):
-        context.report.warn(agent.parsed_section.locate_key("executablePath"), escape_unprintable(problem))
+    if problem := _explain_script(spec.executable, spec, context):
+        context.report.warn(agent.section.locate_key("executablePath"), escape_unprintable(problem))
 
 
-def warn_of_missing_probe_program(agent: AgentSection, spec: AgentSpec, context: LoadContext) -> None:
+def check_probe_program(agent: AgentSection, spec: AgentSpec, context: LoadContext) -> None:
     """Warn of a `probeCommand` whose program cannot be started. A member may still create it, so it is no error."""
     if spec.executable is None or not spec.probe.command:
         return
-    search_path = _get_member_search_path(spec, context)
+    search_path = _get_search_path(spec, context)
     # An unclosed quote is reported elsewhere, and a file system that does not answer shows nothing.
     with suppress(ValueError, OSError):
         name, *_ = shlex.split(spec.probe.command)
@@ -219,18 +195,18 @@ def warn_of_missing_probe_program(agent: AgentSection, spec: AgentSpec, context:
             missing = make_absolute(directory / name) if os.sep in name else f"{name} in PATH"
             problem = f"there is no executable file {missing}; install that program, or correct this"
         else:
-            problem = _describe_script_problem(found, spec, context)
+            problem = _explain_script(found, spec, context)
         if problem:
-            context.report.warn(agent.parsed_section.locate_key("probeCommand"), escape_unprintable(problem))
+            context.report.warn(agent.section.locate_key("probeCommand"), escape_unprintable(problem))
 
 
-def _get_member_search_path(spec: AgentSpec, context: LoadContext) -> str:
+def _get_search_path(spec: AgentSpec, context: LoadContext) -> str:
     return {**dict(spec.secrets), **dict(spec.environment)}.get("PATH", context.search_path)
 
 
-def _describe_script_problem(path: str, spec: AgentSpec, context: LoadContext) -> str:
+def _explain_script(path: str, spec: AgentSpec, context: LoadContext) -> str:
     """Return what is wrong with the first line of an agent's program, with the remedy, or "" if nothing is known."""
-    path, search_path = map(context.report.follow_links, (path, _get_member_search_path(spec, context)))
+    path, search_path = map(context.report.follow_links, (path, _get_search_path(spec, context)))
     directory = spec.working_directory and context.report.follow_links(spec.working_directory)
     # The member's user may be able to read the script.
     with suppress(OSError):
@@ -240,9 +216,9 @@ def _describe_script_problem(path: str, spec: AgentSpec, context: LoadContext) -
     return ""
 
 
-def warn_of_stop_that_cuts_off_tasks(agent: AgentSection, report: ConfigReport) -> None:
+def check_stop_target(agent: AgentSection, report: ConfigReport) -> None:
     """Warn of a well-known pool of workers whose agent does not say how to stop it."""
-    section = agent.parsed_section
+    section = agent.section
     if section.keys.executable_path is None or section.entries.keys() & {"stopSignalTarget", "stopCommand"}:
         return
     needs = detect_program_needs([section.keys.executable_path, *shlex.split(section.keys.command_line_arguments)])
@@ -255,28 +231,20 @@ def warn_of_stop_that_cuts_off_tasks(agent: AgentSection, report: ConfigReport) 
 
 
 def warn_of_windows_paths(agent: AgentSection, report: ConfigReport) -> None:
-    """Warn of Windows paths in an agent's arguments and variables."""
-    keys = agent.parsed_section.keys
+    keys = agent.keys
     texts = {"commandLineArguments": [keys.command_line_arguments]}
     texts["environmentVariables"] = [*keys.environment_variables.values()]
     for key, values in texts.items():
         for path in find_windows_paths(values):
             report.warn(
-                agent.parsed_section.locate_key(key),
-                f"{format_safe_excerpt(path)} is a Windows path; write the path on this machine",
+                agent.section.locate_key(key),
+                f"{excerpt(path)} is a Windows path; write the path on this machine",
             )
 
 
-def check_working_directory(agent: AgentSection, context: LoadContext) -> str | None:
-    """Validate an agent's working directory and return its absolute path, or None if it has none.
-
-    An unusable directory is reported.
-
-    Args:
-        agent: the agent as the file gives it.
-        context: the surroundings, and the report.
-    """
-    section, report = agent.parsed_section, context.report
+def check_directory(agent: AgentSection, context: LoadContext) -> str | None:
+    """Check an agent's working directory, and return its absolute path."""
+    section, report = agent.section, context.report
     if section.keys.working_directory is None:
         return None
     place = section.locate_key("workingDirectory")
@@ -285,20 +253,19 @@ def check_working_directory(agent: AgentSection, context: LoadContext) -> str | 
     try:
         require_responsive_file_system(real)
     except UnresponsiveError as error:
-        report.add_missing_prerequisite(place, str(error))
+        report.add_lack(place, str(error))
         return path
     if not os.path.exists(real):  # noqa: PTH110 - Path.exists raises if a directory may not be entered
-        report.add_missing_prerequisite(place, f"there is no directory {path}; create it or name another")
+        report.add_lack(place, f"there is no directory {path}; create it or name another")
     elif not is_directory(real):
         report.add_error(place, f"expected a directory, found the file {path}")
     elif not os.access(real, os.X_OK):
-        report.add_missing_prerequisite(place, f"this user cannot enter {path}; change its permissions")
+        report.add_lack(place, f"this user cannot enter {path}; change its permissions")
     return path
 
 
 def check_user(agent: AgentSection, report: ConfigReport) -> None:
-    """Report an agent's `user` if it does not exist, or if this process may not switch to it."""
-    section = agent.parsed_section
+    section = agent.section
     if section.keys.user is None:
         return
     place = section.locate_key("user")
@@ -307,14 +274,13 @@ def check_user(agent: AgentSection, report: ConfigReport) -> None:
             f"the name service for the user '{section.keys.user}'", _look_up_uid, section.keys.user
         )
     except UnresponsiveError as error:
-        report.add_missing_prerequisite(place, str(error))
+        report.add_lack(place, str(error))
         return
     if found is None:
         message = (
-            f"there is no user '{format_safe_excerpt(section.keys.user)}' on this machine; "
-            "name one that `getent passwd` lists"
+            f"there is no user '{excerpt(section.keys.user)}' on this machine; name one that `getent passwd` lists"
         )
-        report.add_missing_prerequisite(place, message)
+        report.add_lack(place, message)
     elif os.geteuid() not in {_ROOT_UID, found}:
         report.add_error(
             place,
@@ -337,8 +303,7 @@ def _look_up_uid(user: str) -> int | None:
 
 
 def check_rlimits(agent: AgentSection, report: ConfigReport) -> None:
-    """Report resource limits that this process may not set."""
-    section = agent.parsed_section
+    section = agent.section
     if os.geteuid() == _ROOT_UID or "rlimits" not in section.entries:
         return
     for name, value in section.keys.rlimits.items():
@@ -348,10 +313,10 @@ def check_rlimits(agent: AgentSection, report: ConfigReport) -> None:
             report.add_error(section.entries["rlimits"].find_child(name).value_place, message)
 
 
-def locate_memory_and_cpu_limit_keys(agent: AgentSection, report: ConfigReport) -> tuple[tuple[str, str], ...]:
-    """Return the memory and CPU limit keys that an agent sets, each with its position in the file.
+def locate_limits(agent: AgentSection, report: ConfigReport) -> tuple[tuple[str, str], ...]:
+    """Return an agent's keys for memory and CPU limits, each with its place in the file.
 
     These limits need a cgroup. They are not checked here, because only the launcher knows whether it has one.
     """
-    keys = (each.config_key for each in CgroupController if each.config_key in agent.parsed_section.entries)
-    return tuple((key, report.format_place(agent.parsed_section.locate_key(key))) for key in keys)
+    keys = (each.config_key for each in CgroupController if each.config_key in agent.section.entries)
+    return tuple((key, report.format_place(agent.section.locate_key(key))) for key in keys)

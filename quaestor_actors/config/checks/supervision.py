@@ -17,18 +17,17 @@ if TYPE_CHECKING:
     from quaestor_actors.core.keys.agent import AgentKeys
     from quaestor_actors.core.keys.cluster import ClusterKeys
 
-_RANDOM_VALUE_FOR_SHORTEST_BACKOFF: Final = 0.0
-"""The random number, from 0 to 1, that makes `Backoff.delay_s` return its shortest delay."""
+_SHORTEST_DRAW: Final = 0.0
+"""The random number with which `Backoff.delay_s` returns its shortest delay."""
 
 
 def check_restart_keys(agent: AgentSection, report: ConfigReport) -> None:
-    """Report restart keys of an agent that contradict each other."""
-    section, keys = agent.parsed_section, agent.parsed_section.keys
+    section, keys = agent.section, agent.keys
     check_restart_period(section, report)
     if keys.never_run_twice:
-        _reject_keys_starting_second_process(agent, report)
+        _check_run_once(agent, report)
     if keys.restart is RestartType.PERMANENT and "restart" not in section.invalid_keys:
-        _check_permanent_agent_keys(section, report)
+        _check_permanent(section, report)
     is_complete = not section.invalid_keys & {"backoffInitialSeconds", "backoffMaxSeconds"}
     if is_complete and keys.backoff_max_seconds < keys.backoff_initial_seconds:
         initial, longest = keys.backoff_initial_seconds, keys.backoff_max_seconds
@@ -38,19 +37,18 @@ def check_restart_keys(agent: AgentSection, report: ConfigReport) -> None:
         )
         report.add_error(section.locate_key(given), message)
         return
-    _warn_if_restart_limit_unreachable(section, report)
+    _check_intensity(section, report)
 
 
 def check_restart_period(section: ConfigSection[AgentKeys] | ConfigSection[ActorKeys], report: ConfigReport) -> None:
-    """Report a `periodSeconds` without `intensity`."""
     if "periodSeconds" in section.entries and section.lacks("intensity"):
         message = "needs intensity, the number of restarts within the period"
         report.add_error(section.locate_key("periodSeconds"), message)
 
 
-def warn_of_drain_without_discovery(agent: AgentSection, report: ConfigReport) -> None:
+def warn_of_idle_drain(agent: AgentSection, report: ConfigReport) -> None:
     """Warn of an agent's own `drainSeconds` if its members are not in discovery, which is what a drain leaves."""
-    section = agent.parsed_section
+    section = agent.section
     is_own = "drainSeconds" in section.entries and not section.locate_key("drainSeconds").key_path.startswith(
         "agentDefaults."
     )
@@ -62,24 +60,19 @@ def warn_of_drain_without_discovery(agent: AgentSection, report: ConfigReport) -
         )
 
 
-def _reject_keys_starting_second_process(agent: AgentSection, report: ConfigReport) -> None:
-    """Report settings that would start a second process of an agent with `neverRunTwice`."""
-    section, keys = agent.parsed_section, agent.parsed_section.keys
+def _check_run_once(agent: AgentSection, report: ConfigReport) -> None:
+    section, keys = agent.section, agent.keys
     if keys.max_surge:
         message = "contradicts neverRunTwice: a successor is a second process of its member; remove one of them"
         report.add_error(section.locate_key("maxSurge"), message)
     if keys.process_count > 1:
         remedy = "if each has its own data, write maxSurge: 0 in place of neverRunTwice, or use memberValues"
-        place = section.locate_key("processCount" if agent.floating_placement_settings is None else "floating")
+        place = section.locate_key("processCount" if agent.floating is None else "floating")
         report.add_error(place, f"{keys.process_count} members contradict neverRunTwice; {remedy}")
 
 
-def _check_permanent_agent_keys(section: ConfigSection[AgentKeys], report: ConfigReport) -> None:
-    """Report an error if an agent with `restart: permanent` sets `significant` or `autoShutdown`.
-
-    Both keys take effect when members finish for good, but permanent members are always restarted. Erlang's OTP rejects
-    this combination, too.
-    """
+def _check_permanent(section: ConfigSection[AgentKeys], report: ConfigReport) -> None:
+    """`significant` and `autoShutdown` need members that end for good. Erlang's OTP rejects this combination, too."""
     message = "members with restart permanent never end for good; set restart to transient or temporary"
     if section.keys.significant:
         report.add_error(section.locate_key("significant"), message)
@@ -87,7 +80,7 @@ def _check_permanent_agent_keys(section: ConfigSection[AgentKeys], report: Confi
         report.add_error(section.locate_key("autoShutdown"), message)
 
 
-def _warn_if_restart_limit_unreachable(section: ConfigSection[AgentKeys], report: ConfigReport) -> None:
+def _check_intensity(section: ConfigSection[AgentKeys], report: ConfigReport) -> None:
     """Warn if the backoff delays keep an agent from ever exceeding its restart `intensity`."""
     keys = section.keys
     used = {
@@ -106,7 +99,7 @@ def _warn_if_restart_limit_unreachable(section: ConfigSection[AgentKeys], report
     if keys.restart is RestartType.TEMPORARY:
         report.warn(place, "has no effect; members with restart temporary are not restarted")
         return
-    most = _count_max_restarts(keys.intensity, keys)
+    most = _count_restarts(keys.intensity, keys)
     if most <= keys.intensity:
         members = (
             "1 member that ends at once is"
@@ -120,16 +113,13 @@ def _warn_if_restart_limit_unreachable(section: ConfigSection[AgentKeys], report
         )
 
 
-def _count_max_restarts(limit: int, keys: AgentKeys) -> int:
-    """Return how many restarts fit into `periodSeconds` if every member exits immediately.
-
-    Counting stops above `limit`.
-    """
+def _count_restarts(limit: int, keys: AgentKeys) -> int:
+    """Count the restarts that fit into `periodSeconds` if every member exits at once, but stop above `limit`."""
     backoff = build_spec(Backoff, keys)
     restarts, elapsed_s = 1, 0.0
     while restarts * keys.process_count <= limit:
         # A restart counts from the moment when it is due, so the delay before it decides whether it is in the period.
-        elapsed_s += backoff.delay_s(restarts, _RANDOM_VALUE_FOR_SHORTEST_BACKOFF)
+        elapsed_s += backoff.delay_s(restarts, _SHORTEST_DRAW)
         if elapsed_s >= keys.period_seconds:
             break
         restarts += 1
@@ -142,7 +132,7 @@ def check_auto_shutdown(
     """Warn of significant agents without `autoShutdown` of the cluster, and vice versa."""
     if "autoShutdown" in cluster.invalid_keys:
         return
-    sections = [agent.parsed_section for agent in agents if not agent.is_builtin_balancer]
+    sections = [agent.section for agent in agents if not agent.is_builtin_balancer]
     significant = [section for section in sections if section.keys.significant]
     if cluster.keys.auto_shutdown is AutoShutdown.NEVER:
         for section in significant:

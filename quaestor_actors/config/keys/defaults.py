@@ -10,7 +10,7 @@ import yaml
 from quaestor_actors.config.keys.sections import read_section
 from quaestor_actors.config.yaml.lists import to_env_file_list_node
 from quaestor_actors.config.yaml.values import is_null, parse_boolean
-from quaestor_actors.core.keys.agent import JOB_ONLY_KEYS, PROBE_KIND_BY_CONFIG_KEY, SERVICE_ONLY_KEYS, AgentKeys
+from quaestor_actors.core.keys.agent import JOB_ONLY_KEYS, PROBE_KIND_BY_KEY, SERVICE_ONLY_KEYS, AgentKeys
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER
 
 if TYPE_CHECKING:
@@ -19,79 +19,70 @@ if TYPE_CHECKING:
     from quaestor_actors.config.keys.entries import KeyEntry
     from quaestor_actors.config.yaml.report import ConfigReport
 
-_KEYS_FORBIDDEN_IN_AGENT_DEFAULTS: Final = ("agentType", "ports", "memberValues", "schedule")
-_KEYS_MERGED_BY_NAME: Final = frozenset({"environmentVariables", "rlimits"})
+_FORBIDDEN_KEYS: Final = ("agentType", "ports", "memberValues", "schedule")
+_MERGED_KEYS: Final = frozenset({"environmentVariables", "rlimits"})
 
 
-def read_agent_defaults(entry: KeyEntry | None, report: ConfigReport) -> dict[str, KeyEntry]:
+def read_defaults(entry: KeyEntry | None, report: ConfigReport) -> dict[str, KeyEntry]:
     """Return the valid entries of `agentDefaults`, and report the invalid ones."""
     if entry is None:
         return {}
     section = read_section(entry.value_node, AgentKeys, report=report, place=entry.value_place)
-    for key in section.entries.keys() & _KEYS_FORBIDDEN_IN_AGENT_DEFAULTS:
+    for key in section.entries.keys() & _FORBIDDEN_KEYS:
         report.add_error(section.entries[key].key_place, "belongs to one agent; move it there")
     return {
         key: replace(each, default_count=len(each.value_node.value))
         if isinstance(each.value_node, yaml.CollectionNode)
         else each
         for key, each in section.entries.items()
-        if key not in {*section.invalid_keys, *_KEYS_FORBIDDEN_IN_AGENT_DEFAULTS}
+        if key not in {*section.invalid_keys, *_FORBIDDEN_KEYS}
     }
 
 
 def with_defaults(own: Mapping[str, KeyEntry], *, defaults: Mapping[str, KeyEntry], name: str) -> dict[str, KeyEntry]:
-    """Return an agent's entries merged with the `agentDefaults` that apply to it.
+    """Merge an agent's entries with the defaults that apply to it. A key without a value cancels a default.
 
-    An agent's key without a value cancels a default.
-
-    Args:
-        own: the agent's entries.
-        defaults: from `read_agent_defaults`.
-        name: the agent's key in a mapping of agents; empty in a list.
+    `name` is the agent's key in a mapping of agents, and empty in a list.
     """
-    name = _get_scalar_text(own.get("agentType")) or name
+    name = _get_text(own.get("agentType")) or name
     if name == KEY_VALUE_STORE or (name == LOAD_BALANCER and "executablePath" not in own):
         # The cluster knows how its own parts are started and checked.
         return dict(own)
-    conflicting_keys = _find_conflicting_default_keys(own, defaults)
-    entries = {key: entry for key, entry in defaults.items() if key not in conflicting_keys}
+    conflicts = _find_conflicts(own, defaults)
+    entries = {key: entry for key, entry in defaults.items() if key not in conflicts}
     if "dependsOn" in entries:
-        entries["dependsOn"] = _remove_self_dependency(entries["dependsOn"], name)
+        entries["dependsOn"] = _remove_agent(entries["dependsOn"], name)
     for key, entry in own.items():
-        entries[key] = _merge_with_default(key, entries[key], entry) if key in entries else entry
+        entries[key] = _merge(key, entries[key], entry) if key in entries else entry
     return entries
 
 
-def _get_scalar_text(entry: KeyEntry | None) -> str:
+def _get_text(entry: KeyEntry | None) -> str:
     node = None if entry is None else entry.value_node
     return node.value if isinstance(node, yaml.ScalarNode) and not is_null(node) else ""
 
 
-def _find_conflicting_default_keys(own: Mapping[str, KeyEntry], defaults: Mapping[str, KeyEntry]) -> set[str]:
+def _find_conflicts(own: Mapping[str, KeyEntry], defaults: Mapping[str, KeyEntry]) -> set[str]:
     """Return the default keys that would contradict the agent's own keys."""
     given = {key for key, entry in own.items() if not is_null(entry.value_node)}
-    probe = _get_scalar_text(own.get("probe") or defaults.get("probe")).lower()
-    conflicting_keys = {key for key, needed in PROBE_KIND_BY_CONFIG_KEY.items() if probe != needed}
-    conflicting_keys |= SERVICE_ONLY_KEYS if "schedule" in given else JOB_ONLY_KEYS
-    if parse_boolean(_get_scalar_text(own.get("neverRunTwice"))) is True:
-        conflicting_keys.add("maxSurge")
+    probe = _get_text(own.get("probe") or defaults.get("probe")).lower()
+    conflicts = {key for key, needed in PROBE_KIND_BY_KEY.items() if probe != needed}
+    conflicts |= SERVICE_ONLY_KEYS if "schedule" in given else JOB_ONLY_KEYS
+    if parse_boolean(_get_text(own.get("neverRunTwice"))) is True:
+        conflicts.add("maxSurge")
     if "floating" in given:
-        conflicting_keys |= {"hosts", "processCount", "clusterShutdownAction"}
+        conflicts |= {"hosts", "processCount", "clusterShutdownAction"}
     if given & {"hosts", "processCount"}:
-        conflicting_keys.add("floating")
+        conflicts.add("floating")
     if "intensity" not in given and ("intensity" in own or "intensity" not in defaults):
-        conflicting_keys.add("periodSeconds")
-    return conflicting_keys
+        conflicts.add("periodSeconds")
+    return conflicts
 
 
-def _merge_with_default(key: str, default: KeyEntry, own: KeyEntry) -> KeyEntry:
-    """Combine an agent's own value for a key with the value from `agentDefaults`.
-
-    Only `environmentVariables`, `rlimits` and `envFile` are merged. For any other key, the agent's value replaces the
-    default.
-    """
+def _merge(key: str, default: KeyEntry, own: KeyEntry) -> KeyEntry:
+    """Only `environmentVariables`, `rlimits` and `envFile` are merged. Otherwise the agent's value wins."""
     first, node = default.value_node, own.value_node
-    if key in _KEYS_MERGED_BY_NAME and isinstance(node, yaml.MappingNode):
+    if key in _MERGED_KEYS and isinstance(node, yaml.MappingNode):
         fold = str if key == "environmentVariables" else str.lower
         names = {fold(name.value) for name, _ in node.value if isinstance(name, yaml.ScalarNode)}
         kept = [pair for pair in first.value if fold(pair[0].value) not in names]
@@ -103,7 +94,7 @@ def _merge_with_default(key: str, default: KeyEntry, own: KeyEntry) -> KeyEntry:
     return own
 
 
-def _remove_self_dependency(entry: KeyEntry, name: str) -> KeyEntry:
+def _remove_agent(entry: KeyEntry, name: str) -> KeyEntry:
     """Return the default `dependsOn` without the agent `name`, since it cannot depend on itself."""
     node = entry.value_node
     is_mapping = isinstance(node, yaml.MappingNode)

@@ -16,8 +16,8 @@ from quaestor_actors.core.keys.declaration import ConfigKey, SectionKeys
 from quaestor_actors.core.spec import Condition
 from quaestor_actors.util.json_types import Json, JsonObject
 
-_JSON_SCHEMA_DIALECT: Final = "http://json-schema.org/draft-07/schema#"
-"""The URI of the JSON Schema version in use, the newest one that editors support for YAML."""
+_DIALECT: Final = "http://json-schema.org/draft-07/schema#"
+"""The newest version that editors support for YAML."""
 
 _DEFINITION_NAMES: Final[Mapping[type[SectionKeys], str]] = {
     cluster.ClusterKeys: "clusterConfig",
@@ -39,23 +39,20 @@ _DEFINITION_NAMES: Final[Mapping[type[SectionKeys], str]] = {
 }
 
 # The schemas are as lenient as the reader: numbers and booleans as text and in quotes, a single value for a list.
-_SCALAR_JSON_TYPES: Final = ["string", "number", "boolean"]
-_TEXT_SCHEMA: Final[JsonObject] = {"type": _SCALAR_JSON_TYPES}
+_SCALAR_TYPES: Final = ["string", "number", "boolean"]
+_TEXT_SCHEMA: Final[JsonObject] = {"type": _SCALAR_TYPES}
 _INTEGER_PATTERN: Final = r"^\s*[-+]?[0-9][0-9_]*(\.0*)?\s*$"
 _NUMBER_PATTERN: Final = r"^\s*[-+]?\.?[0-9][0-9_.eE+-]*\s*$"
 _PORTS_PATTERN: Final = r"[0-9]{1,5}(\s*-\s*[0-9]{1,5})?"
 
 
 def build_json_schema(*, is_cluster_file: bool) -> JsonObject:
-    """Return the JSON schema of the cluster's or the balancer's configuration file.
-
-    It marks no key as required, because keys may be written in any case.
-    """
-    agent_rule = _build_reference(agent.AgentKeys)
+    """The schema marks no key as required, because keys may be written in any case."""
+    agent_rule = _refer_to(agent.AgentKeys)
     # One file may have both sections.
     sections: dict[str, Json] = {
-        "clusterConfig": _build_reference(cluster.ClusterKeys),
-        "loadBalancerConfig": _build_reference(balancer.LoadBalancerKeys),
+        "clusterConfig": _refer_to(cluster.ClusterKeys),
+        "loadBalancerConfig": _refer_to(balancer.LoadBalancerKeys),
         "agents": {
             "description": "What it runs: a list, or a mapping from name to agent.",
             "type": ["array", "object", "null"],
@@ -71,20 +68,20 @@ def build_json_schema(*, is_cluster_file: bool) -> JsonObject:
             "items": {"type": "string"},
         }
     return {
-        "$schema": _JSON_SCHEMA_DIALECT,
+        "$schema": _DIALECT,
         "title": CLUSTER_FILE if is_cluster_file else LOAD_BALANCER_FILE,
         "type": "object",
         **_build_properties(sections, at="#"),
-        "definitions": {name: _build_section_definition_schema(kind) for kind, name in _DEFINITION_NAMES.items()},
+        "definitions": {name: _build_definition(kind) for kind, name in _DEFINITION_NAMES.items()},
     }
 
 
-def _build_reference(kind: type[SectionKeys]) -> JsonObject:
+def _refer_to(kind: type[SectionKeys]) -> JsonObject:
     return {"$ref": f"#/definitions/{_DEFINITION_NAMES[kind]}"}
 
 
-def _build_section_definition_schema(kind: type[SectionKeys]) -> JsonObject:
-    rules = {key.name: _build_key_schema(key, value_type) for key, value_type in kind.resolve_value_types().items()}
+def _build_definition(kind: type[SectionKeys]) -> JsonObject:
+    rules = {key.name: _build_key(key, value_type) for key, value_type in kind.resolve_types().items()}
     properties = _build_properties(rules, at=f"#/definitions/{_DEFINITION_NAMES[kind]}")
     if any(key.section is kind and key.default is None for each in _DEFINITION_NAMES for key in each.list_keys()):
         # The key that has this mapping as its value states the type.
@@ -94,21 +91,18 @@ def _build_section_definition_schema(kind: type[SectionKeys]) -> JsonObject:
 
 
 def _build_properties(rules: JsonObject, *, at: str) -> JsonObject:
-    """Return the part of a schema that accepts the given keys, in upper or lower case, and no others.
-
-    Editors suggest the spelling given here.
-    """
+    """Accept these keys in any case, and no others. Editors suggest the spelling given here."""
     return {
         "properties": rules,
-        "patternProperties": {_build_other_case_pattern(key): {"$ref": f"{at}/properties/{key}"} for key in rules},
+        "patternProperties": {_match_other_case(key): {"$ref": f"{at}/properties/{key}"} for key in rules},
         "additionalProperties": False,
     }
 
 
-def _build_key_schema(key: ConfigKey[object], value_type: object) -> JsonObject:
-    rule = _build_value_schema(value_type) if key.section is None else _build_section_schema(key.section, value_type)
+def _build_key(key: ConfigKey[object], value_type: object) -> JsonObject:
+    rule = _build_value(value_type) if key.section is None else _build_section(key.section, value_type)
     default = {"default": key.default} if isinstance(key.default, str | int | float) and key.default != "" else {}
-    return {"description": _describe_key(key), **_allow_null(_allow_env_placeholders(rule)), **default}
+    return {"description": _describe_key(key), **_allow_null(_allow_variables(rule)), **default}
 
 
 def _describe_key(key: ConfigKey[object]) -> str:
@@ -120,34 +114,34 @@ def _describe_key(key: ConfigKey[object]) -> str:
     return without_links[0].upper() + without_links[1:]
 
 
-def _build_section_schema(kind: type[SectionKeys], value_type: object) -> JsonObject:
-    reference = _build_reference(kind)
+def _build_section(kind: type[SectionKeys], value_type: object) -> JsonObject:
+    reference = _refer_to(kind)
     if get_origin(value_type) is Mapping:
         return {"type": "object", "additionalProperties": reference}
-    if value_type == value_types.NestedConfigSectionOrBoolean:
-        return {**_build_value_schema(bool), "type": ["object", "boolean", "string"], "allOf": [reference]}
+    if value_type == value_types.SubsectionOrBoolean:
+        return {**_build_value(bool), "type": ["object", "boolean", "string"], "allOf": [reference]}
     return {"type": "object", "allOf": [reference]}
 
 
-def _build_value_schema(value_type: object) -> JsonObject:
+def _build_value(value_type: object) -> JsonObject:
     if value_type in _SCHEMAS_BY_TYPE:
         return _SCHEMAS_BY_TYPE[value_type]
     if isinstance(value_type, type) and issubclass(value_type, StrEnum):
-        return _build_enum_schema(*value_type)
+        return _build_enum(*value_type)
     origin, parts = get_origin(value_type), get_args(value_type)
     if origin in {Union, UnionType}:
-        return _build_value_schema(next(each for each in parts if each is not NoneType))
+        return _build_value(next(each for each in parts if each is not NoneType))
     if origin is tuple:
-        return {"items": _build_value_schema(parts[0]), "type": ["array", *_SCALAR_JSON_TYPES]}
+        return {"items": _build_value(parts[0]), "type": ["array", *_SCALAR_TYPES]}
     if origin is Mapping:
-        return {"type": "object", "additionalProperties": _build_value_schema(parts[1])}
+        return {"type": "object", "additionalProperties": _build_value(parts[1])}
     if origin is Annotated and isinstance(parts[1], value_types.NumberBounds):
-        number = _build_number_schema(parts[1], is_whole=parts[0] is int)
-        return {"anyOf": [number, _build_enum_schema("never")]} if parts[1].allows_never else number
-    return _build_value_schema(parts[0])
+        number = _build_number(parts[1], is_whole=parts[0] is int)
+        return {"anyOf": [number, _build_enum("never")]} if parts[1].allows_never else number
+    return _build_value(parts[0])
 
 
-def _build_number_schema(bounds: value_types.NumberBounds, *, is_whole: bool) -> JsonObject:
+def _build_number(bounds: value_types.NumberBounds, *, is_whole: bool) -> JsonObject:
     limits = {"exclusiveMinimum" if bounds.excludes_minimum else "minimum": bounds.minimum, "maximum": bounds.maximum}
     return {
         **dict(sorted(limits.items())),
@@ -156,84 +150,75 @@ def _build_number_schema(bounds: value_types.NumberBounds, *, is_whole: bool) ->
     }
 
 
-def _allow_env_placeholders(rule: JsonObject) -> JsonObject:
-    """Return a schema that also accepts text with `{env:NAME}`, whose value only the launcher knows."""
+def _allow_variables(rule: JsonObject) -> JsonObject:
+    """Also accept text with `{env:NAME}`, whose value only the launcher knows."""
     changed = dict(rule)
     for keyword, value in rule.items():
         match keyword, value:
             case "items" | "additionalProperties", Mapping():
-                changed[keyword] = _allow_env_placeholders(value)
+                changed[keyword] = _allow_variables(value)
             case "anyOf", list():
-                changed[keyword] = [_allow_env_placeholders(each) for each in value]
+                changed[keyword] = [_allow_variables(each) for each in value]
             case "pattern", str():
                 changed[keyword] = rf"{value}|\{{env:\w+"
     return changed
 
 
 def _allow_null(rule: JsonObject) -> JsonObject:
-    """Return a schema that also accepts an empty value, which means the same as omitting the key."""
+    """An empty value means the same as leaving the key out."""
     keyword, null = ("type", "null") if "type" in rule else ("anyOf", {"type": "null"})
     choices = rule[keyword]
     return {**rule, keyword: [*choices, null] if isinstance(choices, list) else [choices, null]}
 
 
-def _build_enum_schema(*words: str) -> JsonObject:
-    """Return the schema that accepts one of `words`, ignoring case.
-
-    Editors suggest the spelling given here.
-    """
-    return {"anyOf": [{"enum": list(map(str, words))}, {"type": "string", "pattern": _build_any_case_pattern(*words)}]}
+def _build_enum(*words: str) -> JsonObject:
+    """Accept one of the words in any case. Editors suggest the spelling given here."""
+    return {"anyOf": [{"enum": list(map(str, words))}, {"type": "string", "pattern": _match_any_case(*words)}]}
 
 
-def _build_any_case_pattern(*words: str) -> str:
+def _match_any_case(*words: str) -> str:
     patterns = (
         "".join(f"[{each.lower()}{each.upper()}]" if each.isalpha() else each for each in word) for word in words
     )
     return f"^({'|'.join(patterns)})$"
 
 
-def _build_other_case_pattern(word: str) -> str:
-    """Return a regular expression that matches `word` in every mix of cases but the given one.
-
-    The schema already lists the given spelling as a property. If the pattern matched it too, editors would report each
-    error twice.
-    """
-    return f"^(?!{word}$){_build_any_case_pattern(word)[1:]}"
+def _match_other_case(word: str) -> str:
+    """The given spelling is a property already. If the pattern matched it too, editors would report errors twice."""
+    return f"^(?!{word}$){_match_any_case(word)[1:]}"
 
 
-def _build_integer_schema(**limits: int) -> JsonObject:
+def _build_integer(**limits: int) -> JsonObject:
     return {"type": ["integer", "string"], **limits, "pattern": _INTEGER_PATTERN}
 
 
-_PORT_SCHEMA: Final = _build_integer_schema(minimum=1, maximum=MAX_PORT)
-_RLIMIT_SCHEMA: Final[JsonObject] = {"anyOf": [_build_integer_schema(minimum=0), _build_enum_schema("unlimited")]}
+_PORT_SCHEMA: Final = _build_integer(minimum=1, maximum=MAX_PORT)
+_RLIMIT_SCHEMA: Final[JsonObject] = {"anyOf": [_build_integer(minimum=0), _build_enum("unlimited")]}
 _ENV_FILE_RULES: Final[JsonObject] = {
     "path": _TEXT_SCHEMA,
-    "format": _allow_null(_allow_env_placeholders(_build_enum_schema(*value_types.EnvFileFormat))),
+    "format": _allow_null(_allow_variables(_build_enum(*value_types.EnvFileFormat))),
 }
 _ENV_FILE_SCHEMA: Final[JsonObject] = {
-    "type": ["object", *_SCALAR_JSON_TYPES],
+    "type": ["object", *_SCALAR_TYPES],
     "properties": _ENV_FILE_RULES,
-    "patternProperties": {_build_other_case_pattern(key): rule for key, rule in _ENV_FILE_RULES.items()},
+    "patternProperties": {_match_other_case(key): rule for key, rule in _ENV_FILE_RULES.items()},
     "additionalProperties": False,
 }
 
 _SCHEMAS_BY_TYPE: Final[Mapping[object, JsonObject]] = {
     str: _TEXT_SCHEMA,
-    bool: {"type": ["boolean", "string"], "pattern": _build_any_case_pattern(*BOOLEAN_WORDS)},
-    object: {"type": ["array", "object", *_SCALAR_JSON_TYPES]},
+    bool: {"type": ["boolean", "string"], "pattern": _match_any_case(*BOOLEAN_WORDS)},
+    object: {"type": ["array", "object", *_SCALAR_TYPES]},
     Mapping[str, object]: {"additionalProperties": True, "type": "object"},
     value_types.ClassName: {"type": "string", "pattern": r"^[A-Za-z_][\w.]*:[A-Za-z_][\w.]*$"},
     value_types.DependencyConditions: {
-        "type": ["object", "array", *_SCALAR_JSON_TYPES],
-        "additionalProperties": _build_enum_schema(*Condition),
+        "type": ["object", "array", *_SCALAR_TYPES],
+        "additionalProperties": _build_enum(*Condition),
         "items": _TEXT_SCHEMA,
     },
-    value_types.FrontendCount: {
-        "anyOf": [_build_integer_schema(minimum=1, maximum=MAX_FRONTENDS), _build_enum_schema("auto")]
-    },
+    value_types.FrontendCount: {"anyOf": [_build_integer(minimum=1, maximum=MAX_FRONTENDS), _build_enum("auto")]},
     value_types.Port: _PORT_SCHEMA,
-    value_types.ShutdownActionName: _build_enum_schema("None", "Kill"),
+    value_types.ShutdownActionName: _build_enum("None", "Kill"),
     value_types.Umask: {"type": ["string", "integer"], "pattern": "^(0[oO])?[0-7]{1,5}$"},
     tuple[value_types.Endpoint, ...]: {
         "type": ["array", "string"],
@@ -241,7 +226,7 @@ _SCHEMAS_BY_TYPE: Final[Mapping[object, JsonObject]] = {
     },
     tuple[value_types.EnvFile, ...]: {
         **_ENV_FILE_SCHEMA,
-        "type": ["array", "object", *_SCALAR_JSON_TYPES],
+        "type": ["array", "object", *_SCALAR_TYPES],
         "items": _ENV_FILE_SCHEMA,
     },
     tuple[value_types.Port, ...]: {
@@ -253,8 +238,8 @@ _SCHEMAS_BY_TYPE: Final[Mapping[object, JsonObject]] = {
     Mapping[value_types.RlimitName, value_types.RlimitValue]: {
         "type": "object",
         "properties": dict.fromkeys(RLIMIT_NAMES, _RLIMIT_SCHEMA),
-        "patternProperties": {_build_other_case_pattern(name): _RLIMIT_SCHEMA for name in RLIMIT_NAMES},
+        "patternProperties": {_match_other_case(name): _RLIMIT_SCHEMA for name in RLIMIT_NAMES},
         "additionalProperties": False,
     },
 }
-"""The ready-made JSON schemas of the value types for which no schema is derived automatically."""
+"""For the value types whose schema cannot be derived."""

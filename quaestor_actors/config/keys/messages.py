@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Final
 
 import yaml
 
-from quaestor_actors.config.keys.synonyms import find_advice_for_key, find_key_for_synonym, find_value_for_synonym
-from quaestor_actors.config.yaml.values import describe_node, format_safe_excerpt, is_null, parse_number
+from quaestor_actors.config.keys.synonyms import find_advice, translate_key, translate_value
+from quaestor_actors.config.yaml.values import describe_node, excerpt, is_null, parse_number
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from pydantic_core import ErrorDetails
 
-_EXPECTED_VALUE_BY_ERROR_TYPE: Final = {
+_EXPECTED_VALUES: Final = {
     "int_type": "a whole number",
     "float_type": "a number",
     "finite_number": "a finite number",
@@ -26,119 +26,98 @@ _EXPECTED_VALUE_BY_ERROR_TYPE: Final = {
     "tuple_type": "a list",
     "dict_type": "a mapping",
 }
-_BOUNDS_BY_ERROR_TYPE: Final = {
+_BOUNDS: Final = {
     "greater_than": ("gt", "a number above"),
     "greater_than_equal": ("ge", "a number not below"),
     "less_than_equal": ("le", "a number not above"),
 }
-_MISSPELT_KEY_SIMILARITY: Final = 0.7
-"""The similarity, from 0 to 1, at which an unknown key counts as a typo of a known one.
-
-`prot` and `port` are above it, and `secrets` and `useTLS` are below.
-"""
+_TYPO_SIMILARITY: Final = 0.7
+"""`prot` and `port` are more similar than this, and `secrets` and `useTLS` are less."""
 
 _MAX_LISTED_KEYS: Final = 20
-"""The maximum number of known keys that the message for an unknown key lists."""
-
 _MAX_LISTED_NAMES: Final = 8
-"""The maximum number of names that an error message lists before it abbreviates with `...`."""
 
 
-def describe_validation_error(error: ErrorDetails, node: yaml.Node) -> str:
-    """Return the user's error message for a pydantic validation error in a YAML value."""
+def describe_invalid(error: ErrorDetails, node: yaml.Node) -> str:
     kind = error["type"]
     if kind == "rule":
         return error["msg"]
     if kind == "expected":
-        return f"expected {error['msg']}, found {describe_node(node)}{_suggest_equivalent_value(error['msg'], node)}"
-    if kind in _BOUNDS_BY_ERROR_TYPE:
-        name, expected = _BOUNDS_BY_ERROR_TYPE[kind]
+        return f"expected {error['msg']}, found {describe_node(node)}{_suggest_value(error['msg'], node)}"
+    if kind in _BOUNDS:
+        name, expected = _BOUNDS[kind]
         limit = error.get("ctx", {})[name]
         return f"expected {expected} {limit:.0f}, found {describe_node(node).removeprefix('the number ')}"
-    expected = _EXPECTED_VALUE_BY_ERROR_TYPE.get(kind, "another value")
-    return f"expected {expected}, found {describe_node(node)}{_build_type_hint(kind, node)}"
+    expected = _EXPECTED_VALUES.get(kind, "another value")
+    return f"expected {expected}, found {describe_node(node)}{_suggest_type(kind, node)}"
 
 
-def _build_type_hint(kind: str, node: yaml.Node) -> str:
+def _suggest_type(kind: str, node: yaml.Node) -> str:
     match kind, node:
         case "int_type", yaml.ScalarNode() if re.fullmatch(r"\d+ *- *\d+", node.value):
             return " (the lower port comes first)"
-        case (("int_type" | "float_type"), yaml.ScalarNode()) if _is_number_with_extra_text(node.value):
+        case (("int_type" | "float_type"), yaml.ScalarNode()) if _has_unit(node.value):
             return " (write only the number, with a decimal point; the key names the unit)"
         case "string_type", yaml.ScalarNode():
             return " (write '' for empty text)" if is_null(node) else " (put it in quotes)"
-        case "string_type", yaml.SequenceNode() if texts := _list_text_items(node):
-            return f" (write {format_safe_excerpt(shlex.join(texts))})"
+        case "string_type", yaml.SequenceNode() if texts := _list_texts(node):
+            return f" (write {excerpt(shlex.join(texts))})"
         case "string_type", yaml.CollectionNode(flow_style=True):
             return " (put it in quotes)"
-        case "dict_type", yaml.SequenceNode() if (texts := _list_text_items(node)) and all(
-            "=" in text for text in texts
-        ):
-            return f" (write {format_safe_excerpt(texts[0].replace('=', ': ', 1))}, without `-`)"
+        case "dict_type", yaml.SequenceNode() if (texts := _list_texts(node)) and all("=" in text for text in texts):
+            return f" (write {excerpt(texts[0].replace('=', ': ', 1))}, without `-`)"
         case _:
             return ""
 
 
-def _is_number_with_extra_text(text: str) -> bool:
+def _has_unit(text: str) -> bool:
     return isinstance(parse_number(text), str) and re.match(r"\s*[-+]?\.?\d", text) is not None
 
 
-def _list_text_items(node: yaml.SequenceNode) -> list[str]:
+def _list_texts(node: yaml.SequenceNode) -> list[str]:
     """Return the items of a list if all of them are text, else an empty list."""
     texts = [item.value for item in node.value if isinstance(item, yaml.ScalarNode)]
     return texts if len(texts) == len(node.value) else []
 
 
-def _suggest_equivalent_value(words: str, node: yaml.Node) -> str:
-    """Return a hint with quaestor's word for a value that the user wrote as another tool spells it.
-
-    There is a hint only if that word is among the expected values.
-    """
-    ours = find_value_for_synonym(node.value, re.findall(r"\w+", words)) if isinstance(node, yaml.ScalarNode) else None
+def _suggest_value(words: str, node: yaml.Node) -> str:
+    """Suggest one of the expected words for a value that is written as another tool spells it."""
+    ours = translate_value(node.value, re.findall(r"\w+", words)) if isinstance(node, yaml.ScalarNode) else None
     return "" if ours is None else f" (write {ours})"
 
 
 def suggest_key_syntax(node: yaml.Node) -> str:
-    """Return a hint to write `name: demo` for text like `name:demo` or `name = demo`.
-
-    Return an empty string for any other text.
-    """
+    """Suggest `name: demo` for text like `name:demo` or `name = demo`."""
     found = re.match(r"([A-Za-z]\w*)\s*[:=]\s*(\S.*)", node.value) if isinstance(node, yaml.ScalarNode) else None
-    return "" if found is None else f" (write {format_safe_excerpt(f'{found[1]}: {found[2]}')})"
+    return "" if found is None else f" (write {excerpt(f'{found[1]}: {found[2]}')})"
 
 
 def format_name_list(names: Sequence[str]) -> str:
-    """Join names for a message, with `...` in place of all but the first few."""
     return ", ".join(names[:_MAX_LISTED_NAMES]) + (", ..." if len(names) > _MAX_LISTED_NAMES else "")
 
 
-def suggest_known_name(name: str, known: Sequence[str]) -> str:
-    """Return a "did you mean" hint for an unknown name, or a list of the known names if none is close."""
+def suggest_name(name: str, known: Sequence[str]) -> str:
     by_lower = {each.lower(): each for each in known}
     close = get_close_matches(name.lower()[:100], by_lower, n=1)
     return f"did you mean {by_lower[close[0]]}?" if close else f"known are {format_name_list(known)}"
 
 
-def guess_intended_key(key: str, known: tuple[str, ...]) -> str | None:
-    """Return the known key that the user probably meant by an unknown key, or None.
-
-    It is a key that is spelled similarly, or one that has the unknown name in other tools.
-    """
-    if ours := find_key_for_synonym(key, known):
+def guess_key(key: str, known: tuple[str, ...]) -> str | None:
+    """Return the known key that is spelled similarly, or that has this name in other tools."""
+    if ours := translate_key(key, known):
         return ours
     by_lower = {name.lower(): name for name in known}
-    close = get_close_matches(key.lower()[:100], by_lower, n=1, cutoff=_MISSPELT_KEY_SIMILARITY)
+    close = get_close_matches(key.lower()[:100], by_lower, n=1, cutoff=_TYPO_SIMILARITY)
     return by_lower[close[0]] if close else None
 
 
 def describe_unknown_key(key: str, known: tuple[str, ...]) -> str:
-    """Return the message for an unknown key."""
     if key == "<<":
         return "YAML 1.2 has no merge key `<<`; use agentDefaults, or write the keys out"
-    if find_key_for_synonym(key, known) is None and (advice := find_advice_for_key(key)):
+    if translate_key(key, known) is None and (advice := find_advice(key)):
         return f"unknown key ({advice})"
-    if meant := guess_intended_key(key, known):
-        is_command = meant == "executablePath" and find_key_for_synonym(key, known) is not None
+    if meant := guess_key(key, known):
+        is_command = meant == "executablePath" and translate_key(key, known) is not None
         more = " Its arguments go into commandLineArguments" if is_command else ""
         return f"unknown key (did you mean {meant}?{more})"
     if len(known) > _MAX_LISTED_KEYS:

@@ -11,13 +11,10 @@ from typing import Final
 
 from quaestor_actors.core.placeholders import HOST_NAME_PLACEHOLDER, PORT_PLACEHOLDER
 
-_PLACEHOLDER_PATTERN: Final = re.compile(r"(?<![{$])\{([A-Za-z][\w-]*)\}", re.ASCII)
+_PLACEHOLDER: Final = re.compile(r"(?<![{$])\{([A-Za-z][\w-]*)\}", re.ASCII)
 
-_MISSPELLING_SIMILARITY: Final = 0.82
-"""The similarity, from 0 to 1, above which a name counts as a misspelt placeholder.
-
-`Ports` and `Hostnam` are above it, and `Part` and `UserName` are below.
-"""
+_TYPO_SIMILARITY: Final = 0.82
+"""`Ports` and `Hostnam` are more similar to a placeholder than this, and `Part` and `UserName` are less."""
 
 
 def find_misspelt_placeholder(
@@ -26,7 +23,7 @@ def find_misspelt_placeholder(
     """Return the first misspelling of one of the placeholders in a text and its correction, or None."""
     if known := next((each for each in placeholders if f"${each}" in text), None):
         return f"${known}", known
-    for found in _PLACEHOLDER_PATTERN.finditer(text):
+    for found in _PLACEHOLDER.finditer(text):
         for known in placeholders:
             if found[0] != known and _is_misspelling(found[1], known.strip("{}")):
                 return found[0], known
@@ -34,13 +31,10 @@ def find_misspelt_placeholder(
 
 
 def _is_misspelling(name: str, known: str) -> bool:
-    """Return whether `name` is probably a misspelling of the placeholder `known`.
-
-    It is if it is an anagram in any case, or if it is similar and begins with a capital.
-    """
-    normalized_name, ours = re.sub("[^a-z]", "", name.lower()), known.lower()
-    if sorted(normalized_name) == sorted(ours) and normalized_name[0] == ours[0]:
+    """A name counts if it is an anagram in any case, or if it is similar and begins with a capital."""
+    letters, ours = re.sub("[^a-z]", "", name.lower()), known.lower()
+    if sorted(letters) == sorted(ours) and letters[0] == ours[0]:
         return True
     if not name[0].isupper():
         return False
-    return name == "Host" == known[:4] or SequenceMatcher(None, normalized_name, ours).ratio() > _MISSPELLING_SIMILARITY
+    return name == "Host" == known[:4] or SequenceMatcher(None, letters, ours).ratio() > _TYPO_SIMILARITY

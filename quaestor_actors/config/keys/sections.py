@@ -7,20 +7,16 @@ reports all errors.
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import cache
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 import yaml
-from pydantic import ValidationError
+from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from quaestor_actors.config.keys.entries import KeyEntry, join_key_path
-from quaestor_actors.config.keys.messages import (
-    describe_unknown_key,
-    describe_validation_error,
-    guess_intended_key,
-    suggest_key_syntax,
-)
-from quaestor_actors.config.keys.unintended_values import warn_of_unintended_values
-from quaestor_actors.config.keys.validation import validate_keys
+from quaestor_actors.config.keys.messages import describe_invalid, describe_unknown_key, guess_key, suggest_key_syntax
+from quaestor_actors.config.keys.unintended_values import warn_of_mistakes
+from quaestor_actors.config.keys.value_rules import add_validators
 from quaestor_actors.config.yaml.lists import expand_port_ranges, to_env_file_list_node, to_list_node
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile, locate_node
 from quaestor_actors.config.yaml.values import Value, describe_node, is_null, to_plain_value
@@ -28,15 +24,15 @@ from quaestor_actors.core.keys.declaration import SectionKeys
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Mapping
 
     from pydantic_core import ErrorDetails
 
 KeysT = TypeVar("KeysT", bound=SectionKeys)
 InnerT = TypeVar("InnerT", bound=SectionKeys)
 
-_KEYS_CHECKED_FOR_DUPLICATE_ITEMS: Final = frozenset({"environmentVariables", "rlimits", "dependsOn"})
-"""The configuration keys whose value is a list or mapping in which no name may appear twice."""
+_KEYS_OF_NAMES: Final = frozenset({"environmentVariables", "rlimits", "dependsOn"})
+"""In the values of these keys, no name may appear twice."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,26 +40,19 @@ class ConfigSection(Generic[KeysT]):
     """One mapping of a configuration file, such as `clusterConfig`, with its validated values."""
 
     keys: KeysT
-    """The validated values, with the default where a key is missing or invalid."""
+    """It has the default where a key is missing or invalid."""
     entries: dict[str, KeyEntry]
-    """The YAML entry of each key that the file sets, valid or not, by the key's canonical spelling.
-
-    Keys that have no value are left out.
-    """
+    """Each key that has a value in the file, valid or not, in its proper spelling."""
     invalid_keys: frozenset[str]
-    """The keys that have an invalid value or are probably misspelt.
-
-    Rules that need these keys cannot be checked.
-    """
+    """Keys that are invalid or probably misspelt. Rules that need them cannot be checked."""
     place: PlaceInFile
-    """The position of this section in the file, or the position where it belongs if it is missing."""
+    """If the section is missing, the place where it belongs."""
 
     def locate_key(self, key: str) -> PlaceInFile:
-        """Return the position of a key's value in the file, or that of the section if the key is missing."""
+        """Return the place of a key's value, or that of the section if the key is missing."""
         return self.entries[key].value_place if key in self.entries else self.place
 
-    def locate_missing_key(self, key: str) -> PlaceInFile:
-        """Return the position of this section, with the full path of a key that it lacks."""
+    def locate_missing(self, key: str) -> PlaceInFile:
         return self.place.with_key_path(join_key_path(self.place.key_path, key))
 
     def lacks(self, key: str) -> bool:
@@ -71,12 +60,10 @@ class ConfigSection(Generic[KeysT]):
         return key not in self.entries and key not in self.invalid_keys
 
     def require(self, key: str, remedy: str, report: ConfigReport) -> None:
-        """Report an error if this section lacks a key."""
         if self.lacks(key):
-            report.add_error(self.locate_missing_key(key), f"missing; {remedy}")
+            report.add_error(self.locate_missing(key), f"missing; {remedy}")
 
     def get_valid_entry(self, key: str) -> KeyEntry | None:
-        """Return a key's entry, or None if it is missing or invalid."""
         return None if key in self.invalid_keys else self.entries.get(key)
 
     def read_inner(self, key: str, kind: type[InnerT], report: ConfigReport) -> ConfigSection[InnerT] | None:
@@ -97,14 +84,7 @@ class ConfigSection(Generic[KeysT]):
 def read_entries(
     node: yaml.Node, known_keys: tuple[str, ...] | None, *, report: ConfigReport, path: str
 ) -> dict[str, KeyEntry]:
-    """Return a YAML mapping's entries by canonical key name, and report unknown and duplicate keys.
-
-    Args:
-        node: the mapping; another node is an error.
-        known_keys: the valid keys, which may be in any case, or None if every key is valid.
-        report: collects the errors.
-        path: the name of the mapping in messages.
-    """
+    """Return a mapping's entries by the proper spelling of their keys. If `known_keys` is None, every key is valid."""
     if not isinstance(node, yaml.MappingNode):
         report.add_error(
             locate_node(node, path), f"expected a mapping, found {describe_node(node)}{suggest_key_syntax(node)}"
@@ -125,8 +105,8 @@ def read_entries(
         first_lines[text.lower()] = key.line
         if known_keys is not None and text.lower() not in proper:
             report.add_error(key, describe_unknown_key(text, known_keys))
-            if meant := guess_intended_key(text, known_keys):
-                report.misspelt_key_paths.add(join_key_path(path, meant))
+            if meant := guess_key(text, known_keys):
+                report.misspelt_paths.add(join_key_path(path, meant))
             continue
         value = locate_node(value_node, key.key_path)
         entries[proper.get(text.lower(), text)] = KeyEntry(key_place=key, value_place=value, value_node=value_node)
@@ -141,71 +121,56 @@ def read_section(
     place: PlaceInFile,
     add_defaults: Callable[[dict[str, KeyEntry]], dict[str, KeyEntry]] = dict,
 ) -> ConfigSection[KeysT]:
-    """Read a YAML mapping, and validate it against the keys that the class `kind` declares.
-
-    A node of None reads as an empty mapping.
-
-    Args:
-        node: the mapping.
-        kind: the class that declares the keys.
-        report: collects the errors.
-        place: the place of the mapping in the file.
-        add_defaults: returns the entries of the mapping together with those that it gets from elsewhere.
-    """
+    """Validate a mapping against the keys that `kind` declares. A node of None reads as an empty mapping."""
     entries = {} if node is None else read_entries(node, kind.list_key_names(), report=report, path=place.key_path)
-    warn_of_unintended_values(entries, report)
+    warn_of_mistakes(entries, report)
     entries = add_defaults(entries)
     # A key with nothing after the colon counts as absent.
-    entries = {
-        key: _expand_list_shorthand(key, entry, kind) for key, entry in entries.items() if not is_null(entry.value_node)
-    }
+    entries = {key: _expand_list(key, entry, kind) for key, entry in entries.items() if not is_null(entry.value_node)}
     values = {
-        key: to_plain_value(entry.value_node, keeps_text=_should_keep_yaml_value_as_string(key, entry.value_node))
+        key: to_plain_value(entry.value_node, keeps_text=_stays_text(key, entry.value_node))
         for key, entry in entries.items()
     }
-    broken = _report_duplicate_names(entries, report) | _report_invalid_values(
-        kind, values, entries=entries, report=report
-    )
-    if report.misspelt_key_paths:
+    broken = _check_duplicates(entries, report) | _check_values(kind, values, entries=entries, report=report)
+    if report.misspelt_paths:
         broken |= {
             key
             for key in kind.list_key_names()
-            if key not in entries and join_key_path(place.key_path, key) in report.misspelt_key_paths
+            if key not in entries and join_key_path(place.key_path, key) in report.misspelt_paths
         }
     usable = {key: value for key, value in values.items() if key not in broken}
     return ConfigSection(keys=validate_keys(kind, usable), entries=entries, invalid_keys=broken, place=place)
 
 
-def _should_keep_yaml_value_as_string(key: str, node: yaml.Node) -> bool:
-    """Return whether a key's YAML value is passed to validation as a string, not as a parsed number.
+def _stays_text(key: str, node: yaml.Node) -> bool:
+    """Every value does, except a `umask` without a leading zero.
 
-    This holds for every value except a `umask` without a leading zero. That one is passed as a number, because `18` may
-    be the octal `022` that another program has converted to decimal.
+    That one is a number, because `18` may be the octal `022` that another program has converted to decimal.
     """
     return key != "umask" or (isinstance(node, yaml.ScalarNode) and node.value.startswith("0"))
 
 
-def _expand_list_shorthand(key: str, entry: KeyEntry, kind: type[SectionKeys]) -> KeyEntry:
+def _expand_list(key: str, entry: KeyEntry, kind: type[SectionKeys]) -> KeyEntry:
     if key == "ports":
         return replace(entry, value_node=expand_port_ranges(entry.value_node))
     if key == "envFile":
         return replace(entry, value_node=to_env_file_list_node(entry.value_node))
     return (
         replace(entry, value_node=to_list_node(entry.value_node))
-        if key in {*kind.find_list_valued_keys(), "dependsOn"}
+        if key in {*kind.find_list_keys(), "dependsOn"}
         else entry
     )
 
 
-def _report_duplicate_names(entries: dict[str, KeyEntry], report: ConfigReport) -> frozenset[str]:
+def _check_duplicates(entries: dict[str, KeyEntry], report: ConfigReport) -> frozenset[str]:
     """Report names that appear twice in a value such as `rlimits`, and return the affected keys."""
     before, broken = len(report.errors), set()
-    for key in _KEYS_CHECKED_FOR_DUPLICATE_ITEMS & entries.keys():
+    for key in _KEYS_OF_NAMES & entries.keys():
         # Names of variables are the only ones where case matters.
         fold = str if key == "environmentVariables" else str.lower
         noun = "variable" if key == "environmentVariables" else "name"
         first_lines: dict[str, int] = {}
-        for place, name in _iter_mapping_keys_or_list_items(entries[key], report):
+        for place, name in _iter_names(entries[key], report):
             if fold(name) in first_lines:
                 report.add_error(place, f"duplicate {noun}; it is already in line {first_lines[fold(name)]}")
             first_lines.setdefault(fold(name), place.line)
@@ -215,11 +180,8 @@ def _report_duplicate_names(entries: dict[str, KeyEntry], report: ConfigReport) 
     return frozenset(broken)
 
 
-def _iter_mapping_keys_or_list_items(entry: KeyEntry, report: ConfigReport) -> Iterator[tuple[PlaceInFile, str]]:
-    """Yield the keys of a YAML mapping or the items of a YAML list, each with its position in the file.
-
-    Keys and items that are not scalars are skipped. Such a key is also reported as an error.
-    """
+def _iter_names(entry: KeyEntry, report: ConfigReport) -> Iterator[tuple[PlaceInFile, str]]:
+    """Yield the scalar keys of a mapping or items of a list. A key that is no scalar is an error."""
     if isinstance(entry.value_node, yaml.MappingNode):
         for node, _ in entry.value_node.value:
             place = locate_node(node, entry.value_place.key_path)
@@ -233,7 +195,7 @@ def _iter_mapping_keys_or_list_items(entry: KeyEntry, report: ConfigReport) -> I
                 yield entry.locate_item(index), node.value
 
 
-def _report_invalid_values(
+def _check_values(
     kind: type[KeysT], values: dict[str, Value], *, entries: dict[str, KeyEntry], report: ConfigReport
 ) -> frozenset[str]:
     """Report the values that fail pydantic's validation, and return their keys."""
@@ -245,13 +207,32 @@ def _report_invalid_values(
     else:
         return frozenset()
     for error in details:
-        place, node = _locate_validation_error(entries[str(error["loc"][0])], error)
-        report.add_error(place, describe_validation_error(error, node))
+        place, node = _locate_error(entries[str(error["loc"][0])], error)
+        report.add_error(place, describe_invalid(error, node))
     return frozenset(str(error["loc"][0]) for error in details)
 
 
-def _locate_validation_error(entry: KeyEntry, error: ErrorDetails) -> tuple[PlaceInFile, yaml.Node]:
-    """Return the position in the file and the YAML node that a pydantic error refers to."""
+def validate_keys(kind: type[KeysT], values: Mapping[str, object]) -> KeysT:
+    """`values` has the keys as they are spelled in YAML. Raise pydantic's `ValidationError` if one is wrong."""
+    section_class: type = kind
+    model = _build_model(section_class).model_validate(values)
+    return kind(**{attribute: getattr(model, attribute) for attribute in model.model_fields_set})
+
+
+@cache
+def _build_model(kind: type[SectionKeys]) -> type[BaseModel]:
+    """The model has no defaults, because the declarations of the keys supply them."""
+    value_types = kind.resolve_types()
+    namespace = {
+        "__module__": __name__,
+        "__annotations__": {key.attribute: add_validators(value_type) for key, value_type in value_types.items()},
+        "model_config": ConfigDict(extra="forbid", strict=True),
+        **{key.attribute: Field(default=None, alias=key.name) for key in value_types},
+    }
+    return type(kind.__name__, (BaseModel,), namespace)
+
+
+def _locate_error(entry: KeyEntry, error: ErrorDetails) -> tuple[PlaceInFile, yaml.Node]:
     place, node = entry.value_place, entry.value_node
     of_key = error["loc"][2:] == ("[key]",)
     for step in error["loc"][1:2]:

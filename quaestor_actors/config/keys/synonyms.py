@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping
 
-# The synonyms are in lower case and without `_` and `-`, as `_normalize_name` returns them.
+# The synonyms are in lower case and without `_` and `-`, as `_normalize` returns them.
 _SYNONYMS_BY_KEY: Final = {
     "adminPort": "port",
     "address": "host hostname ip",
@@ -105,7 +105,7 @@ _SYNONYMS_BY_KEY: Final = {
     "workingDirectory": "chdir cwd dir directory folder workdir workingdir",
 }
 
-_OTHER_TOOLS_KEYS_BY_HINT_TEXT: Final = {
+_KEYS_BY_ADVICE: Final = {
     "each member has its own output file, which `quaestor logs` shows": (
         "errorfile logdriver logfile logging mergelogs outfile redirectstderr standarderror standardoutput "
         "stderrlogfile stdoutlogfile"
@@ -139,7 +139,7 @@ _SYNONYMS_BY_VALUE: Final = {
 }
 
 
-def _index_by_synonym(table: Mapping[str, str]) -> dict[str, list[str]]:
+def _invert(table: Mapping[str, str]) -> dict[str, list[str]]:
     found = defaultdict(list)
     for ours, others in table.items():
         for other in others.split():
@@ -147,29 +147,28 @@ def _index_by_synonym(table: Mapping[str, str]) -> dict[str, list[str]]:
     return dict(found)
 
 
-_KEYS_BY_SYNONYM: Final = _index_by_synonym(_SYNONYMS_BY_KEY)
-_HINT_TEXT_BY_OTHER_TOOLS_KEY: Final = _index_by_synonym(_OTHER_TOOLS_KEYS_BY_HINT_TEXT)
-_VALUES_BY_SYNONYM: Final = _index_by_synonym(_SYNONYMS_BY_VALUE)
+_KEYS_BY_SYNONYM: Final = _invert(_SYNONYMS_BY_KEY)
+_ADVICE_BY_KEY: Final = _invert(_KEYS_BY_ADVICE)
+_VALUES_BY_SYNONYM: Final = _invert(_SYNONYMS_BY_VALUE)
 
 
-def find_key_for_synonym(name: str, known: Container[str]) -> str | None:
+def translate_key(name: str, known: Container[str]) -> str | None:
     """Return the key in `known` that other tools call `name`, or None if there is none."""
-    return _look_up_known_synonym(_KEYS_BY_SYNONYM, name, known)
+    return _look_up(_KEYS_BY_SYNONYM, name, known)
 
 
-def find_value_for_synonym(word: str, known: Container[str]) -> str | None:
-    """Return the value in `known` that other tools call `word`, or None if there is none."""
-    return _look_up_known_synonym(_VALUES_BY_SYNONYM, word, known)
+def translate_value(word: str, known: Container[str]) -> str | None:
+    return _look_up(_VALUES_BY_SYNONYM, word, known)
 
 
-def find_advice_for_key(name: str) -> str | None:
-    """Return advice for another tool's key that quaestor has no equivalent of, or None if unknown."""
-    return next(iter(_HINT_TEXT_BY_OTHER_TOOLS_KEY.get(_normalize_name(name), ())), None)
+def find_advice(name: str) -> str | None:
+    """Return advice on another tool's key that has no equivalent here."""
+    return next(iter(_ADVICE_BY_KEY.get(_normalize(name), ())), None)
 
 
-def _look_up_known_synonym(table: Mapping[str, list[str]], name: str, known: Container[str]) -> str | None:
-    return next((ours for ours in table.get(_normalize_name(name), ()) if ours in known), None)
+def _look_up(table: Mapping[str, list[str]], name: str, known: Container[str]) -> str | None:
+    return next((ours for ours in table.get(_normalize(name), ()) if ours in known), None)
 
 
-def _normalize_name(name: str) -> str:
+def _normalize(name: str) -> str:
     return re.sub("[^a-z0-9]", "", name[:100].lower())

@@ -28,7 +28,7 @@ from pydantic import AfterValidator, BeforeValidator, Field, PlainValidator, Wra
 from pydantic_core import PydanticCustomError
 
 from quaestor_actors.config.keys.placeholders import find_misspelt_placeholder
-from quaestor_actors.config.yaml.values import format_safe_excerpt, parse_boolean, parse_number
+from quaestor_actors.config.yaml.values import excerpt, parse_boolean, parse_number
 from quaestor_actors.core.job.schedule import CRON_FIELD_COUNT, find_next_scheduled_time
 from quaestor_actors.core.keys import value_types
 from quaestor_actors.core.spec import NEVER, UNLIMITED
@@ -36,7 +36,6 @@ from quaestor_actors.core.spec import NEVER, UNLIMITED
 RLIMIT_NAMES: Final = tuple(
     name.removeprefix("RLIMIT_").lower() for name in dir(resource) if name.startswith("RLIMIT_")
 )
-"""The names of this platform's resource limits."""
 
 MANUAL_SCHEDULE: Final = "manual"
 """The schedule of a job that runs only when an operator asks."""
@@ -49,7 +48,7 @@ _CRON_NICKNAMES: Final = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
 }
-"""The cron expression for each nickname, as in crontab(5)."""
+"""As in crontab(5)."""
 
 # A worker accepts watches from as many balancer processes.
 MAX_FRONTENDS = 64
@@ -59,16 +58,13 @@ _MIN_CPU_LIMIT = 0.01
 _MAX_RLIMIT = 2**63 - 1
 _MAX_UMASK = 0o777
 _MAX_DOMAIN_LENGTH = 100
-"""The maximum length of the DNS server's `domain`.
-
-A DNS name has 253 characters at most, including scope and service.
-"""
-_DNS_LABEL_PATTERN = r"[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?"
+"""A DNS name has 253 characters at most, including scope and service."""
+_DNS_LABEL = r"[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?"
 _BROADCAST_ADDRESS = ipaddress.IPv4Address("255.255.255.255")
-_ENDPOINT_PATTERN = r"(?:(?P<name>[^\[\]/:\s]+)|\[(?P<ip6>[0-9A-Fa-f:.]+)\]):(?P<port>\d{1,5})"
-_IDENTIFIER_PATTERN = r"[A-Za-z_]\w*"
-_DOTTED_NAME_PATTERN = rf"{_IDENTIFIER_PATTERN}(?:\.{_IDENTIFIER_PATTERN})*"
-_CLASS_NAME_PATTERN = rf"{_DOTTED_NAME_PATTERN}:{_DOTTED_NAME_PATTERN}"
+_ENDPOINT = r"(?:(?P<name>[^\[\]/:\s]+)|\[(?P<ip6>[0-9A-Fa-f:.]+)\]):(?P<port>\d{1,5})"
+_IDENTIFIER = r"[A-Za-z_]\w*"
+_DOTTED_NAME = rf"{_IDENTIFIER}(?:\.{_IDENTIFIER})*"
+_CLASS_NAME = rf"{_DOTTED_NAME}:{_DOTTED_NAME}"
 
 
 def _error(sentence: str) -> PydanticCustomError:
@@ -77,32 +73,28 @@ def _error(sentence: str) -> PydanticCustomError:
 
 
 def _expected(what: str) -> PydanticCustomError:
-    """Build a validation error that is reported as "expected `what`, found ..."."""
+    """It is reported as "expected `what`, found ..."."""
     return PydanticCustomError("expected", "{what}", {"what": what})
 
 
 def _expected_text(what: str, text: str, hint: str = "") -> PydanticCustomError:
-    """Build an error like `_expected`, for a value that counts as text even if it looks like a number."""
-    return _error(f"expected {what}, found text '{format_safe_excerpt(text)}'{hint}")
+    """Like `_expected`, for a value that counts as text even if it looks like a number."""
+    return _error(f"expected {what}, found text '{excerpt(text)}'{hint}")
 
 
-def format_alternatives(words: tuple[str, ...]) -> str:
-    """Join words as alternatives, e.g. `a, b or c`."""
+def _join_with_or(words: tuple[str, ...]) -> str:
     return " or ".join(part for part in (", ".join(words[:-1]), words[-1]) if part)
 
 
 def find_name_error(text: str) -> str:
-    """Return why a text is not a valid name for an agent or a cluster, or an empty string if it is.
-
-    The rules exist because names become file names.
-    """
+    """Return why a text cannot name an agent or a cluster, or "" if it can. Such names become file names."""
     if text.isprintable() and text == text.strip() and re.fullmatch(r"[^./-][^/]{0,59}", text):
         return ""
     rule = "1 to 60 printable characters without `/`, not starting with `.` or `-`"
-    return f"expected {rule}, found text '{format_safe_excerpt(text)}'"
+    return f"expected {rule}, found text '{excerpt(text)}'"
 
 
-def _validate_agent_or_cluster_name(text: str) -> str:
+def _check_name(text: str) -> str:
     if problem := find_name_error(text):
         raise _error(problem)
     return text
@@ -121,8 +113,8 @@ def _to_boolean(value: object) -> object:
     return parse_boolean(value) if isinstance(value, str) else value
 
 
-def _to_optional_mapping(value: object) -> object:
-    """Convert `true` to an empty mapping and `false` to None, for a section that can be switched on."""
+def _to_section(value: object) -> object:
+    """`true` becomes an empty mapping, and `false` None."""
     truth = _to_boolean(value)
     if isinstance(truth, bool):
         return {} if truth else None
@@ -131,13 +123,13 @@ def _to_optional_mapping(value: object) -> object:
     return value
 
 
-def _validate_port(number: int) -> int:
+def _check_port(number: int) -> int:
     if not 1 <= number <= MAX_PORT:
-        raise _error(f"expected a port from 1 to {MAX_PORT}, found {format_safe_excerpt(str(number))}")
+        raise _error(f"expected a port from 1 to {MAX_PORT}, found {excerpt(str(number))}")
     return number
 
 
-def _validate_host_name(text: str) -> str:
+def _check_host(text: str) -> str:
     if not text or not text.isprintable() or re.search(r"[\s/\\]", text):
         raise _expected_text("a host name without spaces or slashes", text)
     if re.fullmatch(r"[^:]+:\d*", text):
@@ -145,41 +137,39 @@ def _validate_host_name(text: str) -> str:
     return text
 
 
-def _validate_domain(text: str) -> str:
+def _check_domain(text: str) -> str:
     labels = text.removesuffix(".").lower()
-    if len(labels) > _MAX_DOMAIN_LENGTH or not re.fullmatch(
-        rf"{_DNS_LABEL_PATTERN}(?:\.{_DNS_LABEL_PATTERN})*", labels, re.ASCII
-    ):
+    if len(labels) > _MAX_DOMAIN_LENGTH or not re.fullmatch(rf"{_DNS_LABEL}(?:\.{_DNS_LABEL})*", labels, re.ASCII):
         raise _expected_text("a domain such as quaestor or services.internal", text)
     return labels
 
 
-def _validate_identifier(what: str, text: str) -> str:
+def _check_identifier(what: str, text: str) -> str:
     if not re.fullmatch(r"[A-Za-z][A-Za-z0-9._-]{0,59}", text, re.ASCII):
         rule = "a letter and then letters, digits, `.`, `-` or `_`, 60 at most"
         raise _expected_text(f"the name of {what}, {rule}", text)
     return text
 
 
-def _validate_capability(text: str) -> str:
+def _check_capability(text: str) -> str:
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,59}", text, re.ASCII):
         raise _expected_text("a capability, letters, digits, `.`, `-` or `_`, 60 at most", text)
     return text
 
 
-def _validate_class_name(text: str) -> str:
-    if not re.fullmatch(_CLASS_NAME_PATTERN, text, re.ASCII):
+def _check_class(text: str) -> str:
+    if not re.fullmatch(_CLASS_NAME, text, re.ASCII):
         raise _expected("package.module:Class")
     return text
 
 
-def _validate_ranking_name(text: str) -> str:
-    if not re.fullmatch(rf"{_IDENTIFIER_PATTERN}(?:[.-]\w+)*|{_CLASS_NAME_PATTERN}", text, re.ASCII):
+def _check_ranking(text: str) -> str:
+    if not re.fullmatch(rf"{_IDENTIFIER}(?:[.-]\w+)*|{_CLASS_NAME}", text, re.ASCII):
         raise _expected("least_loaded, original, the name of an entry point or package.module:Class")
     return text
 
 
-def _validate_host_address(text: str) -> str:
+def _check_address(text: str) -> str:
     try:
         address = ipaddress.IPv4Address(text)
     except ValueError:
@@ -189,14 +179,14 @@ def _validate_host_address(text: str) -> str:
     return text
 
 
-def _validate_port_range(value: object) -> str:
+def _check_port_range(value: object) -> str:
     found = re.fullmatch(r"([0-9]{1,5}) ?- ?([0-9]{1,5})", value) if isinstance(value, str) else None
     if found is None or not 1024 <= int(found[1]) <= int(found[2]) <= MAX_PORT:  # noqa: PLR2004 - lower ones need root
         raise _expected(f"a range of ports within 1024-{MAX_PORT}, such as 20000-20999")
     return f"{int(found[1])}-{int(found[2])}"
 
 
-def _validate_network(text: str) -> str:
+def _check_network(text: str) -> str:
     try:
         loose = ipaddress.IPv4Network(text, strict=False)
     except ValueError:
@@ -204,63 +194,61 @@ def _validate_network(text: str) -> str:
     try:
         return str(ipaddress.IPv4Network(text))
     except ValueError:
-        raise _error(f"{format_safe_excerpt(text)} is an address within a network; did you mean {loose}?") from None
+        raise _error(f"{excerpt(text)} is an address within a network; did you mean {loose}?") from None
 
 
 def _parse_endpoint(value: object) -> tuple[str, int]:
     rule = "host:port such as 10.0.0.7:2379 or [::1]:2379, without a scheme"
-    if not isinstance(value, str) or (parts := re.fullmatch(_ENDPOINT_PATTERN, value, re.ASCII)) is None:
+    if not isinstance(value, str) or (parts := re.fullmatch(_ENDPOINT, value, re.ASCII)) is None:
         raise _expected(rule)
-    return _validate_host_name(parts["name"] or parts["ip6"]), _validate_port(int(parts["port"]))
+    return _check_host(parts["name"] or parts["ip6"]), _check_port(int(parts["port"]))
 
 
-def _validate_user_name(text: str) -> str:
+def _check_user(text: str) -> str:
     if not text or not text.isprintable():
         raise _expected_text("the name of a user", text)
     return text
 
 
-def _validate_file_name(text: str) -> str:
+def _check_file(text: str) -> str:
     if not text.strip():
         raise _error("expected the path of a file, found empty text")
     if re.match(r"[A-Za-z]:[\\/]|\\\\", text):
         raise _error("a Windows path; write the path on this machine")
     if re.match(r"~[\w.-]*/|~$", text):
         home = os.path.expanduser(text)  # noqa: PTH111 - Path's raises for an unknown user
-        raise _error(f"~ only means the home directory in a shell; write {format_safe_excerpt(home)}")
+        raise _error(f"~ only means the home directory in a shell; write {excerpt(home)}")
     return text
 
 
 def _parse_env_file(value: object) -> value_types.EnvFileItem:
     if isinstance(value, str):
-        return value_types.EnvFileItem(_validate_file_name(value))
+        return value_types.EnvFileItem(_check_file(value))
     if not isinstance(value, dict):
         raise _expected("the path of a file, or {path: FILE, format: FORMAT}")
     given = {key.lower(): each for key, each in value.items()}
     path, word = given.pop("path", None), given.pop("format", None)
     if given:
-        raise _error(f"unknown key {format_safe_excerpt(next(iter(given)))} (known are path, format)")
+        raise _error(f"unknown key {excerpt(next(iter(given)))} (known are path, format)")
     if not isinstance(path, str):
         raise _error("names no file; write {path: FILE, format: FORMAT}")
     formats = tuple(each.value for each in value_types.EnvFileFormat)
     if word is not None and str(word).lower() not in formats:
-        raise _error(f"expected the format {format_alternatives(formats)}, found '{format_safe_excerpt(str(word))}'")
-    return value_types.EnvFileItem(
-        _validate_file_name(path), None if word is None else value_types.EnvFileFormat(word.lower())
-    )
+        raise _error(f"expected the format {_join_with_or(formats)}, found '{excerpt(str(word))}'")
+    return value_types.EnvFileItem(_check_file(path), None if word is None else value_types.EnvFileFormat(word.lower()))
 
 
-def _validate_arguments(text: str) -> str:
+def _check_arguments(text: str) -> str:
     try:
         shlex.split(text)
     except ValueError:
         raise _error("a quote is not closed, or a backslash ends the line; quote the arguments as in a shell") from None
     if found := find_misspelt_placeholder(text):
-        raise _error(f"unknown placeholder {format_safe_excerpt(found[0])} (did you mean {found[1]}?)")
+        raise _error(f"unknown placeholder {excerpt(found[0])} (did you mean {found[1]}?)")
     return text
 
 
-def _validate_schedule(text: str) -> str:
+def _check_schedule(text: str) -> str:
     fields = text.split()
     word = " ".join(fields).lower()
     if word == MANUAL_SCHEDULE or word in _CRON_NICKNAMES:
@@ -275,27 +263,22 @@ def _validate_schedule(text: str) -> str:
         field = str(error).removeprefix("Bad ").replace("-", " ")
         has_weekday_range = field == "day of week" and "-" in fields[-1]
         hint = ", and a range ends on Sunday at the latest: fri-sun,mon" if has_weekday_range else ""
-        raise _error(
-            f"the {field} of '{format_safe_excerpt(text)}' is not valid; crontab(5) lists the values{hint}"
-        ) from None
+        raise _error(f"the {field} of '{excerpt(text)}' is not valid; crontab(5) lists the values{hint}") from None
     except (ValueError, TypeError):
         # cronsim stumbles over endless numbers, and over steps of `#` and `L`.
-        raise _error(f"'{format_safe_excerpt(text)}' is no cron expression; crontab(5) lists the values") from None
+        raise _error(f"'{excerpt(text)}' is no cron expression; crontab(5) lists the values") from None
     if first is None:
-        raise _error(f"'{format_safe_excerpt(text)}' names a day that never comes; correct the day or the month")
+        raise _error(f"'{excerpt(text)}' names a day that never comes; correct the day or the month")
     return " ".join(fields)
 
 
 @cache
 def _list_time_zones() -> dict[str, str]:
-    """Return this machine's time zones by their lower-case names.
-
-    Finding them opens hundreds of files.
-    """
+    """Finding them opens hundreds of files."""
     return {name.lower(): name for name in zoneinfo.available_timezones()}
 
 
-def _validate_time_zone(text: str) -> str:
+def _check_zone(text: str) -> str:
     with suppress(zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
         return zoneinfo.ZoneInfo(text).key
     known = _list_time_zones()
@@ -308,13 +291,13 @@ def _validate_time_zone(text: str) -> str:
     raise _expected_text("a time zone such as UTC or Europe/Berlin", text, hint)
 
 
-def _validate_shutdown_action(text: str) -> str:
+def _check_shutdown(text: str) -> str:
     if text.lower() not in {"none", "kill"}:
         raise _expected_text("None or Kill", text)
     return text.lower()
 
 
-def _validate_service_name(text: str) -> str:
+def _check_service(text: str) -> str:
     if not text:
         raise _error("an empty name; leave out serviceNames to check the whole server")
     if not text.isprintable() or re.search(r"[\s/]", text):
@@ -322,14 +305,14 @@ def _validate_service_name(text: str) -> str:
     return text
 
 
-def _validate_scoped_service_name(text: str) -> str:
+def _check_scoped_service(text: str) -> str:
     # Only a service with a slash in its own name has an empty scope before it.
     if not text.isprintable() or text.startswith("xds:") or not re.fullmatch(r"[^\s/]+|(?:[^/]+|/[^/]+)/\S+", text):
         raise _expected("a service such as Greeter, or prod/Greeter in the scope prod")
     return text
 
 
-def _validate_metadata_key(text: str) -> str:
+def _check_metadata_key(text: str) -> str:
     if not re.fullmatch(r"[\w.-]+", text, re.ASCII):
         raise _expected("a metadata key of letters, digits, `.`, `-` or `_`")
     key = text.lower()
@@ -340,38 +323,36 @@ def _validate_metadata_key(text: str) -> str:
     return key
 
 
-def _validate_variable_name(text: str) -> str:
+def _check_variable(text: str) -> str:
     if not text or not text.isprintable() or re.search(r"[\s=]", text):
-        raise _error(f"'{format_safe_excerpt(text)}' cannot name an environment variable")
+        raise _error(f"'{excerpt(text)}' cannot name an environment variable")
     return text
 
 
-def _validate_command(text: str) -> str:
+def _check_command(text: str) -> str:
     if not text.strip():
         raise _error("expected a command, found empty text")
-    return _validate_arguments(text)
+    return _check_arguments(text)
 
 
-def _validate_url_path(text: str) -> str:
+def _check_url_path(text: str) -> str:
     if not re.fullmatch(r"/[!-~]*", text):
         rule = "a path that starts with / and has no spaces; other characters are written like %C3%A4"
         raise _expected_text(rule, text)
     return text
 
 
-def _validate_http_url(text: str) -> str:
+def _check_url(text: str) -> str:
     # The whole address may be a secret, so no message shows it.
     if not re.fullmatch(r"https?://[!-~]+|\{secret:[\w.-]+\}[!-~]*", text, re.ASCII | re.IGNORECASE):
         raise _error("expected an address that begins with https:// or http://, or {secret:NAME}, without spaces")
     return text
 
 
-def _validate_page_address(text: str) -> str:
+def _check_page_url(text: str) -> str:
     # It may have a password or a token, so no message shows it.
     found = re.fullmatch(
-        r"https?://(?:[a-z0-9_.-]+|\[[0-9a-f:.]+\])(?::\d+)?(?:/[\w.~%/+-]*)?",
-        text,
-        re.ASCII | re.IGNORECASE,
+        r"https?://(?:[a-z0-9_.-]+|\[[0-9a-f:.]+\])(?::\d+)?(?:/[\w.~%/+-]*)?", text, re.ASCII | re.IGNORECASE
     )
     with suppress(ValueError):
         if found is not None and urlsplit(text).port != 0:
@@ -379,31 +360,31 @@ def _validate_page_address(text: str) -> str:
     raise _error("expected an address such as https://ops.example.org/quaestor/, without a user, a password, ? or #")
 
 
-def _validate_header_name(text: str) -> str:
+def _check_header_name(text: str) -> str:
     if not re.fullmatch(r"[\w!#$%&'*+.^`|~-]+", text, re.ASCII):
-        raise _error(f"'{format_safe_excerpt(text)}' cannot name an HTTP header")
+        raise _error(f"'{excerpt(text)}' cannot name an HTTP header")
     return text
 
 
-def _validate_header_value(text: str) -> str:
+def _check_header_value(text: str) -> str:
     if not re.fullmatch(r"[ -~]*", text):
         raise _error("expected printable ASCII characters, as HTTP allows no others in a header")
     return text
 
 
-def _validate_mail_address(text: str) -> str:
+def _check_mail(text: str) -> str:
     if not re.fullmatch(r"[^\s<>@,;:\"()\\]+@[^\s<>@,;:\"()\\]+", text) or not text.isprintable():
         raise _expected_text("an address such as ops@example.org, without a name", text)
     return text
 
 
-def _validate_password_placeholder(text: str) -> str:
+def _check_password(text: str) -> str:
     if not re.fullmatch(r"\{secret:[\w.-]+\}", text, re.ASCII):
         raise _error("expected {secret:NAME}; write the password into secretsFile, after NAME and a space")
     return text
 
 
-def _validate_signal_name(text: str) -> str:
+def _check_signal(text: str) -> str:
     members = signal.Signals.__members__
     by_number = {str(one.value): one.name for one in signal.Signals}
     upper = text.upper()
@@ -417,7 +398,7 @@ def _validate_signal_name(text: str) -> str:
     return name
 
 
-def _validate_cpu_count(value: float) -> float:
+def _check_cpus(value: float) -> float:
     if 0 < value < _MIN_CPU_LIMIT:
         raise _expected(f"a number of CPUs not below {_MIN_CPU_LIMIT}, or 0 for no limit")
     return value
@@ -431,7 +412,7 @@ def _parse_umask(value: object) -> int:
     return int(value, 8)
 
 
-def _validate_rlimit_name(text: str) -> str:
+def _check_rlimit(text: str) -> str:
     if text.lower() in RLIMIT_NAMES:
         return text.lower()
     close = get_close_matches(text.lower()[:100], RLIMIT_NAMES, n=1)
@@ -439,7 +420,7 @@ def _validate_rlimit_name(text: str) -> str:
     raise _error(f"unknown limit ({hint})")
 
 
-def _parse_rlimit_value(value: object) -> int:
+def _parse_rlimit(value: object) -> int:
     if isinstance(value, str) and value.lower() == "unlimited":
         return UNLIMITED
     value = _to_whole_number(value)
@@ -448,7 +429,7 @@ def _parse_rlimit_value(value: object) -> int:
     return value
 
 
-def _parse_limit_of_failures(value: object, validate: Callable[[object], object]) -> object:
+def _allow_never(value: object, validate: Callable[[object], object]) -> object:
     if isinstance(value, str) and value.lower() == "never":
         return NEVER
     if isinstance(_to_number(value), str):
@@ -456,7 +437,7 @@ def _parse_limit_of_failures(value: object, validate: Callable[[object], object]
     return validate(value)
 
 
-def _parse_frontend_count(value: object) -> int:
+def _parse_frontends(value: object) -> int:
     if isinstance(value, str) and value.lower() == "auto":
         return min(len(os.sched_getaffinity(0)), MAX_FRONTENDS)
     value = _to_whole_number(value)
@@ -465,8 +446,8 @@ def _parse_frontend_count(value: object) -> int:
     return value
 
 
-def _to_depends_on_mapping(value: object) -> object:
-    """Convert `dependsOn` from a list of agents to a mapping in which each has the condition `serving`."""
+def _to_conditions(value: object) -> object:
+    """In a list of agents, each has the condition `serving`."""
     if not isinstance(value, tuple):
         return value
     if not all(isinstance(item, str) for item in value):
@@ -477,52 +458,52 @@ def _to_depends_on_mapping(value: object) -> object:
 def _parse_enum(kind: type[StrEnum], value: object) -> StrEnum:
     words = tuple(member.value for member in kind)
     if not isinstance(value, str) or value.lower() not in words:
-        raise _expected(format_alternatives(words))
+        raise _expected(_join_with_or(words))
     return kind(value.lower())
 
 
-_VALIDATORS_BY_TYPE: Final[Mapping[object, tuple[object, ...]]] = {
-    value_types.ActorName: (AfterValidator(partial(_validate_identifier, "an actor")),),
-    value_types.Arguments: (AfterValidator(_validate_arguments),),
-    value_types.Capability: (AfterValidator(_validate_capability),),
-    value_types.ClassName: (AfterValidator(_validate_class_name),),
-    value_types.CommandText: (AfterValidator(_validate_command),),
-    value_types.DependencyConditions: (BeforeValidator(_to_depends_on_mapping),),
-    value_types.CpuCount: (AfterValidator(_validate_cpu_count),),
-    value_types.DnsDomain: (AfterValidator(_validate_domain),),
+_VALIDATORS: Final[Mapping[object, tuple[object, ...]]] = {
+    value_types.ActorName: (AfterValidator(partial(_check_identifier, "an actor")),),
+    value_types.Arguments: (AfterValidator(_check_arguments),),
+    value_types.Capability: (AfterValidator(_check_capability),),
+    value_types.ClassName: (AfterValidator(_check_class),),
+    value_types.CommandText: (AfterValidator(_check_command),),
+    value_types.DependencyConditions: (BeforeValidator(_to_conditions),),
+    value_types.CpuCount: (AfterValidator(_check_cpus),),
+    value_types.DnsDomain: (AfterValidator(_check_domain),),
     value_types.Endpoint: (PlainValidator(_parse_endpoint),),
     value_types.EnvFile: (PlainValidator(_parse_env_file),),
-    value_types.FileName: (AfterValidator(_validate_file_name),),
-    value_types.FrontendCount: (PlainValidator(_parse_frontend_count),),
-    value_types.HeaderName: (AfterValidator(_validate_header_name),),
-    value_types.HeaderValue: (AfterValidator(_validate_header_value),),
-    value_types.HostAddress: (AfterValidator(_validate_host_address),),
-    value_types.HostLabel: (AfterValidator(partial(_validate_identifier, "a host")),),
-    value_types.HostName: (AfterValidator(_validate_host_name),),
-    value_types.MailAddress: (AfterValidator(_validate_mail_address),),
-    value_types.MetadataKey: (AfterValidator(_validate_metadata_key),),
-    value_types.Name: (AfterValidator(_validate_agent_or_cluster_name),),
-    value_types.Network: (AfterValidator(_validate_network),),
-    value_types.Password: (AfterValidator(_validate_password_placeholder),),
-    value_types.Port: (AfterValidator(_validate_port), BeforeValidator(_to_whole_number)),
-    value_types.PortRange: (PlainValidator(_validate_port_range),),
-    value_types.RankingName: (AfterValidator(_validate_ranking_name),),
-    value_types.ReceiverName: (AfterValidator(partial(_validate_identifier, "a receiver")),),
-    value_types.RlimitName: (AfterValidator(_validate_rlimit_name),),
-    value_types.RlimitValue: (PlainValidator(_parse_rlimit_value),),
-    value_types.Schedule: (AfterValidator(_validate_schedule),),
-    value_types.ScopedServiceName: (AfterValidator(_validate_scoped_service_name),),
-    value_types.ServiceName: (AfterValidator(_validate_service_name),),
-    value_types.ShutdownActionName: (AfterValidator(_validate_shutdown_action),),
-    value_types.SignalName: (AfterValidator(_validate_signal_name),),
-    value_types.NestedConfigSectionOrBoolean: (BeforeValidator(_to_optional_mapping),),
-    value_types.TimeZone: (AfterValidator(_validate_time_zone),),
+    value_types.FileName: (AfterValidator(_check_file),),
+    value_types.FrontendCount: (PlainValidator(_parse_frontends),),
+    value_types.HeaderName: (AfterValidator(_check_header_name),),
+    value_types.HeaderValue: (AfterValidator(_check_header_value),),
+    value_types.HostAddress: (AfterValidator(_check_address),),
+    value_types.HostLabel: (AfterValidator(partial(_check_identifier, "a host")),),
+    value_types.HostName: (AfterValidator(_check_host),),
+    value_types.MailAddress: (AfterValidator(_check_mail),),
+    value_types.MetadataKey: (AfterValidator(_check_metadata_key),),
+    value_types.Name: (AfterValidator(_check_name),),
+    value_types.Network: (AfterValidator(_check_network),),
+    value_types.Password: (AfterValidator(_check_password),),
+    value_types.Port: (AfterValidator(_check_port), BeforeValidator(_to_whole_number)),
+    value_types.PortRange: (PlainValidator(_check_port_range),),
+    value_types.RankingName: (AfterValidator(_check_ranking),),
+    value_types.ReceiverName: (AfterValidator(partial(_check_identifier, "a receiver")),),
+    value_types.RlimitName: (AfterValidator(_check_rlimit),),
+    value_types.RlimitValue: (PlainValidator(_parse_rlimit),),
+    value_types.Schedule: (AfterValidator(_check_schedule),),
+    value_types.ScopedServiceName: (AfterValidator(_check_scoped_service),),
+    value_types.ServiceName: (AfterValidator(_check_service),),
+    value_types.ShutdownActionName: (AfterValidator(_check_shutdown),),
+    value_types.SignalName: (AfterValidator(_check_signal),),
+    value_types.SubsectionOrBoolean: (BeforeValidator(_to_section),),
+    value_types.TimeZone: (AfterValidator(_check_zone),),
     value_types.Umask: (PlainValidator(_parse_umask),),
-    value_types.UrlPath: (AfterValidator(_validate_url_path),),
-    value_types.UserName: (AfterValidator(_validate_user_name),),
-    value_types.VariableName: (AfterValidator(_validate_variable_name),),
-    value_types.PageAddress: (AfterValidator(_validate_page_address),),
-    value_types.WebAddress: (AfterValidator(_validate_http_url),),
+    value_types.UrlPath: (AfterValidator(_check_url_path),),
+    value_types.UserName: (AfterValidator(_check_user),),
+    value_types.VariableName: (AfterValidator(_check_variable),),
+    value_types.PageAddress: (AfterValidator(_check_page_url),),
+    value_types.WebAddress: (AfterValidator(_check_url),),
 }
 
 
@@ -543,15 +524,15 @@ def add_validators(value_type: object) -> object:
 def _list_validators(value_type: object) -> Iterator[object]:
     base, bounds, *labels = get_args(value_type)
     if not isinstance(bounds, value_types.NumberBounds):
-        yield from _VALIDATORS_BY_TYPE[value_type]
+        yield from _VALIDATORS[value_type]
         return
     yield Field(gt=bounds.minimum) if bounds.excludes_minimum else Field(ge=bounds.minimum)
     yield Field(le=bounds.maximum) if base is int else Field(le=bounds.maximum, allow_inf_nan=False)
-    yield from _VALIDATORS_BY_TYPE[value_type] if labels else ()
+    yield from _VALIDATORS[value_type] if labels else ()
     # Quotes around a value do not matter, because the key determines its type.
     yield BeforeValidator(_to_whole_number if base is int else _to_number)
     if bounds.allows_never:
-        yield WrapValidator(_parse_limit_of_failures)
+        yield WrapValidator(_allow_never)
 
 
 # `quaestor init` validates its arguments with these.

@@ -17,7 +17,7 @@ from quaestor_actors.config.yaml.loader import (
     LimitedYamlLoader,
 )
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
-from quaestor_actors.config.yaml.syntax_errors import convert_yaml_position, explain_syntax_error
+from quaestor_actors.config.yaml.syntax_errors import explain_syntax_error, to_place
 from quaestor_actors.config.yaml.text import REPLACEMENT_CHARACTER, DecodedFile, decode_yaml_file
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
@@ -27,35 +27,24 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 MAX_CONFIG_BYTES: Final = 2 * 1024 * 1024
-"""The maximum size of a configuration in bytes, which is enough for thousands of agents.
+"""Enough for thousands of agents. A larger configuration is too slow to read, and makes actor messages too large."""
 
-A larger one is too slow to read, and makes actor messages too large.
-"""
-
-_FORBIDDEN_CHARACTER_PATTERN: Final = re.compile("[\0\ud800-\udfff]")
+_FORBIDDEN_CHARACTER: Final = re.compile("[\0\ud800-\udfff]")
 
 
 def read_document(file: Path, report: ConfigReport) -> yaml.Node | None:
-    """Parse a YAML file and return its root node, or None after reporting an error.
-
-    Args:
-        file: the file to read.
-        report: collects the errors. A tree that is returned has no errors, and is within the limits.
-    """
+    """Return a file's root node, or None after reporting an error. A tree that is returned is within the limits."""
     raw = read_config_bytes(file, report)
     return None if raw is None else parse_document(raw, report)
 
 
 def parse_document(raw: bytes, report: ConfigReport, *, may_be_empty: bool = False) -> yaml.Node | None:
-    """Parse the bytes of a YAML file and return its root node, or None after reporting an error.
-
-    With `may_be_empty`, an empty file gives None and no error.
-    """
+    """As `read_document`. With `may_be_empty`, an empty file gives None and no error."""
     text = decode_yaml_file(raw, report)
-    root = None if text is None else _compose_nodes(text, report, may_be_empty=may_be_empty)
-    if text is None or root is None or not _validate_yaml_tree(root, report):
+    root = None if text is None else _compose(text, report, may_be_empty=may_be_empty)
+    if text is None or root is None or not _check_tree(root, report):
         return None
-    return root if not text.invalid_bytes or _validate_utf8(root, text, report) else None
+    return root if not text.invalid_bytes or _check_utf8(root, text, report) else None
 
 
 def read_config_bytes(file: Path, report: ConfigReport) -> bytes | None:
@@ -65,7 +54,7 @@ def read_config_bytes(file: Path, report: ConfigReport) -> bytes | None:
         UnresponsiveError: the file does not answer.
     """
     try:
-        raw = bounded.read_with_timeout(file.absolute(), _read_if_regular_file, file)
+        raw = bounded.read_with_timeout(file.absolute(), _read_regular, file)
     except UnresponsiveError:
         raise
     except (FileNotFoundError, NotADirectoryError):
@@ -86,7 +75,7 @@ def read_config_bytes(file: Path, report: ConfigReport) -> bytes | None:
     return raw
 
 
-def _read_if_regular_file(file: Path) -> bytes | None:
+def _read_regular(file: Path) -> bytes | None:
     # Opening a pipe or a device can block for ever.
     if not stat.S_ISREG(file.stat().st_mode):
         return None
@@ -94,7 +83,7 @@ def _read_if_regular_file(file: Path) -> bytes | None:
         return stream.read(MAX_CONFIG_BYTES + 1)
 
 
-def _compose_nodes(content: DecodedFile, report: ConfigReport, *, may_be_empty: bool) -> yaml.Node | None:
+def _compose(content: DecodedFile, report: ConfigReport, *, may_be_empty: bool) -> yaml.Node | None:
     text = content.text
     loader = LimitedYamlLoader(text, report.file)
     try:
@@ -107,9 +96,7 @@ def _compose_nodes(content: DecodedFile, report: ConfigReport, *, may_be_empty: 
         return None
     except (ValueError, OverflowError):
         # PyYAML passes escapes like "\UFFFFFFFF" and endless version numbers to chr() and int() unchecked.
-        report.add_error(
-            convert_yaml_position(loader.get_mark()), "not valid YAML: a number or an escape is out of range"
-        )
+        report.add_error(to_place(loader.get_mark()), "not valid YAML: a number or an escape is out of range")
         return None
     finally:
         loader.dispose()
@@ -118,23 +105,23 @@ def _compose_nodes(content: DecodedFile, report: ConfigReport, *, may_be_empty: 
     return root
 
 
-def _validate_yaml_tree(root: yaml.Node, report: ConfigReport) -> bool:
+def _check_tree(root: yaml.Node, report: ConfigReport) -> bool:
     """Return whether a YAML tree is acceptable, and report its tags, forbidden characters or excess size."""
     before = len(report.errors)
     seen: set[int] = set()
-    for visited, (node, depth) in enumerate(_walk_nodes(root), 1):
+    for visited, (node, depth) in enumerate(_walk(root), 1):
         if visited > MAX_NODES or depth > MAX_NESTING_DEPTH:
-            place = convert_yaml_position(node.start_mark)
+            place = to_place(node.start_mark)
             report.add_error(place, "aliases expand into too many values; write the values out")
             break
         if id(node) not in seen:
             seen.add(id(node))
-            _check_tag_and_characters(node, report)
+            _check_node(node, report)
     return len(report.errors) == before
 
 
-def _walk_nodes(root: yaml.Node) -> Iterator[tuple[yaml.Node, int]]:
-    """Yield all nodes of a YAML tree with their depth, visiting an aliased node once per alias."""
+def _walk(root: yaml.Node) -> Iterator[tuple[yaml.Node, int]]:
+    """Yield each node with its depth, once for each alias of it."""
     stack = [(root, 1)]
     while stack:
         node, depth = stack.pop()
@@ -145,21 +132,17 @@ def _walk_nodes(root: yaml.Node) -> Iterator[tuple[yaml.Node, int]]:
             stack.extend((item, depth + 1) for item in node.value)
 
 
-def _check_tag_and_characters(node: yaml.Node, report: ConfigReport) -> None:
+def _check_node(node: yaml.Node, report: ConfigReport) -> None:
     if node.tag not in {UNQUOTED_SCALAR_TAG, STANDARD_TAGS[type(node)]}:
-        report.add_error(convert_yaml_position(node.start_mark), "tags (`!...`) are not used here; remove it")
-    if isinstance(node, yaml.ScalarNode) and _FORBIDDEN_CHARACTER_PATTERN.search(node.value):
-        report.add_error(
-            convert_yaml_position(node.start_mark), "an escape for a character that text cannot hold; remove it"
-        )
+        report.add_error(to_place(node.start_mark), "tags (`!...`) are not used here; remove it")
+    if isinstance(node, yaml.ScalarNode) and _FORBIDDEN_CHARACTER.search(node.value):
+        report.add_error(to_place(node.start_mark), "an escape for a character that text cannot hold; remove it")
 
 
-def _validate_utf8(root: yaml.Node, text: DecodedFile, report: ConfigReport) -> bool:
+def _check_utf8(root: yaml.Node, text: DecodedFile, report: ConfigReport) -> bool:
     """Return whether all keys and values are valid UTF-8, and report the first byte that is not."""
     scalars = [
-        node
-        for node, _ in _walk_nodes(root)
-        if isinstance(node, yaml.ScalarNode) and REPLACEMENT_CHARACTER in node.value
+        node for node, _ in _walk(root) if isinstance(node, yaml.ScalarNode) and REPLACEMENT_CHARACTER in node.value
     ]
     places = sorted((node.start_mark.index, node.end_mark.index) for node in scalars)
     return not any(text.report_invalid_byte(report, start=start, end=end) for start, end in places)

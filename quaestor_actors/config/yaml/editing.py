@@ -26,7 +26,7 @@ _ENCODINGS_BY_BOM: Final = {
     codecs.BOM_UTF16_BE: "utf-16-be",
     codecs.BOM_UTF8: "utf-8",
 }
-_COMMA_PATTERN: Final = re.compile(r"\s*,[ \t]*")
+_COMMA: Final = re.compile(r"\s*,[ \t]*")
 
 
 def find_key_index(mapping: yaml.Node | None, key: str) -> int | None:
@@ -39,11 +39,7 @@ class EditableYaml:
     """A YAML file. Each edit changes both its text and its nodes, and `commit` checks that they still agree."""
 
     def __init__(self, file: str, content: bytes) -> None:
-        """Parse a file.
-
-        Raises:
-            OperationError: it is not valid YAML.
-        """
+        """Raise `OperationError` if the content is not valid YAML."""
         self.file, self.content = file, content
         report = ConfigReport(file=file)
         self.root = parse_document(content, report, may_be_empty=True)
@@ -76,14 +72,13 @@ class EditableYaml:
         self.commit()
 
     def replace_value(self, mapping: yaml.Node, index: int, value: NewValue) -> None:
-        """Replace the value of a mapping's entry, unless it is equal."""
         key, old = mapping.value[index]
         new = _build_node(value)
         if _list_values(old) == _list_values(new):
             return
         start, end, text = old.start_mark.index, old.end_mark.index, self._format_inline(value)
         if isinstance(old, yaml.CollectionNode) and not old.flow_style:
-            start, end, text = key.end_mark.index, self._find_end_of_block(end), f": {text}"
+            start, end, text = key.end_mark.index, self._find_block_end(end), f": {text}"
         self._replacements.append((start, end, f" {text}" if start == end else text))
         mapping.value[index] = (key, new)
 
@@ -93,12 +88,12 @@ class EditableYaml:
         start, end = items[index][0].start_mark.index, items[index][1].end_mark.index
         if not collection.flow_style:
             following = items[index + 1][0].start_mark if index + 1 < len(items) else collection.end_mark
-            start, end = self._find_end_of_previous_line(start), self._find_end_of_block(following.index)
-        elif comma := _COMMA_PATTERN.match(self._text, end):
+            start, end = self._find_previous_end(start), self._find_block_end(following.index)
+        elif comma := _COMMA.match(self._text, end):
             end = comma.end()
             if LINE_BREAK.match(self._text, end) and not self._get_line_before(start).strip():
-                start = self._find_end_of_previous_line(start)
-        elif _COMMA_PATTERN.fullmatch(self._text[items[index - 1][1].end_mark.index : start].rstrip()):
+                start = self._find_previous_end(start)
+        elif _COMMA.fullmatch(self._text[items[index - 1][1].end_mark.index : start].rstrip()):
             start = items[index - 1][1].end_mark.index
         self._replacements.append((start, end, ""))
         del collection.value[index]
@@ -138,7 +133,7 @@ class EditableYaml:
                 is_block = isinstance(last_value, yaml.MappingNode) and not last_value.flow_style
                 step = last_value.value[0][0].start_mark.column - len(indent) if is_block else len(indent)
                 lines = self._format_lines(key, value, " " * max(step, 2), is_block=is_block)
-                at, text = self._find_end_of_block(mapping.end_mark.index), line_start + line_start.join(lines)
+                at, text = self._find_block_end(mapping.end_mark.index), line_start + line_start.join(lines)
         self._replacements.append((at, at, text))
         mapping.value.append((_build_node(key), _build_node(value)))
 
@@ -155,17 +150,16 @@ class EditableYaml:
         return yaml.safe_dump([value], default_flow_style=True, sort_keys=False, width=1 << 30).strip()[1:-1]
 
     def _get_line_before(self, at: int) -> str:
-        """Return the text between the start of a position's line and the position."""
         return self._text[max(self._text.rfind("\n", 0, at), self._text.rfind("\r", 0, at)) + 1 : at]
 
-    def _find_end_of_previous_line(self, at: int) -> int:
+    def _find_previous_end(self, at: int) -> int:
         start = at - len(self._get_line_before(at))
         return max(0, start - (2 if self._text.endswith("\r\n", 0, start) else 1))
 
-    def _find_end_of_block(self, following: int) -> int:
+    def _find_block_end(self, following: int) -> int:
         """Return the end of the last line with a value before the token at `following`."""
         while following and re.fullmatch(r"\s*(#.*|-\s*)?", self._get_line_before(following)):
-            following = self._find_end_of_previous_line(following)
+            following = self._find_previous_end(following)
         return following
 
 

@@ -12,14 +12,11 @@ from typing import Final
 import yaml
 
 UNQUOTED_SCALAR_TAG: Final = "plain"
-"""The YAML tag of an unquoted scalar without an explicit tag.
-
-The scalar's text determines its type.
-"""
+"""The tag of an unquoted scalar without a tag of its own. Its text determines its type."""
 
 MAX_NESTING_DEPTH: Final = 40
 MAX_NODES: Final = 400_000
-"""The maximum number of nodes in a YAML document, counting each alias as a full copy."""
+"""Each alias counts as a full copy."""
 
 STANDARD_TAGS: Final[dict[type[yaml.Node], str]] = {
     yaml.ScalarNode: "tag:yaml.org,2002:str",
@@ -28,21 +25,15 @@ STANDARD_TAGS: Final[dict[type[yaml.Node], str]] = {
 }
 
 # PyYAML ends its text with a NUL.
-_UNQUOTED_SCALAR_WORD_PATTERN: Final = r"(?:[^\0 \t\r\n:]+|:(?![\0 \t\r\n]))+"
-_UNQUOTED_WORD_IN_BRACKETS_PATTERN: Final = r"(?:[^\0 \t\r\n:,\[\]{}]+|:(?![\0 \t\r\n,\[\]{}]))+"
-_UNQUOTED_SCALAR_LINE_PATTERN: Final = re.compile(
-    rf"{_UNQUOTED_SCALAR_WORD_PATTERN}(?:[ \t]+(?!#){_UNQUOTED_SCALAR_WORD_PATTERN})*"
-)
-_UNQUOTED_LINE_IN_BRACKETS_PATTERN: Final = re.compile(
-    rf"{_UNQUOTED_WORD_IN_BRACKETS_PATTERN}(?:[ \t]+(?!#){_UNQUOTED_WORD_IN_BRACKETS_PATTERN})*"
-)
-_SURROGATE_PAIR_PATTERN: Final = re.compile("[\ud800-\udbff][\udc00-\udfff]")
-_TRAILING_BLANKS_PATTERN: Final = re.compile(r"[ \t]*(?=[#\r\n\0])")
+_WORD: Final = r"(?:[^\0 \t\r\n:]+|:(?![\0 \t\r\n]))+"
+_WORD_IN_BRACKETS: Final = r"(?:[^\0 \t\r\n:,\[\]{}]+|:(?![\0 \t\r\n,\[\]{}]))+"
+_LINE: Final = re.compile(rf"{_WORD}(?:[ \t]+(?!#){_WORD})*")
+_LINE_IN_BRACKETS: Final = re.compile(rf"{_WORD_IN_BRACKETS}(?:[ \t]+(?!#){_WORD_IN_BRACKETS})*")
+_SURROGATE_PAIR: Final = re.compile("[\ud800-\udbff][\udc00-\udfff]")
+_TRAILING_BLANKS: Final = re.compile(r"[ \t]*(?=[#\r\n\0])")
 
 
 class LimitedYamlLoader(yaml.SafeLoader):
-    """A YAML loader that only composes nodes, with limits to their number and depth."""
-
     def __init__(self, text: str, file: str = "") -> None:
         super().__init__(text)
         self.name = file
@@ -50,7 +41,6 @@ class LimitedYamlLoader(yaml.SafeLoader):
         self._node_count = 0
 
     def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
-        """Return the next node; raise an error if the nodes are too many or too deep."""
         self._node_count += 1
         if self._node_count > MAX_NODES:
             problem = f"more than {MAX_NODES} values, which is too much for a configuration"
@@ -64,7 +54,6 @@ class LimitedYamlLoader(yaml.SafeLoader):
         return node
 
     def resolve(self, kind: type[yaml.Node], value: str | None, implicit: object) -> str:  # noqa: ARG002 - overrides
-        """Return the tag of a node."""
         match implicit:
             case (True, _) if kind is yaml.ScalarNode:
                 return UNQUOTED_SCALAR_TAG
@@ -72,24 +61,21 @@ class LimitedYamlLoader(yaml.SafeLoader):
                 return STANDARD_TAGS[kind]
 
     def scan_flow_scalar(self, style: str) -> yaml.ScalarToken:
-        """Scan a quoted scalar, and join the surrogate pairs in it.
-
-        JSON writes a character beyond U+FFFF as two escapes.
-        """
+        """Join surrogate pairs: JSON writes a character beyond U+FFFF as two escapes."""
         token = super().scan_flow_scalar(style)
-        token.value = _SURROGATE_PAIR_PATTERN.sub(
+        token.value = _SURROGATE_PAIR.sub(
             lambda pair: pair[0].encode("utf-16", "surrogatepass").decode("utf-16"), token.value
         )
         return token
 
     def scan_to_next_token(self) -> None:
-        """Skip spaces, tabs, line breaks and comments."""
+        """Also skip tabs."""
         super().scan_to_next_token()
-        while self.peek() == "\t" and (blanks := self._count_skippable_blanks()):
+        while self.peek() == "\t" and (blanks := self._count_blanks()):
             self.forward(blanks)
             super().scan_to_next_token()
 
-    def _count_skippable_blanks(self) -> int:
+    def _count_blanks(self) -> int:
         """Return how many tabs and spaces the scanner may skip at its position, or 0 if they are indentation.
 
         Blanks are not indentation in the middle of a line, inside brackets, or on a line that is empty or holds only a
@@ -97,18 +83,18 @@ class LimitedYamlLoader(yaml.SafeLoader):
         """
         if self.flow_level or not self.allow_simple_key:
             return 1
-        found = _TRAILING_BLANKS_PATTERN.match(self.buffer, self.pointer)
+        found = _TRAILING_BLANKS.match(self.buffer, self.pointer)
         return 0 if found is None else len(found[0])
 
     def scan_block_scalar_ignored_line(self, start_mark: yaml.Mark) -> None:
         """Skip the rest of the line after the `|` or `>` that begins a block scalar, including tabs."""
-        if found := _TRAILING_BLANKS_PATTERN.match(self.buffer, self.pointer):
+        if found := _TRAILING_BLANKS.match(self.buffer, self.pointer):
             self.forward(len(found[0]))
         super().scan_block_scalar_ignored_line(start_mark)
 
     def scan_plain(self) -> yaml.ScalarToken:
         """Scan text without quotes, which may continue on the next lines."""
-        pattern = _UNQUOTED_LINE_IN_BRACKETS_PATTERN if self.flow_level else _UNQUOTED_SCALAR_LINE_PATTERN
+        pattern = _LINE_IN_BRACKETS if self.flow_level else _LINE
         start = end = self.get_mark()
         indent = self.indent + 1
         parts: list[str] = []

@@ -23,12 +23,10 @@ def find_pairs(mapping: yaml.Node | None, key: str) -> Pairs:
 
 
 def find_value(mapping: yaml.Node | None, key: str) -> yaml.Node | None:
-    """Return the value of a mapping's key, in any case, or None if there is no such key or mapping."""
     return next((value for _, value in find_pairs(mapping, key)), None)
 
 
 def with_value(node: NodeT, value: str | list[yaml.Node] | Pairs) -> NodeT:
-    """Return a copy of a node with another text, or with other items or entries."""
     changed = copy(node)
     changed.value = value
     return changed

@@ -18,10 +18,7 @@ if TYPE_CHECKING:
 
 
 MAX_REPORTED_ERRORS: Final = 100
-"""The maximum number of errors to report before loading is aborted.
-
-More errors usually have one cause, and finding and reading them takes too long.
-"""
+"""Loading ends there. More errors usually have one cause, and finding and reading them takes too long."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,19 +32,18 @@ class PlaceInFile:
     column: int = 0
     key_path: str = ""
     file: str = ""
-    """The path of the file, or an empty string for the main file of the `ConfigReport`."""
+    """Empty for the main file of the report."""
 
-    def describe_line_relative_to(self, other: PlaceInFile) -> str:
+    def describe_from(self, other: PlaceInFile) -> str:
         """Return this position as `line 7`, with its file name added if `other` is in another file."""
         return f"line {self.line}" if self.file == other.file else f"line {self.line} of {self.file}"
 
     def with_key_path(self, path: str) -> PlaceInFile:
-        """Return a copy of this position with another key path."""
         return replace(self, key_path=path)
 
 
 SPECIAL_SPACE_PATTERN: Final = "[\u00a0\u00ad\u1680\u2000-\u200b\u200e\u200f\u202f\u205f\u2060\u3000\ufeff]"
-"""A pattern of invisible characters and special spaces, which come with text from web pages and documents."""
+"""Invisible characters and special spaces, which come with text from web pages and documents."""
 
 
 def escape_unprintable(text: str) -> str:
@@ -67,17 +63,13 @@ def _escape_character(char: str) -> str:
 
 
 def locate_node(node: yaml.Node, path: str) -> PlaceInFile:
-    """Return the position in the file at which a YAML node starts."""
     position = node.start_mark
     return PlaceInFile(line=position.line + 1, column=position.column + 1, key_path=path, file=position.name)
 
 
 @dataclass(slots=True, kw_only=True)
 class ConfigReport:
-    """Collects the errors and warnings about a configuration file and the files that it names.
-
-    One run reports all errors.
-    """
+    """The errors and warnings about a configuration file and the files that it names. One run reports them all."""
 
     file: str
     is_tolerant: bool = False
@@ -91,11 +83,8 @@ class ConfigReport:
     """
     errors: list[ConfigFault] = field(default_factory=list)
     warnings: list[tuple[str, int, int, str]] = field(default_factory=list)
-    misspelt_key_paths: set[str] = field(default_factory=set)
-    """The dotted paths of the keys that the user probably meant, but misspelt.
-
-    The misspelling is reported as an unknown key, so these keys are not reported as missing.
-    """
+    misspelt_paths: set[str] = field(default_factory=set)
+    """Keys that the user probably meant. The misspelling is reported as an unknown key, so they are not missed."""
 
     def follow_links(self, text: str) -> str:
         """Return a path or a message with the names that its files have until the assumed links are moved."""
@@ -107,17 +96,14 @@ class ConfigReport:
         message: str,
         *,
         may_be_temporary: bool = False,
-        is_missing_prerequisite: bool = False,
+        is_lack: bool = False,
         kind: ConfigFaultKind = ConfigFaultKind.OTHER,
     ) -> None:
         """Add an error, which makes the file unusable.
 
         Args:
-            place: the place of the error.
-            message: the cause and the remedy.
             may_be_temporary: the machine lacks something that may appear soon, and nothing can run without it.
-            is_missing_prerequisite: the machine lacks something that only one part needs; see
-                `add_missing_prerequisite`.
+            is_lack: the machine lacks something that only one part needs; see `add_lack`.
             kind: by which a command recognises the error.
 
         Raises:
@@ -130,34 +116,30 @@ class ConfigReport:
             path=place.key_path,
             message=escape_unprintable(message),
             may_pass=may_be_temporary and self.is_tolerant,
-            is_lack=is_missing_prerequisite,
+            is_lack=is_lack,
             kind=kind,
         )
         # Every agent reports an error in its defaults.
         if place.key_path.lower().startswith("agentdefaults") and error in self.errors:
             return
         # One dead mount may be a missing prerequisite of every agent, and the configuration is still usable.
-        if len(self.errors) >= MAX_REPORTED_ERRORS and not is_missing_prerequisite:
+        if len(self.errors) >= MAX_REPORTED_ERRORS and not is_lack:
             more = ConfigFault(
                 file=self.file, line=0, column=0, path="", message=f"more than {MAX_REPORTED_ERRORS} errors"
             )
             raise ConfigError((more, *self.list_sorted_errors()))
         self.errors.append(error)
 
-    def create_report_for_other_file(self, file: str) -> ConfigReport:
+    def for_file(self, file: str) -> ConfigReport:
         """Return a report for another file that shares this report's lists of errors and warnings."""
-        return replace(self, file=file, misspelt_key_paths=set())
+        return replace(self, file=file, misspelt_paths=set())
 
-    def add_missing_prerequisite(self, place: PlaceInFile, message: str) -> None:
-        """Report a prerequisite, such as a file, that is missing on this machine and may appear soon.
-
-        Raises:
-            ConfigError: as `add_error` does.
-        """
+    def add_lack(self, place: PlaceInFile, message: str) -> None:
+        """Report something that one part needs, such as a file, and that this machine lacks but may get soon."""
         if self.is_tolerant:
             self.warn(place, f"{escape_unprintable(message)}; everything that needs it waits, and the rest runs")
         else:
-            self.add_error(place, message, is_missing_prerequisite=True)
+            self.add_error(place, message, is_lack=True)
 
     def list_sorted_errors(self) -> tuple[ConfigFault, ...]:
         """Return the errors in file order, without duplicates."""
@@ -169,7 +151,6 @@ class ConfigReport:
         return sorted(set(self.errors), key=lambda error: (error.file != self.file, error))
 
     def warn(self, place: PlaceInFile, message: str) -> None:
-        """Add a warning about something that is valid, but probably not intended."""
         text = self.follow_links(f"{self.format_place(place)}: {message}")
         self.warnings.append((place.file or self.file, place.line, place.column, text))
 
@@ -178,6 +159,6 @@ class ConfigReport:
         file = place.file or self.file
         return f"{file}:{place.line}:{place.column}: {place.key_path}".removesuffix(": ") if place.line else file
 
-    def list_warning_lines(self) -> tuple[str, ...]:
+    def list_warnings(self) -> tuple[str, ...]:
         """Return the warnings in file order, without duplicates."""
         return tuple(text for *_, text in sorted(set(self.warnings), key=lambda each: (each[0] != self.file, each)))

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     import yaml
 
 # PyYAML's wording, and our explanation for users.
-_REMEDIES_BY_PYYAML_MESSAGE: Final = (
+_REMEDIES: Final = (
     (r"cannot start any token", "this character cannot begin a value; put the text in quotes"),
     (r"mapping values are not allowed", "unexpected `:`; correct the indentation, or put the text in quotes"),
     (r"could not find expected ':'", "a key without `:`; add it"),
@@ -27,24 +27,16 @@ _REMEDIES_BY_PYYAML_MESSAGE: Final = (
 )
 
 # The beginnings of lines that do not belong in the file, and the remedy.
-_MERGE_MARKER_AND_MARKDOWN_HINTS: Final = (
-    (
-        r"(?:<{7}|={7}|>{7})(?: |$)",
-        "a mark of an unfinished merge; choose one side, and remove the marks",
-    ),
+_FOREIGN_LINES: Final = (
+    (r"(?:<{7}|={7}|>{7})(?: |$)", "a mark of an unfinished merge; choose one side, and remove the marks"),
     (r"```", "a line of Markdown around the file; remove it"),
 )
 
-_MISPLACED_NON_ASCII_SPACE_PATTERN: Final = re.compile(
-    rf"[ \t]*(?:- *)*(?:[^\s:#'\"]+:)?[ \t]*({SPECIAL_SPACE_PATTERN})"
-)
-"""The pattern of a non-ASCII space, such as a no-break space, in indentation or after a colon.
+_MISPLACED_SPACE: Final = re.compile(rf"[ \t]*(?:- *)*(?:[^\s:#'\"]+:)?[ \t]*({SPECIAL_SPACE_PATTERN})")
+"""A special space in the indentation or after a colon. YAML needs a plain one there, and reads this one as text."""
 
-YAML needs a plain space there, and reads this one as text.
-"""
-
-_MISSING_SPACE_PATTERN: Final = re.compile(r"[ \t]*(?:- +)*(?:([A-Za-z]\w*:)(?=[^\s/\\:])|(-)(?=[A-Za-z]\w*:(?:\s|$)))")
-"""The pattern of a line in which the space after a key's colon or a list's dash is missing."""
+_MISSING_SPACE: Final = re.compile(r"[ \t]*(?:- +)*(?:([A-Za-z]\w*:)(?=[^\s/\\:])|(-)(?=[A-Za-z]\w*:(?:\s|$)))")
+"""The space after a key's colon or a list's dash is missing."""
 
 
 class YamlPosition(Protocol):
@@ -54,38 +46,31 @@ class YamlPosition(Protocol):
     column: int
 
 
-def convert_yaml_position(position: YamlPosition) -> PlaceInFile:
-    """Convert PyYAML's position, counted from 0, to a `PlaceInFile`, counted from 1 as in editors."""
+def to_place(position: YamlPosition) -> PlaceInFile:
     return PlaceInFile(line=position.line + 1, column=position.column + 1)
 
 
 def explain_syntax_error(error: yaml.MarkedYAMLError, text: str, position: YamlPosition) -> tuple[PlaceInFile, str]:
-    """Return the position and a readable explanation of the first syntax error in a YAML text.
-
-    Args:
-        error: the error from PyYAML.
-        text: the whole text.
-        position: the place where PyYAML noticed the error.
-    """
+    """Return the place and the explanation of the first error in a text. PyYAML has noticed it at `position`."""
     lines = LINE_BREAK.split(text)[: position.line + 1]
     written = [(number, line) for number, line in enumerate(lines, 1) if line.strip() and line.lstrip()[0] != "#"]
     # PyYAML may notice the error in a line only at the next one.
     for number, line in reversed(written[-2:]):
-        if found := _find_error_in_line(line):
+        if found := _explain_line(line):
             column, cause = found
             return PlaceInFile(line=number, column=column), cause
-    return convert_yaml_position(position), _suggest_remedy(
+    return to_place(position), _suggest_remedy(
         error, lines[position.line] if position.line < len(lines) else "", position.column
     )
 
 
-def _find_error_in_line(line: str) -> tuple[int, str] | None:
-    for beginning, remedy in _MERGE_MARKER_AND_MARKDOWN_HINTS:
+def _explain_line(line: str) -> tuple[int, str] | None:
+    for beginning, remedy in _FOREIGN_LINES:
         if re.match(beginning, line):
             return 1, remedy
-    if found := _MISPLACED_NON_ASCII_SPACE_PATTERN.match(line):
+    if found := _MISPLACED_SPACE.match(line):
         return found.start(1) + 1, f"a {escape_unprintable(found[1]).strip('<>')} here; type an ordinary space"
-    if found := _MISSING_SPACE_PATTERN.match(line):
+    if found := _MISSING_SPACE.match(line):
         return found.end() + 1, f"a space is missing after `{found[1] or found[2]}`"
     return None
 
@@ -96,7 +81,7 @@ def _suggest_remedy(error: yaml.MarkedYAMLError, line: str, column: int) -> str:
         return "a tab here; use a space" if line[:column].strip() else "a tab in the indentation; use spaces"
     if "expected <block end>" in problem and line[:column].strip(" -"):
         return "there is text after a closing quote or bracket; put the whole value in single quotes"
-    for wording, remedy in _REMEDIES_BY_PYYAML_MESSAGE:
+    for wording, remedy in _REMEDIES:
         if re.search(wording, problem):
             return remedy
     return problem

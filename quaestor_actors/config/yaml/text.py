@@ -19,19 +19,16 @@ if TYPE_CHECKING:
 LINE_BREAK: Final = re.compile("\r\n|\r|\n")
 
 REPLACEMENT_CHARACTER: Final = "\ufffd"
-"""The character that replaces each byte that is not valid text."""
 
-_UNICODE_LINE_BREAK_PATTERN: Final = re.compile("[\x85\u2028\u2029]")
+_UNICODE_LINE_BREAK: Final = re.compile("[\x85\u2028\u2029]")
 """Characters that end lines in YAML 1.1, and so for PyYAML, but neither in YAML 1.2 nor in editors."""
 
-ESCAPED_BYTE_PATTERN: Final = re.compile("[\udc80-\udcff]")
-"""The pattern of the characters that Python's `surrogateescape` puts in place of invalid bytes."""
+ESCAPED_BYTE: Final = re.compile("[\udc80-\udcff]")
+"""What Python's `surrogateescape` puts in place of an invalid byte."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DecodedFile:
-    """The decoded text of a file, with the bytes that could not be decoded."""
-
     text: str
     invalid_bytes: tuple[tuple[int, int], ...] = ()
     """The offset and the value of each byte that is not UTF-8. In a comment such bytes do no harm."""
@@ -48,22 +45,19 @@ class DecodedFile:
             if character.isprintable() and character != REPLACEMENT_CHARACTER
             else ""
         )
-        report.add_error(
-            locate_end_of_text(self.text[:at]), f"byte 0x{byte:02x} is not UTF-8{hint}; save the file as UTF-8"
-        )
+        report.add_error(locate_end(self.text[:at]), f"byte 0x{byte:02x} is not UTF-8{hint}; save the file as UTF-8")
         return True
 
 
-def locate_end_of_text(before: str) -> PlaceInFile:
-    """Return the line and column just after the last character of a text."""
+def locate_end(before: str) -> PlaceInFile:
     lines = LINE_BREAK.split(before)
     return PlaceInFile(line=len(lines), column=len(lines[-1]) + 1)
 
 
-def decode_with_detected_encoding(raw: bytes) -> str:
+def decode_text(raw: bytes) -> str:
     """Decode a file's bytes as UTF-8, UTF-16 or UTF-32, whichever its first bytes indicate.
 
-    Bytes that are not UTF-8 become characters of `ESCAPED_BYTE_PATTERN`.
+    Bytes that are not UTF-8 become characters of `ESCAPED_BYTE`.
 
     Raises:
         UnicodeError: the file begins as UTF-16 or UTF-32, and is not valid in that encoding; the message says so.
@@ -79,27 +73,27 @@ def decode_with_detected_encoding(raw: bytes) -> str:
 
 
 def decode_yaml_file(raw: bytes, report: ConfigReport) -> DecodedFile | None:
-    """Return the text of a YAML file, or None after reporting that it is not text."""
+    """Return None after reporting that the file is not text."""
     try:
-        text = decode_with_detected_encoding(raw)
+        text = decode_text(raw)
     except UnicodeError as error:
         report.add_error(PlaceInFile(), f"{error}; save the file as UTF-8")
         return None
-    invalid_bytes = tuple((found.start(), ord(found[0]) - 0xDC00) for found in ESCAPED_BYTE_PATTERN.finditer(text))
-    text = ESCAPED_BYTE_PATTERN.sub(REPLACEMENT_CHARACTER, text) if invalid_bytes else text
-    return DecodedFile(text=text, invalid_bytes=invalid_bytes) if _validate_yaml_characters(text, report) else None
+    invalid_bytes = tuple((found.start(), ord(found[0]) - 0xDC00) for found in ESCAPED_BYTE.finditer(text))
+    text = ESCAPED_BYTE.sub(REPLACEMENT_CHARACTER, text) if invalid_bytes else text
+    return DecodedFile(text=text, invalid_bytes=invalid_bytes) if _check_characters(text, report) else None
 
 
-def _validate_yaml_characters(text: str, report: ConfigReport) -> bool:
+def _check_characters(text: str, report: ConfigReport) -> bool:
     if strange := yaml.reader.Reader.NON_PRINTABLE.search(text):
         message = f"character U+{ord(strange[0]):04X} is not allowed in YAML; remove it"
         if strange[0] == "\0":
             message = "a NUL; the file is damaged, or partly UTF-16, as PowerShell's `>>` makes it; save it as UTF-8"
-        report.add_error(locate_end_of_text(text[: strange.start()]), message)
-    elif line_break := _UNICODE_LINE_BREAK_PATTERN.search(text):
+        report.add_error(locate_end(text[: strange.start()]), message)
+    elif line_break := _UNICODE_LINE_BREAK.search(text):
         code = f"{ord(line_break[0]):04X}"
         message = f'character U+{code} ends the line in some programs; write "\\u{code}" in quotes instead'
-        report.add_error(locate_end_of_text(text[: line_break.start()]), message)
+        report.add_error(locate_end(text[: line_break.start()]), message)
     else:
         return True
     return False

@@ -17,13 +17,10 @@ from quaestor_actors.core.secrets.configuration_masking import SECRET_MASK, mask
 Scalar = str | int | float | bool | None
 Value = Scalar | tuple["Value", ...] | dict[str, "Value"]
 
-_WEBHOOK_URL_PATTERN: Final = re.compile(r"(?P<server>https?://[^\s/]+/)\S{8,}")
-"""The pattern of a URL with a long path, which is masked because webhooks use it as a password."""
+_WEBHOOK_URL: Final = re.compile(r"(?P<server>https?://[^\s/]+/)\S{8,}")
+"""A long path is masked, because webhooks use it as a password."""
 _SECRET_SEARCH_LENGTH: Final = 1000
-"""The number of leading characters of a text that are searched for secrets to mask.
-
-That is far more than a message shows.
-"""
+"""So many characters are searched for secrets. That is far more than a message shows."""
 
 _NULL_WORDS: Final = frozenset({"", "~", "null", "Null", "NULL"})
 _TRUE_WORDS: Final = frozenset({"true", "True", "TRUE"})
@@ -32,14 +29,14 @@ BOOLEAN_WORDS: Final = {
     **dict.fromkeys(("true", "yes", "on", "y"), True),
     **dict.fromkeys(("false", "no", "off", "n"), False),
 }
-"""The boolean for each of YAML 1.1's boolean words, in lower case."""
+"""Those of YAML 1.1."""
 
 # The lengths are limited, so that every number is quick to convert and can be printed.
-_INTEGER_PATTERN: Final = re.compile(r"[-+]?[0-9]{1,300}", re.ASCII)
-_OCTAL_OR_HEX_PATTERN: Final = re.compile(r"0o[0-7]{1,100}|0x[0-9a-fA-F]{1,100}", re.ASCII)
-_FLOAT_PATTERN: Final = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?", re.ASCII)
-_DIGIT_SEPARATOR_PATTERN: Final = re.compile(r"(?<=[0-9])_(?=[0-9])")
-_INF_OR_NAN_PATTERN: Final = re.compile(r"[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN)", re.ASCII)
+_INTEGER: Final = re.compile(r"[-+]?[0-9]{1,300}", re.ASCII)
+_OCTAL_OR_HEX: Final = re.compile(r"0o[0-7]{1,100}|0x[0-9a-fA-F]{1,100}", re.ASCII)
+_FLOAT: Final = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?", re.ASCII)
+_DIGIT_SEPARATOR: Final = re.compile(r"(?<=[0-9])_(?=[0-9])")
+_INF_OR_NAN: Final = re.compile(r"[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN)", re.ASCII)
 _MAX_EXCERPT_LENGTH: Final = 60
 
 
@@ -52,34 +49,28 @@ def parse_scalar(node: yaml.Node) -> Scalar:
         return None
     if text in _TRUE_WORDS or text in _FALSE_WORDS:
         return text in _TRUE_WORDS
-    return _parse_number_or_keep_text(text)
+    return _try_number(text)
 
 
-def _parse_number_or_keep_text(text: str) -> str | int | float:
-    if _INTEGER_PATTERN.fullmatch(text):
+def _try_number(text: str) -> str | int | float:
+    if _INTEGER.fullmatch(text):
         return int(text)
-    if _OCTAL_OR_HEX_PATTERN.fullmatch(text):
+    if _OCTAL_OR_HEX.fullmatch(text):
         return int(text, 0)
-    if _FLOAT_PATTERN.fullmatch(text):
+    if _FLOAT.fullmatch(text):
         return float(text)
-    if _INF_OR_NAN_PATTERN.fullmatch(text):
+    if _INF_OR_NAN.fullmatch(text):
         return float(text.replace(".", ""))
     return text
 
 
 def parse_number(text: str) -> str | int | float:
-    """Parse a text as a number, or return the text if it is not one.
-
-    It is for values where a number is expected. `1_000` is a number, as in YAML 1.1.
-    """
-    return _parse_number_or_keep_text(_DIGIT_SEPARATOR_PATTERN.sub("", text.strip()))
+    """Where a number is expected, `1_000` is one, as in YAML 1.1. Other text is returned unchanged."""
+    return _try_number(_DIGIT_SEPARATOR.sub("", text.strip()))
 
 
 def parse_boolean(text: str) -> str | bool:
-    """Parse the value of a boolean key, such as `true`, `no` or `on`, in any case.
-
-    All boolean words of YAML 1.1 and 1.2 are accepted. Any other text is returned unchanged.
-    """
+    """Accept the boolean words of YAML 1.1 and 1.2 in any case. Other text is returned unchanged."""
     return BOOLEAN_WORDS.get(text.strip().lower(), text)
 
 
@@ -89,11 +80,9 @@ def is_null(node: yaml.Node) -> bool:
 
 
 def to_plain_value(node: yaml.Node, *, keeps_text: bool = False) -> Value:
-    """Convert a YAML node to Python values, with tuples for lists and strings for mapping keys.
+    """Convert a part of a tree from `read_document`, whose depth is limited.
 
-    Args:
-        node: part of a tree from `read_document`, whose depth is limited.
-        keeps_text: keep the text of numbers and booleans.
+    Lists become tuples, and keys text. With `keeps_text`, so do numbers and booleans.
     """
     if isinstance(node, yaml.MappingNode):
         pairs = ((key, value) for key, value in node.value if isinstance(key, yaml.ScalarNode))
@@ -104,16 +93,12 @@ def to_plain_value(node: yaml.Node, *, keeps_text: bool = False) -> Value:
     return node.value if keeps_text and value is not None else value
 
 
-def format_safe_excerpt(text: str) -> str:
-    """Return a short excerpt of a text that is safe to show in an error message.
-
-    Evident secrets are masked, unprintable characters are escaped, and the text is cut to fit one line.
+def excerpt(text: str) -> str:
+    """Cut a text to fit a message, with evident secrets masked and unprintable characters escaped.
 
     Errors of a configuration also reach the launcher's log, the API and alerts.
     """
-    line = escape_unprintable(
-        _WEBHOOK_URL_PATTERN.sub(rf"\g<server>{SECRET_MASK}", mask_secrets(text[:_SECRET_SEARCH_LENGTH]))
-    )
+    line = escape_unprintable(_WEBHOOK_URL.sub(rf"\g<server>{SECRET_MASK}", mask_secrets(text[:_SECRET_SEARCH_LENGTH])))
     return line if len(line) <= _MAX_EXCERPT_LENGTH else line[: _MAX_EXCERPT_LENGTH - 3] + "..."
 
 
@@ -129,6 +114,6 @@ def describe_node(node: yaml.Node) -> str:
         case bool():
             return f"the boolean {node.value}"
         case int() | float():
-            return f"the number {format_safe_excerpt(node.value)}"
+            return f"the number {excerpt(node.value)}"
         case str() as text:
-            return f"text '{format_safe_excerpt(text)}'"
+            return f"text '{excerpt(text)}'"

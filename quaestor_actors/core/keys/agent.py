@@ -25,7 +25,6 @@ from quaestor_actors.core.keys.value_types import (
     LeaseSeconds,
     Megabytes,
     Name,
-    NestedConfigSection,
     Port,
     PositiveProcessCount,
     PositiveSeconds,
@@ -38,6 +37,7 @@ from quaestor_actors.core.keys.value_types import (
     ServiceName,
     ShutdownActionName,
     SignalName,
+    Subsection,
     TimeZone,
     Umask,
     UrlPath,
@@ -144,7 +144,7 @@ class AgentKeys(SectionKeys):
         fills={AgentSpec: "idle_s"},
         only_for=AgentKind.SERVICE,
     )
-    floating: ConfigKey[NestedConfigSection | None] = ConfigKey(
+    floating: ConfigKey[Subsection | None] = ConfigKey(
         None,
         "makes the members [move between hosts](floating.md): `{count: 2, prefer: [a1]}`",
         fills={AgentSpec: "floating"},
@@ -628,19 +628,15 @@ class AgentKeys(SectionKeys):
     )
 
 
-PROBE_KIND_BY_CONFIG_KEY: Final = {
+PROBE_KIND_BY_KEY: Final = {
     "probePath": ProbeKind.HTTP,
     "probeCommand": ProbeKind.EXEC,
     "watchdogSeconds": ProbeKind.NOTIFY,
     "notifyAccess": ProbeKind.NOTIFY,
 }
-"""The kind of health check that each probe-specific configuration key requires, by key."""
+"""The kind of health check that each of these keys needs."""
 
 JOB_ONLY_KEYS: Final = frozenset(key.name for key in AgentKeys.list_keys() if key.only_for is AgentKind.JOB)
-"""The configuration keys that only jobs (agents with a `schedule`) may have.
-
-A one-off step may have `maxRunSeconds`, too.
-"""
+"""A one-off step may have `maxRunSeconds`, too."""
 
 SERVICE_ONLY_KEYS: Final = frozenset(key.name for key in AgentKeys.list_keys() if key.only_for is AgentKind.SERVICE)
-"""The configuration keys that do not apply to jobs (agents with a `schedule`)."""

@@ -22,12 +22,12 @@ from quaestor_actors.core.keys.value_types import (
     HostName,
     Megabytes,
     MetadataKey,
-    NestedConfigSection,
     Port,
     PositiveSeconds,
     RankingName,
     ScopedServiceName,
     Seconds,
+    Subsection,
     XdsRetries,
 )
 from quaestor_actors.core.spec import (
@@ -96,7 +96,7 @@ class BalancingKeys(SectionKeys):
         details="From 1 to 100,000. Further calls fail at once. Background calls do not count",
         fills={ServiceSpec: "max_waiting_calls"},
     )
-    gateway: ConfigKey[NestedConfigSection | None] = ConfigKey(
+    gateway: ConfigKey[Subsection | None] = ConfigKey(
         None,
         "a [gateway](http.md#the-gateway) by which HTTP callers use the queue: `{port: 8000}`",
         section=GatewayKeys,
@@ -182,19 +182,19 @@ class LoadBalancerKeys(SectionKeys):
     load_report_max_age_seconds: ConfigKey[PositiveSeconds] = ConfigKey(
         60.0, "a location's load is unknown if its last report is older", fills={BalancerSpec: "load_report_max_age_s"}
     )
-    metrics: ConfigKey[NestedConfigSection | None] = ConfigKey(
+    metrics: ConfigKey[Subsection | None] = ConfigKey(
         None, "as in [`clusterConfig`](#clusterconfig), for a balancer that runs alone", section=MetricsKeys
     )
-    xds: ConfigKey[NestedConfigSection | None] = ConfigKey(
+    xds: ConfigKey[Subsection | None] = ConfigKey(
         None,
         "the control plane for [xDS clients](xds.md): `{port: 18000}`",
         fills={BalancerSpec: "xds"},
         section=XdsKeys,
     )
-    dns: ConfigKey[NestedConfigSection | None] = ConfigKey(
+    dns: ConfigKey[Subsection | None] = ConfigKey(
         None, "the [DNS server](dns.md): `{port: 5353}`", fills={BalancerSpec: "dns"}, section=DnsKeys
     )
-    services: ConfigKey[Mapping[ScopedServiceName, NestedConfigSection]] = ConfigKey(
+    services: ConfigKey[Mapping[ScopedServiceName, Subsection]] = ConfigKey(
         {},
         "[how single services are balanced](balancing.md), by `NAME` or `SCOPE/NAME`",
         details="An example is `{Greeter: {slowStartSeconds: 30}}`. `check` warns of a name that no agent offers. "

@@ -20,8 +20,6 @@ from quaestor_actors.core.keys.value_types import (
     HostName,
     LeaseSeconds,
     Name,
-    NestedConfigSection,
-    NestedConfigSectionOrBoolean,
     Network,
     PageAddress,
     Port,
@@ -31,6 +29,8 @@ from quaestor_actors.core.keys.value_types import (
     RestartCount,
     RetryCount,
     Seconds,
+    Subsection,
+    SubsectionOrBoolean,
 )
 from quaestor_actors.core.restart import AutoShutdown, Intensity, RestartType, Strategy
 from quaestor_actors.core.spec import (
@@ -283,7 +283,7 @@ class ClusterKeys(SectionKeys):
         details="`roll_back` restores the last good configuration, and `pause` leaves all members as they are",
         fills={ClusterSpec: "failed_change"},
     )
-    hosts: ConfigKey[Mapping[HostLabel, NestedConfigSection]] = ConfigKey(
+    hosts: ConfigKey[Mapping[HostLabel, Subsection]] = ConfigKey(
         {},
         "the machines of the cluster, by name: `{a1: {address: 10.0.0.7}}`",
         default_text="this machine alone",
@@ -305,29 +305,29 @@ class ClusterKeys(SectionKeys):
         fills={ClusterSpec: "cookie_file"},
         effect=ChangeEffect.REFUSE,
     )
-    etcd: ConfigKey[NestedConfigSectionOrBoolean] = ConfigKey(
+    etcd: ConfigKey[SubsectionOrBoolean] = ConfigKey(
         None,
         "`true`, or [further keys](#etcd), for the cluster's [own etcd](etcd.md)",
         details="It uses mutual TLS",
         section=EtcdKeys,
     )
-    metrics: ConfigKey[NestedConfigSection | None] = ConfigKey(
+    metrics: ConfigKey[Subsection | None] = ConfigKey(
         None,
         "the endpoint for [Prometheus](metrics.md): `{port: 9150}`",
         fills={ClusterSpec: "metrics"},
         section=MetricsKeys,
     )
-    api: ConfigKey[NestedConfigSection | None] = ConfigKey(
+    api: ConfigKey[Subsection | None] = ConfigKey(
         None, "the [HTTP API](#api): `{port: 5180}`", fills={ClusterSpec: "api"}, section=ApiKeys
     )
-    notify: ConfigKey[Mapping[ReceiverName, NestedConfigSection]] = ConfigKey(
+    notify: ConfigKey[Mapping[ReceiverName, Subsection]] = ConfigKey(
         {},
         "the [receivers of alerts](#notify), by name",
         fills={ClusterSpec: "notify"},
         display=ValueDisplayStyle.BY_NAME,
         section=NotifyKeys,
     )
-    actors: ConfigKey[Mapping[ActorName, NestedConfigSection]] = ConfigKey(
+    actors: ConfigKey[Mapping[ActorName, Subsection]] = ConfigKey(
         {},
         "[your own actors](#actors), by name",
         details="A name begins with a letter, and must differ from each agent's name by more than its case",

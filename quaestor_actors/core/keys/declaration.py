@@ -12,14 +12,12 @@ ValueT_co = TypeVar("ValueT_co", covariant=True)
 
 
 class ChangeEffect(Enum):
-    """The effect that changing a configuration key has on running members or user actors."""
+    """What a change of a key does to running members or user actors."""
 
     KEEP = auto()
-    """The members or actors keep running when the key changes."""
     REPLACE = auto()
-    """The members or actors are replaced when the key changes, because they were started with its value."""
+    """They were started with its value."""
     REFUSE = auto()
-    """The running cluster refuses the change."""
 
 
 class ValueDisplayStyle(Enum):
@@ -28,16 +26,16 @@ class ValueDisplayStyle(Enum):
     PLAIN = auto()
     OCTAL = auto()
     COMMAND_LINE = auto()
-    """The plan shows the value as a text in which passwords are masked."""
+    """A text in which passwords are masked."""
     SECRET = auto()
     SECRET_BY_NAME = auto()
-    """The plan shows the value as a mapping whose values are masked."""
+    """A mapping whose values are masked."""
     ENV_FILE = auto()
     RLIMITS = auto()
     LIMIT_OF_FAILURES = auto()
     ENDPOINTS = auto()
     BY_NAME = auto()
-    """The plan shows the value as a mapping by name, made from pairs or from named specifications."""
+    """A mapping by name, made from pairs or from named specifications."""
 
 
 class AgentKind(Enum):
@@ -55,10 +53,7 @@ class ConfigKey(Generic[ValueT_co]):
     """
 
     default: ValueT_co
-    """The value that applies if the key is missing.
-
-    A required key has a default too: its absence is reported by the validation, which knows the place in the file.
-    """
+    """A required key has one too. Its absence is reported by the validation, which knows the place in the file."""
     meaning: str
     """The key's description in Markdown, for the configuration reference and for editors.
 
@@ -68,7 +63,7 @@ class ConfigKey(Generic[ValueT_co]):
     details: str = ""
     """Further sentences after `meaning`, which editors show and the reference leaves out."""
     name: str = ""
-    """The key's name in configuration files, by default the attribute's name in camel case."""
+    """As in the files. By default, the attribute's name in camel case."""
     default_text: str = ""
     """The text that the reference shows as the default, where `default` itself would not explain it."""
     fills: Mapping[type, str] = field(default_factory=dict)
@@ -79,18 +74,14 @@ class ConfigKey(Generic[ValueT_co]):
     unit: int = 1
     """The factor that converts the key's value to the specification's unit, such as `BYTES_PER_MEGABYTE`."""
     is_zero_unset: bool = False
-    """Whether a configured value of 0 means "not set", and becomes None in the specification."""
+    """Whether 0 means "not set", and becomes None in the specification."""
     effect: ChangeEffect = ChangeEffect.KEEP
     display: ValueDisplayStyle = ValueDisplayStyle.PLAIN
     only_for: AgentKind | None = None
-    """The only kind of agent that may have the key, or None if every kind may."""
+    """None if every kind of agent may have the key."""
     section: type[SectionKeys] | None = None
-    """The class that declares the nested keys of this key's value, or None if it has no nested keys.
-
-    They are the keys of the mapping that is the value, or of each named mapping in it.
-    """
+    """Declares the keys of the mapping that is the value, or of each named mapping in it."""
     attribute: str = field(init=False)
-    """The name of the `SectionKeys` attribute that holds this key's value."""
 
     def __set_name__(self, owner: type, attribute: str) -> None:
         first, *others = attribute.split("_")
@@ -126,25 +117,21 @@ class SectionKeys:
     @classmethod
     @cache
     def list_keys(cls) -> tuple[ConfigKey[object], ...]:
-        """Return the declarations of this section's keys, in the order of their definition."""
         return tuple(each for each in vars(cls).values() if isinstance(each, ConfigKey))
 
     @classmethod
     @cache
     def list_key_names(cls) -> tuple[str, ...]:
-        """Return the names of this section's keys, as written in configuration files."""
         return tuple(key.name for key in cls.list_keys())
 
     @classmethod
-    def resolve_value_types(cls) -> dict[ConfigKey[object], object]:
-        """Return the type of each key's value."""
+    def resolve_types(cls) -> dict[ConfigKey[object], object]:
         annotations = get_type_hints(cls, include_extras=True)
         return {key: get_args(annotations[key.attribute])[0] for key in cls.list_keys()}
 
     @classmethod
     @cache
-    def find_list_valued_keys(cls) -> frozenset[str]:
-        """Return the names of the keys that take a list, as written in configuration files."""
+    def find_list_keys(cls) -> frozenset[str]:
         return frozenset(key.name for key in cls.list_keys() if isinstance(key.default, tuple))
 
     @classmethod
@@ -153,13 +140,10 @@ class SectionKeys:
         """Return the configuration key that sets each field of a specification class, by field name."""
         return {key.fills[spec_class]: key for key in cls.list_keys() if spec_class in key.fills}
 
-    def find_non_default_keys(self) -> frozenset[str]:
-        """Return the names of the keys whose values differ from their defaults, as written in the files."""
+    def find_changed(self) -> frozenset[str]:
+        """Return the names of the keys whose values differ from their defaults."""
         return frozenset(key.name for key in self.list_keys() if getattr(self, key.attribute) != key.default)
 
     def with_values(self, **values: object) -> Self:
-        """Return a copy with some values replaced, without validating them.
-
-        The values are given by the names of their attributes.
-        """
+        """Return a copy with the values of some attributes replaced, without validating them."""
         return type(self)(**{**vars(self), **values})

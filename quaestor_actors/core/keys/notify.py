@@ -13,11 +13,11 @@ from quaestor_actors.core.keys.value_types import (
     HostName,
     MailAddress,
     Name,
-    NestedConfigSection,
     Password,
     Port,
     PositiveSeconds,
     Seconds,
+    Subsection,
     UserName,
     WebAddress,
 )
@@ -92,13 +92,13 @@ class NotifyKeys(SectionKeys):
         fills={ReceiverSpec: "program"},
         display=ValueDisplayStyle.COMMAND_LINE,
     )
-    webhook: ConfigKey[NestedConfigSection | None] = ConfigKey(
+    webhook: ConfigKey[Subsection | None] = ConfigKey(
         None,
         "sends an HTTP request for each message",
         fills={ReceiverSpec: "webhook"},
         section=WebhookKeys,
     )
-    mail: ConfigKey[NestedConfigSection | None] = ConfigKey(
+    mail: ConfigKey[Subsection | None] = ConfigKey(
         None,
         "sends a mail for each message",
         fills={ReceiverSpec: "mail"},

@@ -14,8 +14,6 @@ from quaestor_actors.core.spec import MAX_MEMBERS, Condition
 
 
 class NumberBounds(NamedTuple):
-    """The allowed range of a numeric configuration value."""
-
     minimum: int
     maximum: int
     excludes_minimum: bool = False
@@ -33,11 +31,8 @@ class EnvFileFormat(StrEnum):
 
 
 class EnvFileItem(NamedTuple):
-    """One item of `envFile`."""
-
     path: str
     format: EnvFileFormat | None = None
-    """The format that the item names, or None."""
 
 
 # The longest wait for every timer of the platform: poll() counts milliseconds in 32 bits.
@@ -74,7 +69,7 @@ ActorName = Annotated[str, "actor name"]
 Arguments = Annotated[str, "arguments"]
 Capability = Annotated[str, "capability"]
 ClassName = Annotated[str, "class name"]
-"""The name of a class. Only its form is validated; whether the class exists is checked later."""
+"""Only its form is validated; whether the class exists is checked later."""
 CommandText = Annotated[str, "command"]
 DnsDomain = Annotated[str, "domain"]
 FileName = Annotated[str, "file name"]
@@ -91,7 +86,7 @@ PageAddress = Annotated[str, "page address"]
 Password = Annotated[str, "password"]
 PortRange = Annotated[str, "port range"]
 RankingName = Annotated[str, "ranking name"]
-"""The name of a ranking. Only its form is validated; whether the ranking exists is checked later."""
+"""Only its form is validated; whether the ranking exists is checked later."""
 ReceiverName = Annotated[str, "receiver name"]
 RlimitName = Annotated[str, "rlimit name"]
 Schedule = Annotated[str, "schedule"]
@@ -108,13 +103,7 @@ WebAddress = Annotated[str, "web address"]
 DependencyConditions = Annotated[Mapping[str, Condition], "conditions"]
 Endpoint = Annotated[tuple[str, int], "endpoint"]
 EnvFile = Annotated[EnvFileItem, "env file"]
-NestedConfigSection = Mapping[str, object]
-"""The type of a nested configuration mapping, whose keys are validated in a later pass.
-
-They are validated against the `section` of its key.
-"""
-NestedConfigSectionOrBoolean = Annotated[NestedConfigSection | None, "subsection or boolean"]
-"""The type of a nested configuration mapping that may also be written as a boolean.
-
-`true` stands for an empty `NestedConfigSection`, and `false` for none.
-"""
+Subsection = Mapping[str, object]
+"""Its keys are validated in a later pass, against the `section` of its key."""
+SubsectionOrBoolean = Annotated[Subsection | None, "subsection or boolean"]
+"""`true` stands for an empty section, and `false` for none."""

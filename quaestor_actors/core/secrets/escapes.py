@@ -12,23 +12,14 @@ from collections.abc import Iterable
 from typing import Final
 
 Span = tuple[int, int]
-"""The start offset and the end offset of a part of a text."""
 
-_MAX_DECODING_STEPS: Final = 5
-"""The maximum number of nested layers of escaping that are decoded.
+_MAX_STEPS: Final = 5
+"""Four steps cover a URL within a Python string within JSON within JSON. The fifth collapses repeated spaces."""
 
-Four layers cover a URL within a Python string within JSON within JSON. The fifth collapses repeated spaces.
-"""
+_TO_SPACES: Final = bytes.maketrans(bytes([*range(0x1B), *range(0x1C, 0x20), 0x7F, ord("+")]), b" " * 33)
+"""Web forms write a space as `+`, and lines that were cleaned for a screen have spaces for control characters."""
 
-_TO_SPACE_TRANSLATION_TABLE: Final = bytes.maketrans(
-    bytes([*range(0x1B), *range(0x1C, 0x20), 0x7F, ord("+")]), b" " * 33
-)
-"""The translation table that turns `+` and control characters into spaces.
-
-Web forms write a space as `+`, and lines that were cleaned for a screen have spaces for control characters.
-"""
-
-_ESCAPE_PATTERN: Final = re.compile(
+_ESCAPE: Final = re.compile(
     rb"(?=[\\%&'\" \x1b])(?:"
     rb"\\u(?P<pair>[dD][89abAB][0-9a-fA-F]{2}\\u[dD][c-fC-F][0-9a-fA-F]{2})"
     rb"|\\(?:u(?=[0-9a-fA-F]{4})|U00(?=(?:0[0-9a-fA-F]|10)[0-9a-fA-F]{4}))(?P<point>(?<=u).{4}|.{6})"
@@ -41,7 +32,7 @@ _ESCAPE_PATTERN: Final = re.compile(
     rb"|(?P<colour>\x1b\[[0-?]*+[ -/]*+[@-~]))"
 )
 _ESCAPE_STARTS: Final = (b"\\", b"%", b"&", b"\x1b", b"  ", b"''", b'""', b"'\"'")
-"""The beginnings of all matches of `_ESCAPE_PATTERN`. Searching for them is many times faster."""
+"""The beginnings of all matches of `_ESCAPE`. Searching for them is many times faster."""
 
 
 def encode_utf8(text: str) -> bytes:
@@ -53,34 +44,34 @@ def encode_utf8(text: str) -> bytes:
         return text.encode(errors="replace")
 
 
-def decode_escape_layers(text: bytes) -> list[bytes]:
+def decode_layers(text: bytes) -> list[bytes]:
     """Undo a text's nested escape sequences one layer at a time, and return every intermediate text.
 
     In the first one, only `+` and control characters have become spaces, so its offsets are those of the input.
     """
-    steps = [text.translate(_TO_SPACE_TRANSLATION_TABLE)]
+    steps = [text.translate(_TO_SPACES)]
     while (
-        len(steps) <= _MAX_DECODING_STEPS
+        len(steps) <= _MAX_STEPS
         and any(map(steps[-1].__contains__, _ESCAPE_STARTS))
-        and (decoded := _ESCAPE_PATTERN.sub(_decode_escape, steps[-1])) != steps[-1]
+        and (decoded := _ESCAPE.sub(_decode_escape, steps[-1])) != steps[-1]
     ):
-        steps.append(decoded.translate(_TO_SPACE_TRANSLATION_TABLE))
+        steps.append(decoded.translate(_TO_SPACES))
     return steps
 
 
-def map_spans_to_escaped_text(spans: Iterable[Span], before: bytes) -> list[Span]:
+def trace_spans(spans: Iterable[Span], before: bytes) -> list[Span]:
     """Map spans in a decoded text to their offsets in the text before that decoding step."""
     starts, escapes, shift = [0], [(0, 0, 0)], 0
-    for found in _ESCAPE_PATTERN.finditer(before):
+    for found in _ESCAPE.finditer(before):
         starts.append(found.start() - shift)
         shift += len(found[0]) - len(_decode_escape(found))
         escapes.append((found.start(), found.end(), shift))
 
-    def find_original_span(at: int) -> Span:
+    def trace(at: int) -> Span:
         start, end, moved = escapes[bisect_right(starts, at) - 1]
         return (start, end) if at + moved < end else (at + moved, at + moved + 1)
 
-    return [(find_original_span(start)[0], find_original_span(end - 1)[1]) for start, end in spans]
+    return [(trace(start)[0], trace(end - 1)[1]) for start, end in spans]
 
 
 def _decode_escape(found: re.Match[bytes]) -> bytes:

@@ -8,24 +8,17 @@ from typing import Final
 from quaestor_actors.core.secrets.masking import SecretMasker
 
 _ELLIPSIS: Final = "…".encode()
-"""The ellipsis that shows where a line was cut off, so that the masker also finds partial secrets."""
+"""It shows the masker where a line was cut off, so that it also finds partial secrets."""
 
 
 def mask_lines(
     masker: SecretMasker, lines: Sequence[bytes], *, may_be_cut_at_start: bool, may_be_cut_at_end: bool
 ) -> list[bytes]:
-    """Return consecutive lines with `***` in place of each secret.
-
-    Args:
-        masker: has the secrets.
-        lines: the lines, without their line ends.
-        may_be_cut_at_start: the first one may begin within a secret.
-        may_be_cut_at_end: the last one may end within a secret.
-    """
+    """Mask consecutive lines, which have no line ends. The first may begin within a secret, the last end within one."""
     masked = list(lines)
     cut_at_start = {0} if lines and may_be_cut_at_start else set()
     cut_at_end = {len(lines) - 1} if lines and may_be_cut_at_end else set()
-    for index in {*masker.find_suspect_lines(lines), *cut_at_start, *cut_at_end}:
+    for index in {*masker.find_suspects(lines), *cut_at_start, *cut_at_end}:
         start = _ELLIPSIS if index in cut_at_start else b""
         end = _ELLIPSIS if index in cut_at_end else b""
         masked[index] = masker.mask_bytes(start + lines[index] + end).removeprefix(start).removesuffix(end)

@@ -22,10 +22,10 @@ if TYPE_CHECKING:
 _NO_VARIABLES: Final[Mapping[str, str]] = MappingProxyType({})
 _NOT_AN_ASSIGNMENT: Final = "expected NAME=VALUE; close every quote, and put a value of several lines in quotes"
 _NAME_WITHOUT_VALUE: Final = "has no value, so the members get the launcher's variable, if any; write NAME=VALUE"
-_LINE_BREAK_PATTERN: Final = re.compile(r"\r\n|\r|\n")
+_LINE_BREAK: Final = re.compile(r"\r\n|\r|\n")
 
 
-class VariableFileProblem(NamedTuple):
+class Problem(NamedTuple):
     """An error in a file of variables, or a warning about it. Line and column start at 1."""
 
     line: int
@@ -38,10 +38,8 @@ class VariableFileProblem(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VariableFile:
-    """The variables that a file sets, and its problems."""
-
     variables: Mapping[str, str]
-    problems: tuple[VariableFileProblem, ...]
+    problems: tuple[Problem, ...]
 
 
 class _Statement(NamedTuple):
@@ -61,13 +59,10 @@ def parse_variable_file(
     earlier: Mapping[str, str] = _NO_VARIABLES,
     overriding: Mapping[str, str] = _NO_VARIABLES,
 ) -> VariableFile:
-    """Return the variables in the text of a file.
+    """Without a format, the file is read as dotenv, with warnings where a shell would read another value.
 
-    Args:
-        text: the content of the file.
-        file_format: None if the user named none. That is dotenv, with warnings where a shell reads another value.
-        earlier: the variables of the files before this one, to which Compose's `$NAME` may refer.
-        overriding: the variables that win over those of all files, also in such a reference.
+    Compose's `$NAME` may refer to the variables of `earlier` files. The `overriding` ones win over those of all files,
+    also in such a reference.
     """
     match file_format:
         case EnvFileFormat.SYSTEMD:
@@ -77,7 +72,7 @@ def parse_variable_file(
         case EnvFileFormat.RAW:
             statements = _parse_raw(text)
         case EnvFileFormat.DOTENV | None:
-            text = _LINE_BREAK_PATTERN.sub("\n", text).removeprefix("\ufeff")
+            text = _LINE_BREAK.sub("\n", text).removeprefix("\ufeff")
             statements = _parse_dotenv(text, warns_of_backslashes=file_format is None)
     variables: dict[str, str] = {}
     first_lines: dict[str, int] = {}
@@ -91,7 +86,7 @@ def parse_variable_file(
         elif name in first_lines:
             found.append((name, f"is already in line {first_lines[name]}; this value counts"))
         problems += [
-            VariableFileProblem(line, offset - text.rfind("\n", 0, offset), about, message, is_error=bool(error))
+            Problem(line, offset - text.rfind("\n", 0, offset), about, message, is_error=bool(error))
             for about, message in found
             if message
         ]
@@ -103,9 +98,9 @@ def parse_variable_file(
 
 # dotenv
 
-_DOTENV_NAME_PATTERN: Final = re.compile(r"[A-Za-z_][\w.-]*", re.ASCII)
-_DOTENV_REFERENCE_PATTERN: Final = re.compile(r"\$\{[A-Za-z_]\w*(?::?-[^}]*)?\}", re.ASCII)
-_DOTENV_DOUBTFUL_BACKSLASH_PATTERN: Final = re.compile(
+_DOTENV_NAME: Final = re.compile(r"[A-Za-z_][\w.-]*", re.ASCII)
+_DOTENV_REFERENCE: Final = re.compile(r"\$\{[A-Za-z_]\w*(?::?-[^}]*)?\}", re.ASCII)
+_DOUBTFUL_BACKSLASH: Final = re.compile(
     r"""
       " (?:\\.|[^"\\])*? (?:\\[abfv'$`\n] | \b[A-Za-z]:\\[nrt])
     | ' (?:\\.|[^'\\])*? \\[\\']
@@ -113,7 +108,7 @@ _DOTENV_DOUBTFUL_BACKSLASH_PATTERN: Final = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
-"""The pattern of a written value in which a backslash was probably meant as in a shell.
+"""A backslash that was probably meant as in a shell.
 
 It leaves out those that people write for dotenv: `"one\\ntwo"`, and `DOMAIN\\user` without quotes.
 """
@@ -134,11 +129,11 @@ def _parse_dotenv(text: str, *, warns_of_backslashes: bool) -> Iterator[_Stateme
                 yield _Statement(offset, warning=f"a quote in this comment hides the next {lines}; begin it with #")
         elif name is None and not binding.error:
             continue
-        elif binding.error or name is None or value is None or not _DOTENV_NAME_PATTERN.fullmatch(name):
+        elif binding.error or name is None or value is None or not _DOTENV_NAME.fullmatch(name):
             yield _Statement(offset, error=_NOT_AN_ASSIGNMENT)
-        elif _DOTENV_REFERENCE_PATTERN.search(value) and not written_value.startswith("'"):
+        elif _DOTENV_REFERENCE.search(value) and not written_value.startswith("'"):
             yield _Statement(offset, name, value, "${...} is not replaced; write the value, or put it in single quotes")
-        elif warns_of_backslashes and _DOTENV_DOUBTFUL_BACKSLASH_PATTERN.match(written_value):
+        elif warns_of_backslashes and _DOUBTFUL_BACKSLASH.match(written_value):
             remedy = "in envFile, write {path: FILE, format: systemd} for a shell's way, or format: dotenv for this one"
             yield _Statement(offset, name, value, f"a backslash here is not read as in a shell; {remedy}")
         else:
@@ -147,36 +142,36 @@ def _parse_dotenv(text: str, *, warns_of_backslashes: bool) -> Iterator[_Stateme
 
 # systemd's EnvironmentFile=
 
-_SYSTEMD_NAME_PATTERN: Final = re.compile(r"[A-Za-z_]\w*", re.ASCII)
-_SYSTEMD_QUOTED_PATTERN: Final = re.compile(
+_SYSTEMD_NAME: Final = re.compile(r"[A-Za-z_]\w*", re.ASCII)
+_SYSTEMD_QUOTED: Final = re.compile(
     r"""[ \t]*(?:'(?P<single>[^']*)(?P<single_end>'?)|"(?P<double>(?:\\.|[^"\\])*)\\?(?P<double_end>"?))""", re.DOTALL
 )
-_SYSTEMD_STATEMENT_PATTERN: Final = re.compile(
+_SYSTEMD_STATEMENT: Final = re.compile(
     rf"""
       (?P<comment> [\#;][^\r\n]* )
     | (?P<name> [^ \t\r\n][^=\r\n]* )
-      (?: = (?P<quoted>(?:{_SYSTEMD_QUOTED_PATTERN.pattern})*) [ \t]* (?P<rest>(?:\\.?|[^\\\r\n])*) )?
+      (?: = (?P<quoted>(?:{_SYSTEMD_QUOTED.pattern})*) [ \t]* (?P<rest>(?:\\.?|[^\\\r\n])*) )?
     """,
     re.VERBOSE | re.DOTALL,
 )
-"""The pattern of a comment or an assignment. Quotes count only until the first character outside of them."""
-_SYSTEMD_NEXT_ASSIGNMENT_PATTERN: Final = re.compile(r"\n[ \t]*[^\s#;]")
+"""A comment or an assignment. Quotes count only until the first character outside of them."""
+_NEXT_ASSIGNMENT: Final = re.compile(r"\n[ \t]*[^\s#;]")
 
 
 def _parse_systemd(text: str) -> Iterator[_Statement]:
-    for found in _SYSTEMD_STATEMENT_PATTERN.finditer(text):
+    for found in _SYSTEMD_STATEMENT.finditer(text):
         if comment := found["comment"]:
             is_continued = (len(comment) - len(comment.rstrip("\\"))) % 2 == 1
-            if is_continued and _SYSTEMD_NEXT_ASSIGNMENT_PATTERN.match(text, found.end()):
+            if is_continued and _NEXT_ASSIGNMENT.match(text, found.end()):
                 warning = "the next line counts, but is part of this comment before systemd 254; remove the backslash"
                 yield _Statement(found.start(), warning=warning)
             continue
         name = found["name"].rstrip(" \t")
-        if found["rest"] is None or not _SYSTEMD_NAME_PATTERN.fullmatch(name):
+        if found["rest"] is None or not _SYSTEMD_NAME.fullmatch(name):
             yield _Statement(found.start(), warning="is ignored, as by systemd; write NAME=VALUE, without `export`")
             continue
         value, warning = "", ""
-        for part in _SYSTEMD_QUOTED_PATTERN.finditer(found["quoted"]):
+        for part in _SYSTEMD_QUOTED.finditer(found["quoted"]):
             value += part["single"] or re.sub(r'\\(?:(["\\`$])|\n)', r"\1", part["double"] or "")
             if not part["single_end"] and not part["double_end"]:
                 warning = "its quote is not closed, so the rest of the file is its value; close the quote"
@@ -186,11 +181,11 @@ def _parse_systemd(text: str) -> Iterator[_Statement]:
 
 # Compose's env_file
 
-_COMPOSE_NAME_PATTERN: Final = re.compile(r"[\w.\[\]-]+")
-_COMPOSE_STATEMENT_PATTERN: Final = re.compile(
+_COMPOSE_NAME: Final = re.compile(r"[\w.\[\]-]+")
+_COMPOSE_STATEMENT: Final = re.compile(
     rf"""
       (?P<comment> \#[^\n]* )
-    | (?:export[^\S\n]+)? (?P<name>{_COMPOSE_NAME_PATTERN.pattern}) [^\S\n]*+
+    | (?:export[^\S\n]+)? (?P<name>{_COMPOSE_NAME.pattern}) [^\S\n]*+
       (?: $ | [=:] [^\S\n]*+
           (?: '(?P<single>(?:\\.|[^'\\])*)' | "(?P<double>(?:\\.|[^"\\])*)" | (?!["'])(?P<plain>[^\n]*) )
       )
@@ -199,16 +194,16 @@ _COMPOSE_STATEMENT_PATTERN: Final = re.compile(
     re.VERBOSE | re.DOTALL | re.MULTILINE,
 )
 _COMPOSE_ESCAPES: Final = dict(zip('abfnrtv"\\', '\a\b\f\n\r\t\v"\\', strict=True)) | {"$": "$$"}
-_COMPOSE_REFERENCE_PATTERN: Final = re.compile(
+_COMPOSE_REFERENCE: Final = re.compile(
     r"\$(?:\$|(?P<bare>[A-Za-z_]\w*)|\{(?:(?P<braced>[A-Za-z_]\w*)(?:\}|(?P<operator>:?[-+?])))?)", re.ASCII
 )
 _MAX_REFERENCE_DEPTH: Final = 20
 _MAX_INSERTED_CHARACTERS: Final = 1 << 20
-"""The limit for the text that the references of one file insert. Without it, each line could double a value."""
+"""Without a limit for the references of one file, each line could double a value."""
 
 
 class _InvalidValueError(Exception):
-    """A value of a file of Compose cannot be computed. The message has the cause and the remedy."""
+    """Its message has the cause and the remedy."""
 
 
 class _ComposeReferences:
@@ -239,7 +234,7 @@ class _ComposeReferences:
 
     def _expand(self, template: str, *, depth: int) -> str:
         parts, end = [], 0
-        while found := _COMPOSE_REFERENCE_PATTERN.search(template, end):
+        while found := _COMPOSE_REFERENCE.search(template, end):
             parts.append(template[end : found.start()])
             end, operand = found.end(), ""
             if found["operator"] and (closing := _find_closing_brace(template, end)) is not None:
@@ -274,18 +269,18 @@ def _find_closing_brace(template: str, start: int) -> int | None:
     return last
 
 
-def _decode_compose_escape(found: re.Match[str]) -> str:
+def _decode_escape(found: re.Match[str]) -> str:
     if found["digits"] is None:
         return _COMPOSE_ESCAPES.get(found[1], found[0])
     return chr(int(found["digits"], 8)) if re.fullmatch("[0-3][0-7]{2}", found["digits"]) else f"\\{found['digits']}"
 
 
 def _parse_compose(text: str, references: _ComposeReferences) -> Iterator[_Statement]:
-    for found in _COMPOSE_STATEMENT_PATTERN.finditer(text):
+    for found in _COMPOSE_STATEMENT.finditer(text):
         if found["single"] is not None:
             template = re.sub(r"\\(')|(\\.)", r"\1\2", found["single"], flags=re.DOTALL)
         elif found["double"] is not None:
-            template = re.sub(r"\\(0(?P<digits>[0-9]{0,3})|.)", _decode_compose_escape, found["double"])
+            template = re.sub(r"\\(0(?P<digits>[0-9]{0,3})|.)", _decode_escape, found["double"])
         elif found["plain"] is not None:
             template = found["plain"].partition(" #")[0].rstrip()
         else:
@@ -305,7 +300,7 @@ def _parse_raw(text: str) -> Iterator[_Statement]:
         name, equals_sign, value = found[0].removesuffix("\r").partition("=")
         if name.startswith("#"):
             continue
-        if not _COMPOSE_NAME_PATTERN.fullmatch(name):
+        if not _COMPOSE_NAME.fullmatch(name):
             # Docker takes more names. But `plan` shows names, and this one may be a part of a secret.
             yield _Statement(
                 found.start(), warning="is ignored; write NAME=VALUE, with a name of letters, digits and _.-"

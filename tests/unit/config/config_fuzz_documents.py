@@ -19,7 +19,7 @@ import yaml
 from pydantic import ValidationError
 
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
-from quaestor_actors.config.keys.validation import validate_keys
+from quaestor_actors.config.keys.sections import validate_keys
 from quaestor_actors.core.keys.agent import AgentKeys
 from quaestor_actors.core.keys.balancer import LoadBalancerKeys
 from quaestor_actors.core.keys.cluster import ClusterKeys, LogLevel

@@ -246,7 +246,7 @@ def test__broken_module__cannot_hurt_the_reader(folder: Path, monkeypatch: pytes
     assert complaints(folder, of_class("Plain")) == [
         f"{at}parts cannot be imported: ZeroDivisionError: division by zero"
     ]
-    monkeypatch.setattr(actors, "_CLASS_IMPORT_TIMEOUT_S", 0.5)
+    monkeypatch.setattr(actors, "_IMPORT_TIMEOUT_S", 0.5)
     (folder / "parts.py").write_text("import threading\nthreading.Event().wait()")
     assert complaints(folder, of_class("Plain")) == [f"{at}parts:Plain takes longer than 0.5 s to import"]
 

@@ -21,8 +21,8 @@ from support.certificates import Authority
 from unit.config.config_fuzz_documents import good_values
 
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, actors, load_cluster, load_standalone_balancer
+from quaestor_actors.config.checks.agent_keys import ETCD_CLIENT_KEYS, ETCD_MEMBER_KEYS
 from quaestor_actors.config.keys.filling import build_spec
-from quaestor_actors.config.store import ETCD_CLIENT_KEYS, ETCD_MEMBER_KEYS
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.changes.differences import FIELD_LABELS, diff_specs
 from quaestor_actors.core.changes.plan import build_plan
@@ -232,7 +232,7 @@ def test__every_key__changes_the_specification_and_is_named_in_plans(
     folder: Path, monkeypatch: pytest.MonkeyPatch, kind: type[SectionKeys], key: str
 ) -> None:
     # Importing the class takes longer than everything else here.
-    monkeypatch.setattr(actors, "_import_class_in_subprocess", lambda *_: ())
+    monkeypatch.setattr(actors, "_try_class", lambda *_: ())
     beside = {name: value for name, value in BESIDE.get(key, {}).items() if name in kind.list_key_names()}
     without = specification(folder, kind, beside)
     values = VALUES.get(key, good_values(kind)[key])

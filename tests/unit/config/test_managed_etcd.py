@@ -13,11 +13,11 @@ from testbed.etcd import program
 
 from quaestor_actors.config import CLUSTER_FILE, LoadedClusterConfig, load_cluster
 from quaestor_actors.config.checks.this_host import (
-    HostIdentificationError,
+    OwnHostError,
+    choose_address,
     identify_this_host,
     list_local_addresses,
     resolve_addresses,
-    select_listen_address,
 )
 from quaestor_actors.core.spec import AgentSpec, ShutdownAction
 from quaestor_actors.errors import ConfigError
@@ -206,13 +206,13 @@ def test__hosts_of_other_machines__fault_lists_own_addresses(tmp_path: Path) -> 
 
 def test__names__listen_on_their_addresses() -> None:
     local = ("10.0.0.7", "127.0.0.1", "2001:db8::7")
-    assert select_listen_address("node", addresses=("127.0.1.1", "10.0.0.7"), local_ips=local) == "10.0.0.7"
-    assert select_listen_address("node", addresses=("2001:DB8::7",), local_ips=local) == "2001:DB8::7"
-    with pytest.raises(HostIdentificationError, match=r"^this machine cannot resolve node; write an address$"):
-        select_listen_address("node", addresses=(), local_ips=local)
+    assert choose_address("node", addresses=("127.0.1.1", "10.0.0.7"), local_ips=local) == "10.0.0.7"
+    assert choose_address("node", addresses=("2001:DB8::7",), local_ips=local) == "2001:DB8::7"
+    with pytest.raises(OwnHostError, match=r"^this machine cannot resolve node; write an address$"):
+        choose_address("node", addresses=(), local_ips=local)
     expected = "^node, which is 10.0.0.8, is no address of this machine; it has 10.0.0.7, 2001:db8::7$"
-    with pytest.raises(HostIdentificationError, match=expected):
-        select_listen_address("node", addresses=("10.0.0.8",), local_ips=local)
+    with pytest.raises(OwnHostError, match=expected):
+        choose_address("node", addresses=("10.0.0.8",), local_ips=local)
     assert resolve_addresses("LOCALHOST") == ("127.0.0.1",)
     assert resolve_addresses("x" * 70) == ()
 
@@ -222,14 +222,14 @@ def test__host_name_for_a_loopback_address__is_unreachable_for_others() -> None:
     hosts = {"a": ("10.0.0.6",), "b": ("127.0.1.1",), "c": ()}
     expected = r"^b means 127\.0\.1\.1 here \(see /etc/hosts\), an address that other hosts cannot reach"
     for chosen in (None, "B"):
-        with pytest.raises(HostIdentificationError, match=expected):
+        with pytest.raises(OwnHostError, match=expected):
             identify_this_host(hosts, chosen_host=chosen, local_ips=local)
     assert identify_this_host({**hosts, "b": ("127.0.1.1", "10.0.0.7")}, chosen_host=None, local_ips=local) == (
         "b",
         "10.0.0.7",
     )
     with pytest.raises(
-        HostIdentificationError,
+        OwnHostError,
         match=r"^none of these hosts is this machine; it has 10\.0\.0\.7; this machine cannot resolve c",
     ):
         identify_this_host({"a": ("10.0.0.6",), "c": ()}, chosen_host=None, local_ips=local)

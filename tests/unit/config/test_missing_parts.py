@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
-from quaestor_actors.config.checks.this_host import HostIdentificationError, identify_this_host
+from quaestor_actors.config.checks.this_host import OwnHostError, identify_this_host
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError
@@ -92,7 +92,7 @@ def test__missing_cookie__stops_a_start__which_may_succeed_later(tmp_path: Path)
 def test__missing_own_address__may_pass_whatever_others_the_machine_has(
     addresses: tuple[str, ...], local: tuple[str, ...], chosen: str | None
 ) -> None:
-    with pytest.raises(HostIdentificationError) as caught:
+    with pytest.raises(OwnHostError) as caught:
         identify_this_host({"node": addresses}, chosen_host=chosen, local_ips=local)
     assert caught.value.may_be_temporary
 
@@ -110,7 +110,7 @@ def test__missing_own_address__may_pass_whatever_others_the_machine_has(
 def test__unusable_own_host__may_pass_only_if_the_machine_is_the_cause(
     *, name: str, address: str, chosen: str | None, may_pass: bool
 ) -> None:
-    with pytest.raises(HostIdentificationError) as caught:
+    with pytest.raises(OwnHostError) as caught:
         identify_this_host({name: (address,), "other": ("10.0.0.8",)}, chosen_host=chosen, local_ips=("10.0.0.7",))
     assert caught.value.may_be_temporary is may_pass
 
@@ -161,12 +161,12 @@ PLACE = PlaceInFile(line=3, column=5, key_path="agents[0].executablePath")
 def test__lack__is_a_fault__or_a_warning_if_the_rest_may_run() -> None:
     strict, tolerant = ConfigReport(file="a.yml"), ConfigReport(file="a.yml", is_tolerant=True)
     for report in (strict, tolerant):
-        report.add_missing_prerequisite(PLACE, "no such program")
+        report.add_lack(PLACE, "no such program")
     assert [str(fault) for fault in strict.list_sorted_errors()] == [
         "a.yml:3:5: agents[0].executablePath: no such program"
     ]
     assert not tolerant.errors
-    assert tolerant.list_warning_lines() == (
+    assert tolerant.list_warnings() == (
         "a.yml:3:5: agents[0].executablePath: no such program; everything that needs it waits, and the rest runs",
     )
 

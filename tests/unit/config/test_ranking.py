@@ -86,7 +86,7 @@ def test__broken_module__cannot_hurt_the_reader(tmp_path: Path, install: Install
 def test__module_that_hangs__is_a_fault_after_a_while(
     tmp_path: Path, install: Install, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(balancer, "_RANKING_TEST_TIMEOUT_S", 0.5)
+    monkeypatch.setattr(balancer, "_RANKING_TIMEOUT_S", 0.5)
     install("import threading\nthreading.Event().wait()")
     expected = f"{AT}rankings_of_a_test:ByPort takes longer than 0.5 s to import and rank"
     assert complaints(tmp_path, "ranking: rankings_of_a_test:ByPort") == [expected]

@@ -63,4 +63,4 @@ def test__table__has_only_known_keys__and_hides_none() -> None:
     assert synonyms._SYNONYMS_BY_KEY.keys() <= names
     for kind in KEY_SECTIONS:
         for name in kind.list_key_names():
-            assert synonyms.find_advice_for_key(name) is None
+            assert synonyms.find_advice(name) is None

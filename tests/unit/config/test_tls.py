@@ -53,7 +53,7 @@ class Client:
     @property
     def warnings(self) -> tuple[str, ...]:
         """The warnings about the file."""
-        return self.report.list_warning_lines()
+        return self.report.list_warnings()
 
 
 @pytest.fixture

@@ -26,4 +26,4 @@ def test__lines_together__are_masked_as_each_alone(lines: list[bytes]) -> None:
 @given(LINE.map(b"".join))
 @example(b"""'"'"'""")
 def test__every_escape__has_one_of_the_listed_starts(line: bytes) -> None:
-    assert all(found[0].startswith(escapes._ESCAPE_STARTS) for found in escapes._ESCAPE_PATTERN.finditer(line))
+    assert all(found[0].startswith(escapes._ESCAPE_STARTS) for found in escapes._ESCAPE.finditer(line))
