@@ -12,26 +12,24 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.importing.agents import ImportedAgent
-from quaestor_actors.importing.references import has_placeholders, resolve_path_in_directory
+from quaestor_actors.importing.references import has_placeholders, resolve_path
 from quaestor_actors.importing.settings import SettingNode, SourceSettings
 from quaestor_actors.util.directory_names import find_current_directory
 
 
 @dataclass(frozen=True, slots=True)
 class StartDirectory:
-    """The directory in which the other tool was started."""
-
     path: str
     is_guess: bool = False
 
-    def set_working_directory(self, agent: ImportedAgent, settings: SourceSettings, name: str) -> str:
+    def set_directory(self, agent: ImportedAgent, settings: SourceSettings, name: str) -> str:
         """Set and return an agent's working directory from the setting `name`. Warn if it rests on a guess."""
-        text = settings.consume_setting_text(name) or "."
-        directory = resolve_path_in_directory(self.path, text)
+        text = settings.take_text(name) or "."
+        directory = resolve_path(self.path, text)
         agent.set_key("workingDirectory", directory, settings.find_origin(name))
         if self.is_guess and not text.startswith(("/", "\0")):
             agent.add_warning(
-                settings.locate_setting(name),
+                settings.locate(name),
                 name,
                 f"depends on where the tool was started, which no file tells; the import took {self.path}. If that is "
                 "wrong, relative paths lead to other files; correct workingDirectory",
@@ -39,15 +37,11 @@ class StartDirectory:
         return directory
 
 
-def find_start_directory(
-    file: Path, list_paths: Callable[[Path], Iterable[str]], *, usual: Path | None = None
-) -> StartDirectory:
+def find_start(file: Path, list_paths: Callable[[Path], Iterable[str]], *, usual: Path | None = None) -> StartDirectory:
     """Return the directory from which most of a file's paths exist: the current one, the file's, or the one above.
 
-    Args:
-        file: the tool's file.
-        list_paths: returns the programs and directories that the file names, if the tool starts in a directory.
-        usual: the directory to take without such evidence; None: the file's.
+    `list_paths` returns the programs and directories that the file names, if the tool starts in a given directory.
+    Without such evidence, `usual` is taken, or else the file's directory.
     """
     here, usual = find_current_directory(), usual or file.parent
     counts = {
@@ -68,8 +62,6 @@ def list_program_paths(
         directory, command = (
             str(nodes[name].value) if name in nodes else "." for name in (directory_setting, command_setting)
         )
-        yield (directory := resolve_path_in_directory(str(start), directory))
+        yield (directory := resolve_path(str(start), directory))
         # The script of an interpreter counts too, as in `python app.py`.
-        yield from (
-            resolve_path_in_directory(directory, word) for word in command.split()[:2] if re.search("[./]", word)
-        )
+        yield from (resolve_path(directory, word) for word in command.split()[:2] if re.search("[./]", word))

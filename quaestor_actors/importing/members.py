@@ -26,11 +26,11 @@ _MIN_LISTED_MEMBERS: Final = 10
 """The least number of members that get a value, so that the agent can grow. It is the first number of two digits."""
 
 
-class _UnlikeProcessesError(Exception):
+class _UnlikeError(Exception):
     """The processes of a program differ in a way that the members of one agent cannot."""
 
 
-def add_numbered_program(
+def add_program(
     result: ImportResult,
     template: ImportedAgent,
     count_setting: str,
@@ -53,7 +53,7 @@ def add_numbered_program(
         agent = replace(
             template,
             config_keys=dict(template.config_keys),
-            environment_variables={},
+            variables={},
             dependencies=[],
             warnings=list(template.warnings),
         )
@@ -63,7 +63,7 @@ def add_numbered_program(
     first = translate_process(0)
     entry = template.config_keys.get("processCount")
     if entry is None or _list_values(first) == _list_values(translate_process(1)):
-        return [result.add_translated_agent(first)]
+        return [result.add(first)]
     count, origin = int(str(entry.value)), entry.origin or template.origin
     sizes = (min(max(2 * count, _MIN_LISTED_MEMBERS), MAX_MEMBERS), max(count, _MIN_LISTED_MEMBERS), max(count, 1))
     for left_out, size in (
@@ -71,17 +71,17 @@ def add_numbered_program(
     ):
         try:
             agent = _merge_processes([_remove_variable(translate_process(index), left_out) for index in range(size)])
-        except _UnlikeProcessesError:
+        except _UnlikeError:
             continue
         if left_out:
             agent.add_warning(origin, count_setting, f"the members get no {left_out}: its numbers have another form")
-        if lists := [key for key in ("memberValues", "ports") if isinstance(agent.get_key_value(key), tuple)]:
+        if lists := [key for key in ("memberValues", "ports") if isinstance(agent.get_key(key), tuple)]:
             reason = f"`quaestor scale` goes up to {size} members; for more, extend {' and '.join(lists)}"
             agent.add_warning(origin, count_setting, reason)
-        return [result.add_translated_agent(agent)]
+        return [result.add(agent)]
     agents = [translate_process(index) for index in range(count)]
     for index, agent in enumerate(agents):
-        if agent.get_key_value("processCount"):
+        if agent.get_key("processCount"):
             del agent.config_keys["processCount"]
         agent.warnings = [warning for warning in agent.warnings if warning.setting != "processCount"]
         if count > 1:
@@ -90,33 +90,26 @@ def add_numbered_program(
                 "became one agent for each process, because they differ in more than members can; do not scale these"
             )
             agent.add_warning(origin, count_setting, reason)
-    return [result.add_translated_agent(agent) for agent in agents]
+    return [result.add(agent) for agent in agents]
 
 
 def _remove_variable(agent: ImportedAgent, name: str) -> ImportedAgent:
-    variables = {key: entry for key, entry in agent.environment_variables.items() if key != name}
-    return replace(agent, environment_variables=variables)
+    variables = {key: entry for key, entry in agent.variables.items() if key != name}
+    return replace(agent, variables=variables)
 
 
 def _list_values(agent: ImportedAgent) -> list[dict[str, ConfigValue]]:
-    return [
-        {name: entry.value for name, entry in entries.items()}
-        for entries in (agent.config_keys, agent.environment_variables)
-    ]
+    return [{name: entry.value for name, entry in entries.items()} for entries in (agent.config_keys, agent.variables)]
 
 
 def _merge_processes(processes: Sequence[ImportedAgent]) -> ImportedAgent:
-    """Return the agent whose members get the values of the given processes.
-
-    Raises:
-        _UnlikeProcessesError: there is no such agent.
-    """
+    """Return the agent whose members get the values of these processes, or raise `_UnlikeError`."""
     numbers = tuple(str(index + 1) for index in range(len(processes)))
     others: set[_Series] = set()
 
     def is_member_number(series: _Series) -> bool:
         # With fewer members, `0{MemberNumber}` would pass for a number of two digits.
-        return len(series) >= _MIN_LISTED_MEMBERS and _split_off_common_ends(series)[1] == numbers
+        return len(series) >= _MIN_LISTED_MEMBERS and _split_ends(series)[1] == numbers
 
     def collect_series(series: _Series) -> str:
         if not is_member_number(series):
@@ -124,7 +117,7 @@ def _merge_processes(processes: Sequence[ImportedAgent]) -> ImportedAgent:
         return ""
 
     def write_placeholder(series: _Series) -> str:
-        before, _, after = _split_off_common_ends(series)
+        before, _, after = _split_ends(series)
         if is_member_number(series):
             return f"{before}{MEMBER_NUMBER_PLACEHOLDER}{after}"
         return MEMBER_VALUE_PLACEHOLDER if len(others) == 1 else f"{before}{MEMBER_VALUE_PLACEHOLDER}{after}"
@@ -137,7 +130,7 @@ def _merge_processes(processes: Sequence[ImportedAgent]) -> ImportedAgent:
 
 
 def _list_middles(several: set[_Series]) -> list[_Series]:
-    return [_split_off_common_ends(series)[1] for series in several]
+    return [_split_ends(series)[1] for series in several]
 
 
 def _merge_settings(processes: Sequence[ImportedAgent], write_series: Callable[[_Series], str]) -> ImportedAgent:
@@ -151,7 +144,7 @@ def _merge_settings(processes: Sequence[ImportedAgent], write_series: Callable[[
         )
         # quaestor leaves `${MemberNumber}` as it is.
         if f"${MEMBER_NUMBER_PLACEHOLDER}" in text or f"${MEMBER_VALUE_PLACEHOLDER}" in text:
-            raise _UnlikeProcessesError
+            raise _UnlikeError
         return text
 
     def merge_key(key: str) -> ConfigValue:
@@ -161,23 +154,23 @@ def _merge_settings(processes: Sequence[ImportedAgent], write_series: Callable[[
         if key == "ports":
             # An agent lists one port for each member, and no spare one.
             ports = tuple(dict.fromkeys(each for each in values if isinstance(each, int)))
-            _require_same([len(ports), len(processes), processes[0].get_key_value("processCount")])
+            _require_same([len(ports), len(processes), processes[0].get_key("processCount")])
             return ports
         return _require_same(values)
 
     first = processes[0]
-    _require_same([(each.config_keys.keys(), each.environment_variables.keys()) for each in processes])
+    _require_same([(each.config_keys.keys(), each.variables.keys()) for each in processes])
     return replace(
         first,
         config_keys={key: replace(entry, value=merge_key(key)) for key, entry in first.config_keys.items()},
-        environment_variables={
-            name: replace(entry, value=merge_texts([each.environment_variables[name].value for each in processes]))
-            for name, entry in first.environment_variables.items()
+        variables={
+            name: replace(entry, value=merge_texts([each.variables[name].value for each in processes]))
+            for name, entry in first.variables.items()
         },
     )
 
 
-def _split_off_common_ends(series: _Series) -> tuple[str, _Series, str]:
+def _split_ends(series: _Series) -> tuple[str, _Series, str]:
     """Return the beginning that all texts share, the rest of each, and the end that they share."""
     before = os.path.commonprefix(series)  # noqa: RUF071, RUF100 - of texts, not paths
     rests = [text.removeprefix(before) for text in series]
@@ -192,5 +185,5 @@ def _list_columns(rows: Sequence[Sequence[str]]) -> list[_Series]:
 
 def _require_same(items: Sequence[_Item]) -> _Item:
     if any(item != items[0] for item in items):
-        raise _UnlikeProcessesError
+        raise _UnlikeError
     return items[0]

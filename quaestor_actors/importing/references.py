@@ -16,45 +16,38 @@ PORT_PLACEHOLDER: Final = "\0.\0"
 MEMBER_NUMBER_PLACEHOLDER: Final = "\0+\0"
 MEMBER_VALUE_PLACEHOLDER: Final = "\0=\0"
 
-_PLACEHOLDER_PATTERN: Final = re.compile("\0(\\w+)(?::([0-9a-f]*))?\0")
+_PLACEHOLDER: Final = re.compile("\0(\\w+)(?::([0-9a-f]*))?\0")
 
 
-class UntranslatableSettingError(Exception):
-    """The error for a valid setting of another tool that quaestor's configuration cannot express.
-
-    The message is the reason.
-    """
+class UntranslatableError(Exception):
+    """A valid setting of another tool that quaestor's configuration cannot express. The message is the reason."""
 
 
-def make_variable_placeholder(name: str, default: str | None = None) -> str:
-    """Return the placeholder that stands for one of the launcher's environment variables.
-
-    Raises:
-        UntranslatableSettingError: `{env:NAME:-default}` cannot express this.
-    """
+def make_placeholder(name: str, default: str | None = None) -> str:
+    """Refer to a variable of the launcher. Raise `UntranslatableError` if `{env:NAME:-default}` cannot do so."""
     if not re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII):
-        raise UntranslatableSettingError("{env:NAME} takes only names of letters, digits and _; write the value")
+        raise UntranslatableError("{env:NAME} takes only names of letters, digits and _; write the value")
     if default is not None and re.search("[\0{}]", default):
-        raise UntranslatableSettingError(f"the default of {name} has braces or another variable; write the value")
+        raise UntranslatableError(f"the default of {name} has braces or another variable; write the value")
     return f"\0{name}\0" if default is None else f"\0{name}:{default.encode().hex()}\0"
 
 
-def make_placeholder_keeping_empty_value(name: str, default: str | None) -> str:
+def make_unset_default(name: str, default: str | None) -> str:
     """Return the placeholder for a variable whose default counts only if it is unset, as in `${NAME-default}`.
 
     quaestor's default also replaces an empty value. So a variable that is empty now gets none, and must stay set.
     """
-    return make_variable_placeholder(name, None if os.environ.get(name) == "" else default)
+    return make_placeholder(name, None if os.environ.get(name) == "" else default)
 
 
-def replace_placeholders(text: str, look_up_value: Callable[[str, str | None], str]) -> str:
-    """Replace each variable placeholder in a text with the result of `look_up_value(name, default)`."""
-    return _PLACEHOLDER_PATTERN.sub(
-        lambda found: look_up_value(found[1], None if found[2] is None else bytes.fromhex(found[2]).decode()), text
+def replace_placeholders(text: str, look_up: Callable[[str, str | None], str]) -> str:
+    """`look_up` gets the name and the default of each variable."""
+    return _PLACEHOLDER.sub(
+        lambda found: look_up(found[1], None if found[2] is None else bytes.fromhex(found[2]).decode()), text
     )
 
 
-def list_variable_placeholders(text: str) -> dict[str, tuple[str, str | None]]:
+def list_variables(text: str) -> dict[str, tuple[str, str | None]]:
     """Return the name and the current value of each variable placeholder, or None for a value that is unset."""
     return {
         found[0]: (
@@ -63,46 +56,41 @@ def list_variable_placeholders(text: str) -> dict[str, tuple[str, str | None]]:
             if found[2] is None
             else os.environ.get(found[1]) or bytes.fromhex(found[2]).decode(),
         )
-        for found in _PLACEHOLDER_PATTERN.finditer(text)
+        for found in _PLACEHOLDER.finditer(text)
     }
 
 
 def find_sole_variable(text: str) -> str | None:
     """Return the variable's name if the text is just one variable placeholder without a default, else None."""
-    found = _PLACEHOLDER_PATTERN.fullmatch(text)
+    found = _PLACEHOLDER.fullmatch(text)
     return found[1] if found and found[2] is None else None
 
 
-def list_unwritable_placeholders(text: str) -> dict[str, tuple[str, str | None]]:
-    """Like `list_variable_placeholders`, for those that would read as the plain texts `${env:A}` and `{{env:A}}`."""
+def list_unwritable(text: str) -> dict[str, tuple[str, str | None]]:
+    """Like `list_variables`, for those that would read as the plain texts `${env:A}` and `{{env:A}}`."""
     return {
         placeholder: variable
-        for placeholder, variable in list_variable_placeholders(text).items()
+        for placeholder, variable in list_variables(text).items()
         if f"${placeholder}" in text or f"{{{placeholder}}}" in text
     }
 
 
 def has_placeholders(text: str) -> bool:
-    """Return whether a text contains a placeholder for a variable or a port."""
     return "\0" in text
 
 
 def resolve_placeholders(text: str) -> str:
-    """Replace the variable placeholders in a text with the current values of the environment variables.
+    """Put in the variables' current values. Raise `UntranslatableError` if one has none."""
 
-    Raises:
-        UntranslatableSettingError: one of them has no value.
-    """
-
-    def look_up_environment_variable(name: str, default: str | None) -> str:
+    def look_up(name: str, default: str | None) -> str:
         if value := os.environ.get(name) or default:
             return value
-        raise UntranslatableSettingError(f"depends on the variable {name}, which is not set; set it, and import again")
+        raise UntranslatableError(f"depends on the variable {name}, which is not set; set it, and import again")
 
-    return replace_placeholders(text, look_up_environment_variable)
+    return replace_placeholders(text, look_up)
 
 
-def to_quaestor_placeholder_syntax(text: str) -> str:
+def write_placeholders(text: str) -> str:
     """Convert the placeholders in a text to quaestor's syntax, such as `{env:NAME}` and `{Port}`."""
     text = re.sub(r"(?i)(?<!\$)\{env:[^{}]*\}", r"{\g<0>}", text).replace(PORT_PLACEHOLDER, "{Port}")
     text = text.replace(MEMBER_NUMBER_PLACEHOLDER, "{MemberNumber}").replace(MEMBER_VALUE_PLACEHOLDER, "{MemberValue}")
@@ -111,7 +99,7 @@ def to_quaestor_placeholder_syntax(text: str) -> str:
     )
 
 
-def resolve_path_in_directory(directory: str, path: str) -> str:
-    """Resolve a path against a directory. A path that begins with a variable counts as absolute."""
+def resolve_path(directory: str, path: str) -> str:
+    """A path that begins with a variable counts as absolute."""
     joined = path if path.startswith("\0") else os.path.join(directory, path)  # noqa: PTH118 - it may have placeholders
     return joined if has_placeholders(joined) else os.path.normpath(joined)

@@ -1,6 +1,7 @@
 """Converts the schedules of other tools into cron expressions.
 
-The field for the seconds is added only where it is needed.
+The field for the seconds is added only where it is needed. Where there is no such expression, each function raises
+`UntranslatableError`.
 """
 
 from __future__ import annotations
@@ -8,10 +9,10 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from quaestor_actors.importing.references import UntranslatableSettingError
+from quaestor_actors.importing.references import UntranslatableError
 
-_WEEKDAY_NAMES: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
-_SYSTEMD_SHORTHANDS: Final = {
+_WEEKDAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
+_SHORTHANDS: Final = {
     "minutely": "* * * * *",
     "hourly": "0 * * * *",
     "daily": "0 0 * * *",
@@ -23,24 +24,20 @@ _SYSTEMD_SHORTHANDS: Final = {
     "yearly": "0 0 1 1 *",
     "annually": "0 0 1 1 *",
 }
-_SYSTEMD_CALENDAR_PATTERN: Final = re.compile(
+_CALENDAR: Final = re.compile(
     r"(?:(?P<days>[a-z][a-z,.-]*?),?(?: |$))?"
     r"(?:(?:\*-)?(?P<month>[\d*,./]+)(?:-(?P<day>[\d*,./]+)|(?P<last_day>~0?1))(?: |$))?"
     r"(?:(?P<hour>[\d*,./]+):(?P<minute>[\d*,./]+)(?::(?P<second>[\d*,./]+))?)?",
     re.ASCII,
 )
-_NOT_EXPRESSIBLE_IN_CRON_REASON: Final = "the import knows no cron expression for this; write `schedule` by hand"
+_NO_CRON: Final = "the import knows no cron expression for this; write `schedule` by hand"
 _WEEKS_OF_MONTH: Final = {"1-7": 1, "8-14": 2, "15-21": 3, "22-28": 4}
 _SECONDS_PER_MINUTE: Final = 60
 _HOURS_PER_DAY: Final = 24
 
 
-def convert_cron_to_schedule(text: str) -> str:
-    """Convert a cron expression, with or without a seconds field, into a quaestor schedule.
-
-    Raises:
-        UntranslatableSettingError: there is none.
-    """
+def convert_cron(text: str) -> str:
+    """The expression may have a field for the seconds."""
     match text.split():
         case [second, *fields] if len(fields) == len("mhdmw") and re.fullmatch("0+", second):
             return " ".join(fields)
@@ -49,15 +46,10 @@ def convert_cron_to_schedule(text: str) -> str:
         case ["@hourly" | "@daily" | "@weekly" | "@monthly" | "@yearly" as word]:
             return word
         case _:
-            raise UntranslatableSettingError(_NOT_EXPRESSIBLE_IN_CRON_REASON)
+            raise UntranslatableError(_NO_CRON)
 
 
-def convert_interval_to_cron(seconds: float) -> str:
-    """Return a cron expression that runs a job every `seconds` seconds.
-
-    Raises:
-        UntranslatableSettingError: there is none.
-    """
+def convert_interval(seconds: float) -> str:
     minutes, hours = seconds / _SECONDS_PER_MINUTE, seconds / _SECONDS_PER_MINUTE / _SECONDS_PER_MINUTE
     if minutes < 1 and float(seconds).is_integer() and seconds > 0 and _SECONDS_PER_MINUTE % seconds == 0:
         return f"*/{seconds:g} * * * * *"
@@ -65,49 +57,45 @@ def convert_interval_to_cron(seconds: float) -> str:
         return f"*/{minutes:g} * * * *"
     if hours.is_integer() and 0 < hours < _HOURS_PER_DAY and _HOURS_PER_DAY % hours == 0:
         return f"0 */{hours:g} * * *"
-    if hours in {_HOURS_PER_DAY, len(_WEEKDAY_NAMES) * _HOURS_PER_DAY}:
-        return _SYSTEMD_SHORTHANDS["daily" if hours == _HOURS_PER_DAY else "weekly"]
-    raise UntranslatableSettingError(_NOT_EXPRESSIBLE_IN_CRON_REASON)
+    if hours in {_HOURS_PER_DAY, len(_WEEKDAYS) * _HOURS_PER_DAY}:
+        return _SHORTHANDS["daily" if hours == _HOURS_PER_DAY else "weekly"]
+    raise UntranslatableError(_NO_CRON)
 
 
-def convert_on_calendar_to_schedule(text: str) -> tuple[str, str]:
-    """Convert systemd's `OnCalendar=` into a cron expression and a time zone, which may be empty.
-
-    Raises:
-        UntranslatableSettingError: there is no such schedule.
-    """
+def convert_calendar(text: str) -> tuple[str, str]:
+    """Convert systemd's `OnCalendar=` into a cron expression and a time zone, which may be empty."""
     words = text.split()
     zone = words.pop() if len(words) > 1 and re.fullmatch(r"UTC|[A-Z][A-Za-z]+/[\w/+-]+", words[-1]) else ""
     event = " ".join(words).lower()
-    if event in _SYSTEMD_SHORTHANDS:
-        return _SYSTEMD_SHORTHANDS[event], zone
-    found = _SYSTEMD_CALENDAR_PATTERN.fullmatch(event)
+    if event in _SHORTHANDS:
+        return _SHORTHANDS[event], zone
+    found = _CALENDAR.fullmatch(event)
     if found is None:
-        raise UntranslatableSettingError(_NOT_EXPRESSIBLE_IN_CRON_REASON)
-    day = "L" if found["last_day"] else _convert_calendar_field(found["day"] or "*", 1, 31)
+        raise UntranslatableError(_NO_CRON)
+    day = "L" if found["last_day"] else _convert_field(found["day"] or "*", 1, 31)
     weekdays = _convert_weekdays(found["days"]) if found["days"] else "*"
     # systemd wants both the day of the week and that of the month to match; cron is content with one.
     if "*" not in {day, weekdays}:
         if day not in _WEEKS_OF_MONTH or not weekdays.isdecimal():
-            raise UntranslatableSettingError(_NOT_EXPRESSIBLE_IN_CRON_REASON)
+            raise UntranslatableError(_NO_CRON)
         day, weekdays = "*", f"{weekdays}#{_WEEKS_OF_MONTH[day]}"
     fields = (
-        _convert_calendar_field(found["minute"] or "0", 0, 59),
-        _convert_calendar_field(found["hour"] or "0", 0, 23),
+        _convert_field(found["minute"] or "0", 0, 59),
+        _convert_field(found["hour"] or "0", 0, 23),
         day,
-        _convert_calendar_field(found["month"] or "*", 1, 12),
+        _convert_field(found["month"] or "*", 1, 12),
         weekdays,
     )
-    second = _convert_calendar_field(found["second"] or "0", 0, 59)
+    second = _convert_field(found["second"] or "0", 0, 59)
     return " ".join(fields if second == "0" else (second, *fields)), zone
 
 
-def _convert_calendar_field(text: str, lowest: int, highest: int) -> str:
+def _convert_field(text: str, lowest: int, highest: int) -> str:
     parts = []
     for part in text.split(","):
         found = re.fullmatch(r"(\*|\d\d?)(?:\.\.(\d\d?))?(/\d\d?)?", part)
         if found is None:
-            raise UntranslatableSettingError(_NOT_EXPRESSIBLE_IN_CRON_REASON)
+            raise UntranslatableError(_NO_CRON)
         first, last, step = found[1] if found[1] == "*" else str(int(found[1])), found[2], found[3] or ""
         if last:
             first = f"{first}-{int(last)}"
@@ -121,7 +109,7 @@ def _convert_weekdays(text: str) -> str:
     days: list[int] = []
     for part in text.split(","):
         names = [name[:3] for name in re.split(r"\.\.|-", part)]
-        if not set(names) <= set(_WEEKDAY_NAMES):
-            raise UntranslatableSettingError(_NOT_EXPRESSIBLE_IN_CRON_REASON)
-        days += range(_WEEKDAY_NAMES.index(names[0]) + 1, _WEEKDAY_NAMES.index(names[-1]) + 2)
-    return ",".join(str(day) for day in sorted({day % len(_WEEKDAY_NAMES) for day in days}))
+        if not set(names) <= set(_WEEKDAYS):
+            raise UntranslatableError(_NO_CRON)
+        days += range(_WEEKDAYS.index(names[0]) + 1, _WEEKDAYS.index(names[-1]) + 2)
+    return ",".join(str(day) for day in sorted({day % len(_WEEKDAYS) for day in days}))

@@ -19,7 +19,7 @@ from quaestor_actors.util.directory_names import find_current_directory
 MAX_IMPORTED_FILE_BYTES: Final = 2 * 1024 * 1024
 
 _COMMENT_DELIMITERS: Final = re.compile(r"^\s*(?:[#;]+|//|/\*+|\*+(?!/)) ?|\*{1,9}/$")
-_REJECTED_CONTENT_PATTERNS: Final = (
+_REJECTED: Final = (
     (re.compile("^\x1b", re.MULTILINE), "a colour code of a terminal; copy the text without colours"),
     (re.compile("\0"), "a NUL; the file is no text, or partly UTF-16; save it as UTF-8"),
     (
@@ -31,12 +31,10 @@ _REJECTED_CONTENT_PATTERNS: Final = (
 
 @dataclass(frozen=True, slots=True, order=True)
 class SourceLine:
-    """The file and line number from which an imported setting comes."""
-
     file: Path
-    """The absolute path of the imported file."""
+    """Absolute."""
     line: int = 0
-    """The line number, starting at 1. The value 0 stands for the whole file."""
+    """It starts at 1, and 0 means the whole file."""
 
     @property
     def name(self) -> str:
@@ -48,17 +46,13 @@ class SourceLine:
         return f"{self.name}:{self.line}" if self.line else self.name
 
     def build_error(self, message: str) -> ConfigError:
-        """Return a ConfigError with the given message that points at this line."""
         return ConfigError(
             (ConfigFault(file=str(self), line=0, column=0, path="", message=escape_unprintable(message)),)
         )
 
 
 class SourceFile:
-    """The decoded text and the comments of one imported file.
-
-    Its lines end with a line feed.
-    """
+    """The decoded text and the comments of one imported file. Its lines end with a line feed."""
 
     def __init__(self, file: Path, raw: bytes) -> None:
         self.file = file
@@ -73,15 +67,14 @@ class SourceFile:
         self._non_utf8_offsets = [found.start() for found in ESCAPED_BYTE.finditer(text)]
         self.text = ESCAPED_BYTE.sub(lambda found: bytes([ord(found[0]) - 0xDC00]).decode("cp1252", "replace"), text)
         self._line_starts = [0, *(found.end() for found in re.finditer("\n", text))]
-        for pattern, message in _REJECTED_CONTENT_PATTERNS:
+        for pattern, message in _REJECTED:
             if found := pattern.search(text):
-                raise self.find_line_at_offset(found.start()).build_error(message)
+                raise self.find_line(found.start()).build_error(message)
 
-    def find_line_at_offset(self, offset: int) -> SourceLine:
-        """Return the source line that contains the given character offset."""
+    def find_line(self, offset: int) -> SourceLine:
         return SourceLine(self.file, bisect_right(self._line_starts, offset))
 
-    def extract_and_store_comments(self, spans: Iterable[tuple[int, int]]) -> None:
+    def keep_comments(self, spans: Iterable[tuple[int, int]]) -> None:
         """Record the file's comments, given as ordered (start, end) offsets in the text.
 
         Raises:
@@ -94,18 +87,18 @@ class SourceFile:
             last = end
         code = "".join(pieces) + self.text[last:]
         if (at := next((at for at in self._non_utf8_offsets if code[at] != " "), None)) is not None:
-            raise self.find_line_at_offset(at).build_error(
+            raise self.find_line(at).build_error(
                 f"a byte is not UTF-8 (in Windows-1252 it is {code[at]}); save it as UTF-8"
             )
-        owners = _map_comment_lines_to_code_lines(self.text.split("\n"), code.split("\n"))
+        owners = _find_owners(self.text.split("\n"), code.split("\n"))
         self.comments = {}
         for start, end in spans:
-            owner = owners[self.find_line_at_offset(start).line]
+            owner = owners[self.find_line(start).line]
             comment_lines = [_COMMENT_DELIMITERS.sub("", line).rstrip() for line in self.text[start:end].split("\n")]
             self.comments.setdefault(owner, []).extend(line for line in comment_lines if line)
 
 
-def _map_comment_lines_to_code_lines(lines: list[str], code: list[str]) -> dict[int, int]:
+def _find_owners(lines: list[str], code: list[str]) -> dict[int, int]:
     """Return, for each line number, the number of the code line that a comment on that line describes.
 
     That is usually the next code line. Comments that follow code and end at a blank line, or at the end of the file,
@@ -125,8 +118,6 @@ def _map_comment_lines_to_code_lines(lines: list[str], code: list[str]) -> dict[
 
 
 class SourceFiles:
-    """The cache of all files that an import has read."""
-
     def __init__(self) -> None:
         self.files: dict[Path, SourceFile] = {}
 
@@ -136,7 +127,7 @@ class SourceFiles:
         Raises:
             ConfigError: it cannot be read, or is no text.
         """
-        file = make_absolute_keeping_symlinks(file)
+        file = to_absolute(file)
         if file not in self.files:
             place, name = named_at or SourceLine(file), f"{file}: " if named_at else ""
             try:
@@ -153,7 +144,6 @@ class SourceFiles:
 
     @property
     def are_world_readable(self) -> bool:
-        """Whether every user of this machine may read all of the imported files."""
         real = [file.resolve() for file in self.files]
         directories = {directory for file in real for directory in file.parents}
         return all(file.stat().st_mode & stat.S_IROTH for file in real) and all(
@@ -161,7 +151,7 @@ class SourceFiles:
         )
 
 
-def make_absolute_keeping_symlinks(path: Path) -> Path:
+def to_absolute(path: Path) -> Path:
     """Make a path absolute without resolving symbolic links.
 
     A path through a link such as `current` thus stays valid when the link is switched to a new version of a program.

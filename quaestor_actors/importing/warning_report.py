@@ -6,11 +6,11 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from quaestor_actors.config.yaml.report import escape_unprintable
-from quaestor_actors.importing.agents import ImportResult, TranslationWarning
+from quaestor_actors.importing.agents import Caveat, ImportResult
 from quaestor_actors.importing.source import SourceLine
 
 
-def format_warning_locations(file: str, warnings: Sequence[TranslationWarning]) -> str:
+def format_places(file: str, warnings: Sequence[Caveat]) -> str:
     """Format the lines and settings that one file's warnings refer to: `web.conf:3,9 stdout_logfile`."""
     lines = ",".join(dict.fromkeys(str(warning.origin.line) for warning in warnings if warning.origin.line))
     settings = ", ".join(dict.fromkeys(warning.setting for warning in warnings))
@@ -19,12 +19,10 @@ def format_warning_locations(file: str, warnings: Sequence[TranslationWarning]) 
 
 def format_warning_report(result: ImportResult) -> Iterator[str]:
     """Yield the import's warnings as terminal lines, grouped by reason with the affected settings below."""
-    reasons: dict[str, dict[Path, list[TranslationWarning]]] = {}
+    reasons: dict[str, dict[Path, list[Caveat]]] = {}
     for warning in sorted({*result.warnings, *(warning for agent in result.agents for warning in agent.warnings)}):
         reasons.setdefault(warning.reason, {}).setdefault(warning.origin.file, []).append(warning)
     for reason, files in reasons.items():
         yield f"- {escape_unprintable(reason)}"
-        yield from (
-            f"    {format_warning_locations(SourceLine(file).name, warnings)}" for file, warnings in files.items()
-        )
-    yield from (f"- {difference}" for difference in result.behaviour_differences)
+        yield from (f"    {format_places(SourceLine(file).name, warnings)}" for file, warnings in files.items())
+    yield from (f"- {difference}" for difference in result.differences)

@@ -16,22 +16,14 @@ from quaestor_actors.config.keys.placeholders import find_misspelt_placeholder
 from quaestor_actors.config.yaml.report import escape_unprintable
 from quaestor_actors.config.yaml.values import BOOLEAN_WORDS
 from quaestor_actors.core.keys.value_types import EnvFileItem
-from quaestor_actors.importing.agents import ConfigValue, ImportedAgent, ImportedValue, ImportResult, TranslationWarning
-from quaestor_actors.importing.references import has_placeholders, to_quaestor_placeholder_syntax
+from quaestor_actors.importing.agents import Caveat, ConfigValue, ImportedAgent, ImportedValue, ImportResult
+from quaestor_actors.importing.references import has_placeholders, write_placeholders
 from quaestor_actors.importing.source import SourceLine
-from quaestor_actors.importing.warning_report import format_warning_locations
+from quaestor_actors.importing.warning_report import format_places
 
-_ENVIRONMENT_VARIABLES_KEY: Final = "environmentVariables"
-_KEYS_WRITTEN_FIRST: Final = (
-    "executablePath",
-    "commandLineArguments",
-    "workingDirectory",
-    "user",
-    "envFile",
-    "schedule",
-)
+_FIRST_KEYS: Final = ("executablePath", "commandLineArguments", "workingDirectory", "user", "envFile", "schedule")
 _PATH_KEYS: Final = frozenset({"executablePath", "workingDirectory", "envFile"})
-_KEYS_MOVABLE_TO_AGENT_DEFAULTS: Final = (
+_MOVABLE_KEYS: Final = (
     "workingDirectory",
     "user",
     "umask",
@@ -48,65 +40,51 @@ _KEYS_MOVABLE_TO_AGENT_DEFAULTS: Final = (
     "logMaxMegabytes",
     "logFiles",
 )
-"""The configuration keys that are moved to `agentDefaults` if all agents set them."""
-_KEYS_DEFAULTED_ONLY_IF_ALL_EQUAL: Final = frozenset({"workingDirectory", "user", "umask"})
+"""They move to `agentDefaults` if all agents set them."""
+_MOVABLE_IF_EQUAL: Final = frozenset({"workingDirectory", "user", "umask"})
 
-_PLAIN_SCALAR_PATTERN: Final = re.compile(
-    r"(?:[A-Za-z_/]|--?[A-Za-z]|\.\.?/)(?:[\w./=@%+,'\" -]|:(?! |$))*(?<! )|\.", re.ASCII
-)
+_PLAIN_SCALAR: Final = re.compile(r"(?:[A-Za-z_/]|--?[A-Za-z]|\.\.?/)(?:[\w./=@%+,'\" -]|:(?! |$))*(?<! )|\.", re.ASCII)
 _MAX_COMMENT_WIDTH: Final = 118
 
 
 def render_configuration(result: ImportResult, *, name: str, directory: Path) -> str:
-    """Render an import's result as the text of a configuration file that will be saved in `directory`."""
-    comments = _SourceComments(result)
-    defaults, variables = _compute_agent_defaults(result.agents), _find_shared_variables(result.agents, comments)
-    lines = [*_format_comments(comments.file_header_lines, ""), *([""] if comments.file_header_lines else [])]
+    """Return the text of a configuration file that will be saved in `directory`."""
+    comments = _Comments(result)
+    defaults, variables = _find_defaults(result.agents), _find_shared(result.agents, comments)
+    lines = [*_format_comments(comments.header, ""), *([""] if comments.header else [])]
     lines += ["# Written by `quaestor import`. A line with NOTE names what was left out, or works in another way here."]
-    for difference in result.behaviour_differences:
+    for difference in result.differences:
         lines += _wrap_comment(f"NOTE {difference}", "")
-    lines += [
-        *_format_warnings(result.warnings, "", comments),
-        "",
-        "clusterConfig:",
-        f"  name: {_format_yaml_scalar(name)}",
-        "",
-    ]
+    lines += [*_format_warnings(result.warnings, "", comments), ""]
+    lines += ["clusterConfig:", f"  name: {_format_scalar(name)}", ""]
     if defaults or variables:
-        lines += ["agentDefaults:", *(_format_key_line(key, value, directory, "  ") for key, value in defaults.items())]
-        lines += [f"  {_ENVIRONMENT_VARIABLES_KEY}:"] if variables else []
-        lines += [
-            *(f"    {_format_yaml_scalar(key)}: {_format_yaml_scalar(value)}" for key, value in variables.items()),
-            "",
-        ]
+        lines += ["agentDefaults:", *(_format_key(key, value, directory, "  ") for key, value in defaults.items())]
+        lines += ["  environmentVariables:"] if variables else []
+        lines += [*(f"    {_format_scalar(key)}: {_format_scalar(value)}" for key, value in variables.items()), ""]
     lines += ["agents:"]
     for agent in result.agents:
         lines += [
-            *_format_comments(comments.pop_comments(agent.origin), "  "),
-            f"  - agentType: {_format_yaml_scalar(agent.name)}",
+            *_format_comments(comments.pop(agent.origin), "  "),
+            f"  - agentType: {_format_scalar(agent.name)}",
         ]
         for key in sorted(
-            agent.config_keys,
-            key=lambda key: _KEYS_WRITTEN_FIRST.index(key) if key in _KEYS_WRITTEN_FIRST else len(_KEYS_WRITTEN_FIRST),
+            agent.config_keys, key=lambda key: _FIRST_KEYS.index(key) if key in _FIRST_KEYS else len(_FIRST_KEYS)
         ):
             entry = agent.config_keys[key]
-            if (comment_lines := comments.pop_comments(entry.origin)) or defaults.get(key) != entry.value:
-                lines += [
-                    *_format_comments(comment_lines, "    "),
-                    _format_key_line(key, entry.value, directory, "    "),
-                ]
-        own = {key: entry for key, entry in agent.environment_variables.items() if key not in variables}
-        lines += [f"    {_ENVIRONMENT_VARIABLES_KEY}:"] if own else []
+            if (comment_lines := comments.pop(entry.origin)) or defaults.get(key) != entry.value:
+                lines += [*_format_comments(comment_lines, "    "), _format_key(key, entry.value, directory, "    ")]
+        own = {key: entry for key, entry in agent.variables.items() if key not in variables}
+        lines += ["    environmentVariables:"] if own else []
         for key, entry in own.items():
             lines += [
-                *_format_comments(comments.pop_comments(entry.origin), "      "),
-                f"      {_format_yaml_scalar(key)}: {_format_yaml_scalar(entry.value)}",
+                *_format_comments(comments.pop(entry.origin), "      "),
+                f"      {_format_scalar(key)}: {_format_scalar(entry.value)}",
             ]
         lines += [*_format_warnings(agent.warnings, "    ", comments), ""]
     return "\n".join(lines)
 
 
-class _SourceComments:
+class _Comments:
     """The comments of the imported files, indexed by the source line of the setting that they describe.
 
     In the generated configuration, each comment is written above the key that its setting became. The comments of
@@ -114,54 +92,50 @@ class _SourceComments:
     """
 
     def __init__(self, result: ImportResult) -> None:
-        self.file_header_lines: list[str] = []
-        self._lines_by_origin: dict[SourceLine, list[str]] = {}
-        kept = {origin for agent in result.agents for origin in _iter_agent_source_lines(agent)}
+        self.header: list[str] = []
+        self._by_origin: dict[SourceLine, list[str]] = {}
+        kept = {origin for agent in result.agents for origin in _iter_origins(agent)}
         anchors = sorted(kept | {warning.origin for warning in result.warnings})
         for file, source in result.sources.files.items():
             for line, comment_lines in source.comments.items():
                 at = bisect_right(anchors, SourceLine(file, line))
                 if at == 0 or anchors[at - 1].file != file:
-                    self.file_header_lines += comment_lines
+                    self.header += comment_lines
                 elif anchors[at - 1] in kept:
-                    self._lines_by_origin.setdefault(anchors[at - 1], []).extend(comment_lines)
+                    self._by_origin.setdefault(anchors[at - 1], []).extend(comment_lines)
 
-    def has_comments(self, origin: SourceLine | None) -> bool:
-        return origin in self._lines_by_origin
+    def has(self, origin: SourceLine | None) -> bool:
+        return origin in self._by_origin
 
-    def pop_comments(self, origin: SourceLine | None) -> list[str]:
-        return self._lines_by_origin.pop(origin, []) if origin else []
+    def pop(self, origin: SourceLine | None) -> list[str]:
+        return self._by_origin.pop(origin, []) if origin else []
 
 
-def _iter_agent_source_lines(agent: ImportedAgent) -> Iterator[SourceLine]:
+def _iter_origins(agent: ImportedAgent) -> Iterator[SourceLine]:
     yield agent.origin
     yield from (warning.origin for warning in agent.warnings)
-    yield from (
-        entry.origin for entry in (*agent.config_keys.values(), *agent.environment_variables.values()) if entry.origin
-    )
+    yield from (entry.origin for entry in (*agent.config_keys.values(), *agent.variables.values()) if entry.origin)
 
 
-def _compute_agent_defaults(agents: list[ImportedAgent]) -> dict[str, ConfigValue]:
+def _find_defaults(agents: list[ImportedAgent]) -> dict[str, ConfigValue]:
     """Compute `agentDefaults` from the most common value of each key that all agents set.
 
     Jobs are not counted for the keys `probe` and `restart`, which they cannot have.
     """
     defaults: dict[str, ConfigValue] = {}
-    for key in _KEYS_MOVABLE_TO_AGENT_DEFAULTS:
+    for key in _MOVABLE_KEYS:
         values = [
-            agent.get_key_value(key)
-            for agent in agents
-            if not (agent.get_key_value("schedule") and key in {"probe", "restart"})
+            agent.get_key(key) for agent in agents if not (agent.get_key("schedule") and key in {"probe", "restart"})
         ]
         if values and None not in values:
             value, times = Counter(values).most_common(1)[0]
-            is_usual = key not in _KEYS_DEFAULTED_ONLY_IF_ALL_EQUAL or times == len(values)
+            is_usual = key not in _MOVABLE_IF_EQUAL or times == len(values)
             if value is not None and times > 1 and is_usual and (key != "probe" or value == "none"):
                 defaults[key] = value
     return defaults
 
 
-def _find_shared_variables(agents: list[ImportedAgent], comments: _SourceComments) -> dict[str, ConfigValue]:
+def _find_shared(agents: list[ImportedAgent], comments: _Comments) -> dict[str, ConfigValue]:
     """Return the environment variables that all agents set to the same value, which go to `agentDefaults`.
 
     A variable that has a comment in the source is left out, so that it stays next to its comment. Nothing is
@@ -169,23 +143,23 @@ def _find_shared_variables(agents: list[ImportedAgent], comments: _SourceComment
     """
 
     def is_shared(key: str, entry: ImportedValue) -> bool:
-        entries = [agent.environment_variables.get(key) for agent in agents]
-        return all(each and each.value == entry.value and not comments.has_comments(each.origin) for each in entries)
+        entries = [agent.variables.get(key) for agent in agents]
+        return all(each and each.value == entry.value and not comments.has(each.origin) for each in entries)
 
     if len(agents) == 1 or any("envFile" in agent.config_keys for agent in agents):
         return {}
-    return {key: entry.value for key, entry in agents[0].environment_variables.items() if is_shared(key, entry)}
+    return {key: entry.value for key, entry in agents[0].variables.items() if is_shared(key, entry)}
 
 
-def _format_key_line(key: str, value: ConfigValue, directory: Path, indent: str) -> str:
+def _format_key(key: str, value: ConfigValue, directory: Path, indent: str) -> str:
     if isinstance(value, dict):
-        text = "{" + ", ".join(f"{_format_yaml_flow_item(name)}: {each}" for name, each in value.items()) + "}"
+        text = "{" + ", ".join(f"{_format_flow_item(name)}: {each}" for name, each in value.items()) + "}"
     elif isinstance(value, list):
-        text = _format_yaml_scalar(" ".join(map(_quote_argument, value)))
+        text = _format_scalar(" ".join(map(_quote_argument, value)))
     elif isinstance(value, tuple):
         text = "[" + ", ".join(_format_list_item(each, directory) for each in value) + "]"
     else:
-        text = _format_yaml_scalar(
+        text = _format_scalar(
             _make_relative(value, directory) if key in _PATH_KEYS and isinstance(value, str) else value
         )
     return f"{indent}{key}: {text}"
@@ -193,9 +167,9 @@ def _format_key_line(key: str, value: ConfigValue, directory: Path, indent: str)
 
 def _format_list_item(item: str | int | EnvFileItem, directory: Path) -> str:
     if isinstance(item, EnvFileItem):
-        path = _format_yaml_flow_item(_make_relative(item.path, directory))
+        path = _format_flow_item(_make_relative(item.path, directory))
         return path if item.format is None else f"{{path: {path}, format: {item.format}}}"
-    return _format_yaml_scalar(item)
+    return _format_scalar(item)
 
 
 def _make_relative(path: str, directory: Path) -> str:
@@ -206,7 +180,6 @@ def _make_relative(path: str, directory: Path) -> str:
 
 
 def _quote_argument(word: str) -> str:
-    """Quote a command-line argument if it needs quotes."""
     if "'" in word and not re.search(r'["\\]', word) and not find_misspelt_placeholder(word):
         return f'"{word}"'
     quoted = shlex.quote(word)
@@ -215,11 +188,11 @@ def _quote_argument(word: str) -> str:
     return quoted
 
 
-def _format_yaml_scalar(value: ConfigValue) -> str:
+def _format_scalar(value: ConfigValue) -> str:
     if not isinstance(value, str):
         return json.dumps(value).removesuffix(".0")
-    text = to_quaestor_placeholder_syntax(value)
-    if _PLAIN_SCALAR_PATTERN.fullmatch(text) and text.lower() not in {*BOOLEAN_WORDS, "null"}:
+    text = write_placeholders(value)
+    if _PLAIN_SCALAR.fullmatch(text) and text.lower() not in {*BOOLEAN_WORDS, "null"}:
         return text
     if re.search(r'["\\]', text) and "'" not in text and text.isprintable():
         return f"'{text}'"
@@ -231,9 +204,9 @@ def _escape_quotes(text: str) -> str:
     return text.replace("\\", "\\\\").replace('"', '\\"')
 
 
-def _format_yaml_flow_item(text: str) -> str:
-    """Format a string as an item of a YAML flow collection, such as `[a, b]` or `{a: b}`."""
-    scalar = _format_yaml_scalar(text)
+def _format_flow_item(text: str) -> str:
+    """Format an item of `[a, b]` or `{a: b}`."""
+    scalar = _format_scalar(text)
     return f'"{_escape_quotes(scalar)}"' if scalar == text and "," in text else scalar
 
 
@@ -256,12 +229,12 @@ def _wrap_comment(text: str, indent: str) -> list[str]:
     )
 
 
-def _format_warnings(warnings: Iterable[TranslationWarning], indent: str, comments: _SourceComments) -> Iterator[str]:
+def _format_warnings(warnings: Iterable[Caveat], indent: str, comments: _Comments) -> Iterator[str]:
     """Yield the warnings as YAML comments, with one line per file and reason."""
-    alike: dict[tuple[Path, str], list[TranslationWarning]] = {}
+    alike: dict[tuple[Path, str], list[Caveat]] = {}
     for warning in sorted(set(warnings)):
         alike.setdefault((warning.origin.file, warning.reason), []).append(warning)
     for (file, reason), group in alike.items():
         for warning in group:
-            yield from _format_comments(comments.pop_comments(warning.origin), indent)
-        yield from _wrap_comment(f"NOTE {format_warning_locations(file.name, group)}: {reason}", indent)
+            yield from _format_comments(comments.pop(warning.origin), indent)
+        yield from _wrap_comment(f"NOTE {format_places(file.name, group)}: {reason}", indent)

@@ -7,26 +7,24 @@ import re
 import shlex
 from dataclasses import dataclass, field, replace
 
-from quaestor_actors.importing.commands import convert_shell_command_to_argv
+from quaestor_actors.importing.commands import to_argv
 from quaestor_actors.importing.source import SourceFile, SourceLine
 
 
 @dataclass(slots=True)
 class DockerImage:
-    """The command, working directory and environment variables that a Dockerfile defines."""
-
     entrypoint: list[str] = field(default_factory=list)
     command: list[str] = field(default_factory=list)
     directory: str = ""
-    environment_variables: dict[str, tuple[str | None, SourceLine]] = field(default_factory=dict)
-    """The value and source line of each ENV variable. The value is None if only the build knows it."""
+    variables: dict[str, tuple[str | None, SourceLine]] = field(default_factory=dict)
+    """A value is None if only the build knows it."""
     stop_signal: str = ""
     base_image: str = ""
-    """The name of the base image from which the first build stage starts."""
+    """The image from which the first build stage starts."""
 
 
 def read_dockerfile(source: SourceFile, target: str = "") -> DockerImage:
-    """Parse a Dockerfile, and return the settings of the build stage `target` or else the last stage."""
+    """Return the settings of the build stage `target`, or else of the last stage."""
     stages: dict[str, DockerImage] = {}
     image = DockerImage()
     for found in re.finditer(r"(?im)^[ \t]*([a-z]+)[ \t]+((?:.*\\[ \t]*\n(?:[ \t]*#.*\n)*)*.*)", source.text):
@@ -35,23 +33,21 @@ def read_dockerfile(source: SourceFile, target: str = "") -> DockerImage:
             case "FROM" if words := [word for word in rest.lower().split() if not word.startswith("--")]:
                 image = stages[words[-1]] = replace(stages.get(words[0], DockerImage(base_image=words[0])))
             case "ENTRYPOINT":
-                image.entrypoint = _parse_command_instruction(rest)
+                image.entrypoint = _parse_command(rest)
             case "CMD":
-                image.command = _parse_command_instruction(rest)
+                image.command = _parse_command(rest)
             case "WORKDIR":
                 image.directory = rest if rest.startswith("/") else f"{image.directory}/{rest}"
             case "STOPSIGNAL":
                 image.stop_signal = rest
             case "ENV":
-                origin = source.find_line_at_offset(found.start(1))
-                image.environment_variables = image.environment_variables | {
-                    name: (value, origin) for name, value in _parse_env_instruction(rest).items()
-                }
+                origin = source.find_line(found.start(1))
+                image.variables = image.variables | {name: (value, origin) for name, value in _parse_env(rest).items()}
     return stages.get(target.lower(), image)
 
 
-def _parse_env_instruction(text: str) -> dict[str, str | None]:
-    """Parse the variables of an ENV instruction in the form `A=1 B=2` or `A 1`."""
+def _parse_env(text: str) -> dict[str, str | None]:
+    """The form is `A=1 B=2` or `A 1`."""
     try:
         words = shlex.split(text)
     except ValueError:
@@ -61,10 +57,10 @@ def _parse_env_instruction(text: str) -> dict[str, str | None]:
     return {name: None if "$" in value else value for name, _, value in pairs}
 
 
-def _parse_command_instruction(text: str) -> list[str]:
+def _parse_command(text: str) -> list[str]:
     try:
         words = json.loads(text)
     except (ValueError, RecursionError):
         words = None
     is_list = isinstance(words, list) and all(isinstance(word, str) and word.isprintable() for word in words)
-    return words if is_list else convert_shell_command_to_argv(text)
+    return words if is_list else to_argv(text)

@@ -10,19 +10,19 @@ from quaestor_actors.importing.settings import SettingNode
 from quaestor_actors.importing.source import SourceFile, SourceLine
 
 
-class _LineTrackingParser(configparser.RawConfigParser):
-    """An INI parser that records line numbers by prefixing each option's name with its line number."""
+class _Parser(configparser.RawConfigParser):
+    """It records line numbers by putting one before each option's name."""
 
     def __init__(self) -> None:
         # With this default section, [DEFAULT] is a section like any other.
         super().__init__(inline_comment_prefixes=(";", "#"), strict=False, default_section="\0")
-        self.line_number_by_section: dict[str, int] = {}
+        self.section_lines: dict[str, int] = {}
         self._line_number = 0
 
     def iter_lines(self, text: str) -> Iterator[str]:
         for self._line_number, line in enumerate(text.split("\n"), 1):
             if header := self.SECTCRE.match(re.sub(r"\s[;#].*", "", line).strip()):
-                self.line_number_by_section.setdefault(header["header"], self._line_number)
+                self.section_lines.setdefault(header["header"], self._line_number)
             yield line
 
     def optionxform(self, optionstr: str) -> str:
@@ -30,13 +30,9 @@ class _LineTrackingParser(configparser.RawConfigParser):
 
 
 def read_ini(source: SourceFile) -> dict[str, SettingNode]:
-    """Parse an INI file into a settings node for each section.
-
-    Raises:
-        ConfigError: a line is neither a section nor a setting.
-    """
-    source.extract_and_store_comments(found.span() for found in re.finditer(r"(?<!\S)[;#].*", source.text))
-    parser = _LineTrackingParser()
+    """Return a node for each section, or raise `ConfigError`."""
+    source.keep_comments(found.span() for found in re.finditer(r"(?<!\S)[;#].*", source.text))
+    parser = _Parser()
     try:
         parser.read_file(parser.iter_lines(source.text))
     except configparser.MissingSectionHeaderError as error:
@@ -50,7 +46,5 @@ def read_ini(source: SourceFile) -> dict[str, SettingNode]:
     for section in parser.sections():
         options = [(*name.split(" ", 1), value) for name, value in parser.items(section)]
         settings = {name: SettingNode(value, SourceLine(source.file, int(line))) for line, name, value in options}
-        sections[section] = SettingNode(
-            settings, SourceLine(source.file, parser.line_number_by_section.get(section, 0))
-        )
+        sections[section] = SettingNode(settings, SourceLine(source.file, parser.section_lines.get(section, 0)))
     return sections

@@ -17,55 +17,49 @@ from quaestor_actors.importing.settings import SettingNode
 from quaestor_actors.importing.source import SourceFile, SourceLine
 
 _OVERRIDE_TAGS: Final = frozenset({"!override", "!reset"})
-"""The YAML tags that make a docker-compose value replace an earlier file's value instead of merging."""
+"""With these tags of docker-compose, a value replaces that of an earlier file, and is not merged with it."""
 
 
-class OverridingSettingNode(SettingNode):
-    """A setting that replaces the value from an earlier file instead of being merged with it."""
-
+class _Override(SettingNode):
     __slots__ = ()
 
 
 def read_yaml(source: SourceFile) -> SettingNode:
-    """Parse a YAML file into a tree of settings, in which all scalars are strings.
-
-    Raises:
-        ConfigError: the file is not YAML.
-    """
+    """Return a tree in which all scalars are text, or raise `ConfigError`."""
     try:
         root = LimitedYamlLoader(source.text).get_single_node()
     except yaml.reader.ReaderError as error:
         message = f"character U+{error.character:04X} is not allowed in YAML; remove it"
-        raise source.find_line_at_offset(error.position).build_error(message) from None
+        raise source.find_line(error.position).build_error(message) from None
     except yaml.MarkedYAMLError as error:
         position = error.problem_mark or error.context_mark
         assert position is not None  # noqa: S101 - for the type checker
         place, cause = explain_syntax_error(error, source.text, position)
         raise SourceLine(source.file, place.line).build_error(cause) from None
-    reader = _YamlTreeBuilder(source)
-    tree = SettingNode(None, SourceLine(source.file)) if root is None else reader.convert_node(root, root, 0)
-    source.extract_and_store_comments(reader.find_comment_spans())
+    reader = _TreeBuilder(source)
+    tree = SettingNode(None, SourceLine(source.file)) if root is None else reader.convert(root, root, 0)
+    source.keep_comments(reader.find_comments())
     return tree
 
 
-class _YamlTreeBuilder:
+class _TreeBuilder:
     def __init__(self, source: SourceFile) -> None:
         self._source = source
         self._scalar_spans: set[tuple[int, int]] = set()
         self._node_count = 0
 
-    def convert_node(self, node: yaml.Node, key: yaml.Node, depth: int) -> SettingNode:
-        origin = self._source.find_line_at_offset(key.start_mark.index)
+    def convert(self, node: yaml.Node, key: yaml.Node, depth: int) -> SettingNode:
+        origin = self._source.find_line(key.start_mark.index)
         self._node_count += 1
         if depth > MAX_NESTING_DEPTH or self._node_count > MAX_NODES:
             raise origin.build_error(
                 "the aliases (`*name`) contain themselves, or give too many values; write them out"
             )
-        kind = OverridingSettingNode if node.tag in _OVERRIDE_TAGS else SettingNode
+        kind = _Override if node.tag in _OVERRIDE_TAGS else SettingNode
         if node.tag == "!reset":
             return kind(None, origin)
         if isinstance(node, yaml.SequenceNode):
-            return kind([self.convert_node(item, item, depth + 1) for item in node.value], origin)
+            return kind([self.convert(item, item, depth + 1) for item in node.value], origin)
         if isinstance(node, yaml.MappingNode):
             return kind(self._convert_mapping(node, depth), origin)
         self._scalar_spans.add((node.start_mark.index, node.end_mark.index))
@@ -77,7 +71,7 @@ class _YamlTreeBuilder:
         own: dict[str, SettingNode] = {}
         inherited: dict[str, SettingNode] = {}
         for key, value in node.value:
-            name, entry = self.convert_node(key, key, depth + 1), self.convert_node(value, key, depth + 1)
+            name, entry = self.convert(key, key, depth + 1), self.convert(value, key, depth + 1)
             if not isinstance(key, yaml.ScalarNode):
                 raise name.origin.build_error("a key is a list or a mapping; put a value with braces in quotes")
             if key.value == "<<" and key.tag == UNQUOTED_SCALAR_TAG:
@@ -93,7 +87,7 @@ class _YamlTreeBuilder:
                 own[key.value] = entry
         return inherited | own
 
-    def find_comment_spans(self) -> Iterator[tuple[int, int]]:
+    def find_comments(self) -> Iterator[tuple[int, int]]:
         scalars, after = sorted(self._scalar_spans), 0
         for found in re.finditer(r"(?<!\S)#", self._source.text):
             at = bisect_right(scalars, (found.start(), len(self._source.text)))
@@ -103,35 +97,28 @@ class _YamlTreeBuilder:
                 yield found.start(), after
 
 
-def add_override_file(files: Sequence[Path]) -> Sequence[Path]:
-    """Return the given compose files, plus an override file such as `compose.override.yml` if one exists.
-
-    The override file is looked for only if a single file with a default name, such as `compose.yml`, was given.
-    """
+def add_override(files: Sequence[Path]) -> Sequence[Path]:
+    """Add a file such as `compose.override.yml`, if it exists and a single file with a default name was given."""
     if len(files) > 1 or files[0].stem not in {"compose", "docker-compose", "process-compose"}:
         return files
     others = (files[0].with_suffix(f".override.{ending}") for ending in ("yml", "yaml"))
     return [files[0], *(file for file in others if file.is_file())][:2]
 
 
-def merge_setting_trees(
-    below: SettingNode | None, above: SettingNode, *, concatenated_keys: Container[str], name: str = ""
+def merge_trees(
+    below: SettingNode | None, above: SettingNode, *, joined: Container[str], name: str = ""
 ) -> SettingNode:
-    """Merge one tree of settings over another.
-
-    Mappings merge by key, and the lists under the keys in `concatenated_keys` are concatenated.
-    """
-    if below is None or isinstance(above, OverridingSettingNode):
+    """Mappings merge by key, and the lists under the keys in `joined` are concatenated."""
+    if below is None or isinstance(above, _Override):
         return above
     if above.value is None:
         return below
     if isinstance(below.value, dict) and isinstance(above.value, dict):
         changed = {
-            key: merge_setting_trees(below.value.get(key), node, concatenated_keys=concatenated_keys, name=key)
-            for key, node in above.value.items()
+            key: merge_trees(below.value.get(key), node, joined=joined, name=key) for key, node in above.value.items()
         }
         return SettingNode(below.value | changed, below.origin)
-    if name in concatenated_keys and below.value is not None:
+    if name in joined and below.value is not None:
         lists = [node.value if isinstance(node.value, list) else [node] for node in (below, above)]
         return SettingNode([*lists[0], *lists[1]], below.origin)
     return above

@@ -17,29 +17,25 @@ from quaestor_actors.core.spec import MAX_MEMBERS
 from quaestor_actors.errors import OperationError
 from quaestor_actors.importing import quantities
 from quaestor_actors.importing.agents import ImportedAgent, ImportedValue, ImportResult
-from quaestor_actors.importing.commands import (
-    consume_words,
-    convert_shell_command_to_argv,
-    set_agent_command_keys,
-)
-from quaestor_actors.importing.directories import StartDirectory, find_start_directory, list_program_paths
+from quaestor_actors.importing.commands import set_command, take_words, to_argv
+from quaestor_actors.importing.directories import StartDirectory, find_start, list_program_paths
 from quaestor_actors.importing.formats.yaml_file import read_yaml
-from quaestor_actors.importing.members import add_numbered_program
+from quaestor_actors.importing.members import add_program
 from quaestor_actors.importing.references import (
     PORT_PLACEHOLDER,
     find_sole_variable,
     has_placeholders,
-    list_variable_placeholders,
-    make_variable_placeholder,
+    list_variables,
+    make_placeholder,
     replace_placeholders,
 )
-from quaestor_actors.importing.schedules import convert_cron_to_schedule
-from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SettingNode, SourceSettings, UnknownValue
-from quaestor_actors.importing.source import SourceFile, SourceFiles, SourceLine, make_absolute_keeping_symlinks
-from quaestor_actors.importing.variables import Dotenv, read_dotenv_file, warn_about_variables_of_environment
+from quaestor_actors.importing.schedules import convert_cron
+from quaestor_actors.importing.settings import OUTPUT_REASON, SettingNode, SourceSettings, UnknownValue
+from quaestor_actors.importing.source import SourceFile, SourceFiles, SourceLine, to_absolute
+from quaestor_actors.importing.variables import Dotenv, read_dotenv, warn_of_overridden
 from quaestor_actors.util.installation import advise_missing_extra
 
-_INTERPRETERS_BY_SUFFIX: Final = {
+_INTERPRETERS: Final = {
     **dict.fromkeys((".js", ".cjs", ".mjs"), "node"),
     **dict.fromkeys((".ts", ".tsx"), "bun"),
     ".sh": "bash",
@@ -49,33 +45,30 @@ _INTERPRETERS_BY_SUFFIX: Final = {
     ".pl": "perl",
     ".coffee": "coffee",
 }
-_INTERPRETER_STAND_INS: Final = {"python": "python3", "bun": "node"}
+_STAND_INS: Final = {"python": "python3", "bun": "node"}
 """The interpreters that pm2 takes where the usual one is not installed."""
-_SETTING_ALIASES: Final = {
+_ALIASES: Final = {
     **dict.fromkeys(("exec", "cmd", "command"), "script"),
     **dict.fromkeys(("interpreter_args", "interpreterArgs"), "node_args"),
     "exec_interpreter": "interpreter",
     "cron": "cron_restart",
     "uid": "user",
 }
-_SETTINGS_THAT_VARIABLES_REPLACE: Final = frozenset(
+_REPLACED_BY_VARIABLES: Final = frozenset(
     {"args", "node_args", "exec_interpreter", "exec_mode", "instances", "autorestart", "autostart", "cron_restart"}
     | {"kill_timeout", "treekill", "restart_delay", "min_uptime", "max_memory_restart", "stop_exit_codes", "uid"}
 )
 """pm2 keeps an app's settings and variables in one mapping, in which the variables win."""
 _KILL_TIMEOUT_S: Final = 1.6
-_ARGUMENT_PATTERN: Final = re.compile(r"""[^\s"'=]+=(?:"[^"]*"|'[^']*')|"([^"]*)"|'([^']*)'|\S+""")
-"""The regular expression for one command-line argument in a pm2 setting.
+_ARGUMENT: Final = re.compile(r"""[^\s"'=]+=(?:"[^"]*"|'[^']*')|"([^"]*)"|'([^']*)'|\S+""")
+"""pm2 strips the quotes only from a whole argument."""
 
-pm2 strips the quotes only from a whole argument.
-"""
-
-_DYNAMIC_VALUE_WARNING: Final = (
+_COMPUTED: Final = (
     "only running the JavaScript could tell it; if you trust the file, import the output of "
     "`node -p 'JSON.stringify(require(\"./FILE\"), null, 2)'`"
 )
-_UNSUPPORTED_SETTING_REASONS: Final = {
-    "out* err* log* merge_logs combine_logs time disable_logs": LOG_SETTING_IGNORED_REASON,
+_REASONS: Final = {
+    "out* err* log* merge_logs combine_logs time disable_logs": OUTPUT_REASON,
     "watch* ignore_watch": "quaestor does not watch the files of a program; use `quaestor restart` after a change",
     "env_*": "another set of variables; choose it with --env",
     "max_restarts": "a program that fails at its start is tried again; `intensity` sets a limit",
@@ -91,15 +84,13 @@ _UNSUPPORTED_SETTING_REASONS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class _Ecosystem:
-    """The content of an ecosystem file."""
-
     root: SettingNode
     dotenv_file: Path | None = None
-    skipped_statements: Sequence[SourceLine] = ()
+    skipped: Sequence[SourceLine] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class _AppContext:
+class _Context:
     """What all apps of one file share."""
 
     start: StartDirectory
@@ -114,51 +105,47 @@ class _AppContext:
             lambda name, default: (
                 self.dotenv.refer_to(name, origin)
                 if name in self.dotenv.values and (self.dotenv.values[name] or default is None)
-                else make_variable_placeholder(name, default)
+                else make_placeholder(name, default)
             ),
         )
 
 
 def translate(files: Sequence[Path], result: ImportResult) -> None:
-    """Translate the apps in pm2's ecosystem files to agents, and add them to `result`."""
-    has_profile, profile = False, result.pm2_environment_name
+    has_profile, profile = False, result.profile
     for file in files:
         source = result.sources.read(file)
-        start = find_start_directory(file, partial(_list_paths, source))
-        ecosystem = _read_ecosystem_file(source, Path(start.path))
-        for origin in ecosystem.skipped_statements:
+        start = find_start(file, partial(_list_paths, source))
+        ecosystem = _read_ecosystem(source, Path(start.path))
+        for origin in ecosystem.skipped:
             result.add_warning(
                 origin, "a statement", "only running the JavaScript could tell what it does; check the agents"
             )
         env_file = ecosystem.dotenv_file
-        dotenv_values = read_dotenv_file(result, env_file) if env_file else {}
+        dotenv_values = read_dotenv(result, env_file) if env_file else {}
         if env_file:
-            warn_about_variables_of_environment(result, env_file, dotenv_values)
-        context = _AppContext(
-            start, Dotenv(dotenv_values, result), _find_node(ecosystem.root, "deploy", profile, "env")
-        )
+            warn_of_overridden(result, env_file, dotenv_values)
+        context = _Context(start, Dotenv(dotenv_values, result), _find_node(ecosystem.root, "deploy", profile, "env"))
         has_profile |= context.deploy_variables is not None
         for node in _list_apps(ecosystem.root, result):
             result.program_count += 1
             if isinstance(node.value, dict):
                 has_profile |= f"env_{profile}" in node.value
-                for agent in _translate_app(node, context, result):
+                for agent in _add_app(node, context, result):
                     if env_file and env_file.is_file():
                         agent.set_key("envFile", str(env_file))
             elif isinstance(node.value, UnknownValue):
-                result.add_warning(node.origin, "an app", _DYNAMIC_VALUE_WARNING)
+                result.add_warning(node.origin, "an app", _COMPUTED)
             else:
                 raise node.origin.build_error("expected an app, a mapping with name and script")
     if profile and not has_profile:
         raise SourceLine(files[0]).build_error(f"no app has env_{profile}; correct --env, or leave it out")
-    result.behaviour_differences += [
+    result.differences += [
         "A program that keeps failing is not given up: it is tried again after a backoff.",
         "Programs get none of pm2's own variables, such as pm_id and name, and no channel for process.send().",
     ]
 
 
 def _find_node(node: SettingNode, *names: str) -> SettingNode | None:
-    """Return the node at a path of keys, or None."""
     for name in names:
         if not isinstance(node.value, dict) or name not in node.value:
             return None
@@ -168,11 +155,11 @@ def _find_node(node: SettingNode, *names: str) -> SettingNode | None:
 
 def _list_paths(source: SourceFile, start: Path) -> Iterator[str]:
     """Return the directories and scripts of a file's apps, if pm2 starts in `start`."""
-    apps = _list_apps(_read_ecosystem_file(source, start).root, ImportResult(SourceFiles()))
+    apps = _list_apps(_read_ecosystem(source, start).root, ImportResult(SourceFiles()))
     return list_program_paths(apps, "cwd", "script", start)
 
 
-def _read_ecosystem_file(source: SourceFile, start: Path) -> _Ecosystem:
+def _read_ecosystem(source: SourceFile, start: Path) -> _Ecosystem:
     is_expression = re.match(r"(?:\s|//.*|/\*(?s:.*?)\*/)*+[\[{]", source.text) is not None
     is_script = source.file.suffix.lower() in {".js", ".cjs", ".mjs"} or re.search(r"\bexports?\b.*[={]", source.text)
     if source.file.suffix.lower() in {".yml", ".yaml"} or _is_json(source.text) or not (is_expression or is_script):
@@ -183,8 +170,8 @@ def _read_ecosystem_file(source: SourceFile, start: Path) -> _Ecosystem:
         remedy = advise_missing_extra("import", "tree-sitter-javascript")
         raise OperationError(f"{SourceLine(source.file)} is JavaScript, and needs a parser; {remedy}") from None
     module = read_javascript(source, start, is_expression=is_expression)
-    dotenv_file = make_absolute_keeping_symlinks(start / module.dotenv_file) if module.dotenv_file else None
-    return _Ecosystem(module.exported_value, dotenv_file, module.skipped_statements)
+    dotenv_file = to_absolute(start / module.dotenv_file) if module.dotenv_file else None
+    return _Ecosystem(module.exports, dotenv_file, module.skipped)
 
 
 def _is_json(text: str) -> bool:
@@ -200,43 +187,42 @@ def _list_apps(root: SettingNode, result: ImportResult) -> list[SettingNode]:
         if isinstance(root.value[name].value, UnknownValue):
             return [root.value[name]]
         settings = SourceSettings(root, result)
-        apps = settings.consume_list(name)
-        settings.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
+        apps = settings.take_list(name)
+        settings.warn_of_unused(_REASONS)
         return apps
     return root.value if isinstance(root.value, list) else [root] if root.value else []
 
 
-def _translate_app(node: SettingNode, context: _AppContext, result: ImportResult) -> list[ImportedAgent]:
-    """Translate a pm2 app, add its agents to `result`, and return them."""
+def _add_app(node: SettingNode, context: _Context, result: ImportResult) -> list[ImportedAgent]:
     assert isinstance(node.value, dict)  # noqa: S101 - for the type checker
-    node = SettingNode({_SETTING_ALIASES.get(name, name): each for name, each in node.value.items()}, node.origin)
+    node = SettingNode({_ALIASES.get(name, name): each for name, each in node.value.items()}, node.origin)
     template = ImportedAgent("", node.origin)
     first = SourceSettings(node, template, expand=context.expand)
     if "script" not in first and not any(name.startswith("... (") for name in first):
         raise node.origin.build_error("an app has no script; add script, or leave the app out")
-    script = first.consume_setting_text("script") or ""
-    template.name = template.program = first.consume_resolved_value("name", str, PurePath(script).stem)
-    interpreter = first.consume_setting_text("interpreter") or _choose_interpreter(script)
+    script = first.take_text("script") or ""
+    template.name = template.program = first.take_value("name", str, PurePath(script).stem)
+    interpreter = first.take_text("interpreter") or _choose_interpreter(script)
     if count := _count_instances(first, is_node=interpreter.endswith(("node", "bun"))):
         template.set_key("processCount", count, first.find_origin("instances"))
 
     def translate_instance(agent: ImportedAgent, number: int) -> None:
         settings = SourceSettings(node, agent, expand=context.expand)
-        settings.mark_settings_as_used("name", "instances", "exec_mode")
-        _translate_variables(agent, settings, number, result.pm2_environment_name, context)
-        _translate_command(agent, settings, context.start)
-        _translate_restarts(agent, settings)
-        settings.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
+        settings.mark_used("name", "instances", "exec_mode")
+        _add_environment(agent, settings, number, result.profile, context)
+        _add_command(agent, settings, context.start)
+        _add_lifecycle(agent, settings)
+        settings.warn_of_unused(_REASONS)
 
-    return add_numbered_program(result, template, "instances", translate_instance)
+    return add_program(result, template, "instances", translate_instance)
 
 
 def _count_instances(settings: SourceSettings, *, is_node: bool) -> int | None:
     """Return the number of an app's instances in fork mode, or None for an app that has a single process here."""
-    given = settings.consume_resolved_value(
+    given = settings.take_value(
         "instances", lambda text: 0 if text.lower() == "max" else min(quantities.parse_integer(text), MAX_MEMBERS), 1
     )
-    mode = settings.consume_resolved_value("exec_mode", str, "cluster" if is_node else "fork")
+    mode = settings.take_value("exec_mode", str, "cluster" if is_node else "fork")
     if given != 1 and mode.startswith("cluster"):
         reason = "became one process: in cluster mode all share a port. For more, set processCount and PORT: '{Port}'"
         settings.add_warning("instances", reason)
@@ -247,37 +233,34 @@ def _count_instances(settings: SourceSettings, *, is_node: bool) -> int | None:
 
 def _add_variables(agent: ImportedAgent, part: SourceSettings, dotenv: Dotenv) -> None:
     for key in part:
-        if key in _SETTINGS_THAT_VARIABLES_REPLACE:
+        if key in _REPLACED_BY_VARIABLES:
             part.add_warning(key, "pm2 also takes it for the app's setting of that name; here it is only a variable")
-        if (text := _consume_env_variable_value(part, key, dotenv)) is not None:
-            agent.environment_variables[key] = ImportedValue(text, part.find_origin(key))
+        if (text := _take_variable(part, key, dotenv)) is not None:
+            agent.variables[key] = ImportedValue(text, part.find_origin(key))
         else:
-            agent.environment_variables.pop(key, None)
+            agent.variables.pop(key, None)
 
 
-def _translate_variables(
-    agent: ImportedAgent, settings: SourceSettings, number: int, profile: str, context: _AppContext
+def _add_environment(
+    agent: ImportedAgent, settings: SourceSettings, number: int, profile: str, context: _Context
 ) -> None:
-    _add_variables(agent, settings.consume_section("env"), context.dotenv)
-    if port := settings.consume_setting_text("port"):
-        agent.environment_variables["PORT"] = ImportedValue(port, settings.find_origin("port"))
+    _add_variables(agent, settings.take_section("env"), context.dotenv)
+    if port := settings.take_text("port"):
+        agent.variables["PORT"] = ImportedValue(port, settings.find_origin("port"))
     if context.deploy_variables:
-        _add_variables(
-            agent,
-            SourceSettings(context.deploy_variables, agent, expand=context.expand, path="deploy."),
-            context.dotenv,
-        )
+        deploy = SourceSettings(context.deploy_variables, agent, expand=context.expand, path="deploy.")
+        _add_variables(agent, deploy, context.dotenv)
     if profile:
-        _add_variables(agent, settings.consume_section(f"env_{profile}"), context.dotenv)
-    if counted := settings.consume_resolved_value("increment_var", str, ""):
-        _translate_counted_variable(agent, settings, counted, number)
-    instance = settings.consume_resolved_value("instance_var", str, "NODE_APP_INSTANCE")
-    agent.environment_variables.setdefault(instance, ImportedValue(str(number), settings.find_origin("instance_var")))
+        _add_variables(agent, settings.take_section(f"env_{profile}"), context.dotenv)
+    if counted := settings.take_value("increment_var", str, ""):
+        _add_increment(agent, settings, counted, number)
+    instance = settings.take_value("instance_var", str, "NODE_APP_INSTANCE")
+    agent.variables.setdefault(instance, ImportedValue(str(number), settings.find_origin("instance_var")))
 
 
-def _translate_counted_variable(agent: ImportedAgent, settings: SourceSettings, name: str, number: int) -> None:
+def _add_increment(agent: ImportedAgent, settings: SourceSettings, name: str, number: int) -> None:
     """Add an instance's number to the variable that `increment_var` names. A port becomes the member's port."""
-    entry = agent.environment_variables.get(name, ImportedValue("0"))
+    entry = agent.variables.get(name, ImportedValue("0"))
     has_several = "processCount" in agent.config_keys
     if not re.fullmatch("[0-9]{1,15}", str(entry.value)):
         if has_several:
@@ -287,14 +270,12 @@ def _translate_counted_variable(agent: ImportedAgent, settings: SourceSettings, 
     is_port = has_several and name.upper().endswith("PORT") and first > 0 and first + number <= MAX_PORT
     if is_port:
         agent.set_key("ports", first + number, entry.origin)
-    agent.environment_variables[name] = ImportedValue(
-        PORT_PLACEHOLDER if is_port else str(first + number), entry.origin
-    )
+    agent.variables[name] = ImportedValue(PORT_PLACEHOLDER if is_port else str(first + number), entry.origin)
 
 
-def _consume_env_variable_value(settings: SourceSettings, name: str, dotenv: Dotenv) -> str | None:
+def _take_variable(settings: SourceSettings, name: str, dotenv: Dotenv) -> str | None:
     """Return the value of one of an app's variables, or None if the agent does not set it."""
-    node = settings.consume_setting_node(name)
+    node = settings.take_node(name)
     if node is None:
         if (given := _find_node(settings.node, name)) and given.value is None:
             settings.add_warning(name, "was left out; where pm2 passes the text null, write that")
@@ -305,61 +286,56 @@ def _consume_env_variable_value(settings: SourceSettings, name: str, dotenv: Dot
     text = str(node.value)
     source = find_sole_variable(text)
     # For `NAME: process.env.NAME` the member inherits the variable, or gets it from envFile.
-    if source == name or (dotenv.values.get(name) and list_variable_placeholders(text).get(text, ("",))[0] == name):
+    if source == name or (dotenv.values.get(name) and list_variables(text).get(text, ("",))[0] == name):
         return None
     if source and source not in {*os.environ, *dotenv.values}:
         settings.add_warning(name, f"was left out, as by pm2, because {source} is not set; set it, and import again")
         return None
-    return settings.consume_setting_text(name)
+    return settings.take_text(name)
 
 
 def _choose_interpreter(script: str) -> str:
     """Return the interpreter for a script, or "none" if the script is run directly."""
-    interpreter = "none" if " " in script else _INTERPRETERS_BY_SUFFIX.get(PurePath(script).suffix, "none")
-    stand_in = _INTERPRETER_STAND_INS.get(interpreter)
+    interpreter = "none" if " " in script else _INTERPRETERS.get(PurePath(script).suffix, "none")
+    stand_in = _STAND_INS.get(interpreter)
     return stand_in if stand_in and not shutil.which(interpreter) else interpreter
 
 
 def _split_arguments(text: str) -> list[str]:
-    words = (found[found.lastindex or 0] for found in _ARGUMENT_PATTERN.finditer(text))
+    words = (found[found.lastindex or 0] for found in _ARGUMENT.finditer(text))
     return [word for word in words if word.strip()]
 
 
-def _translate_command(agent: ImportedAgent, settings: SourceSettings, start: StartDirectory) -> None:
-    directory = start.set_working_directory(agent, settings, "cwd")
-    script = settings.consume_setting_text("script") or ""
-    interpreter = settings.consume_setting_text("interpreter") or _choose_interpreter(script)
+def _add_command(agent: ImportedAgent, settings: SourceSettings, start: StartDirectory) -> None:
+    directory = start.set_directory(agent, settings, "cwd")
+    script = settings.take_text("script") or ""
+    interpreter = settings.take_text("interpreter") or _choose_interpreter(script)
     if interpreter.startswith("node@"):
         settings.add_warning("interpreter", "became the node in PATH; write the path of another version")
         interpreter = "node"
     if "python" in interpreter:
-        agent.environment_variables["PYTHONUNBUFFERED"] = ImportedValue("1")
+        agent.variables["PYTHONUNBUFFERED"] = ImportedValue("1")
     if " " in script:
         settings.add_warning("args", "pm2 ignores it, because the script has a space and is a command of the shell")
-        set_agent_command_keys(
-            agent, convert_shell_command_to_argv(script, ("bash", "-c")), settings.find_origin("script")
-        )
+        set_command(agent, to_argv(script, ("bash", "-c")), settings.find_origin("script"))
     elif script:
         words = [
-            *_build_script_command(agent, settings, script, interpreter, directory),
-            *(consume_words(agent, settings, "args", _split_arguments) or []),
+            *_build_command(agent, settings, script, interpreter, directory),
+            *(take_words(agent, settings, "args", _split_arguments) or []),
         ]
-        set_agent_command_keys(agent, words, settings.find_origin("script"), settings.find_origin("args"))
-    if user := settings.consume_setting_text("user"):
+        set_command(agent, words, settings.find_origin("script"), settings.find_origin("args"))
+    if user := settings.take_text("user"):
         agent.set_key("user", user, settings.find_origin("user"))
-    if (watch := settings.consume_setting_node("watch")) and watch.value not in (False, "false"):
-        settings.add_warning("watch", _UNSUPPORTED_SETTING_REASONS["watch* ignore_watch"])
+    if (watch := settings.take_node("watch")) and watch.value not in (False, "false"):
+        settings.add_warning("watch", _REASONS["watch* ignore_watch"])
 
 
-def _build_script_command(
+def _build_command(
     agent: ImportedAgent, settings: SourceSettings, script: str, interpreter: str, directory: str
 ) -> list[str]:
-    """Return the command line that runs an app's script.
-
-    pm2 looks for the script in the working directory, then in PATH.
-    """
+    """pm2 looks for the script in the working directory, then in PATH."""
     is_here = not has_placeholders(directory + script) and Path(directory, script).is_file()
-    options = consume_words(agent, settings, "node_args", _split_arguments) or []
+    options = take_words(agent, settings, "node_args", _split_arguments) or []
     if interpreter == "none" and ("node_modules/" in script or (is_here and _is_node_script(Path(directory, script)))):
         # pm2 runs any text file with node, whatever its shebang line says.
         interpreter = "none" if "interpreter" in settings or ".bin/" in script else "node"
@@ -392,45 +368,42 @@ def _parse_milliseconds(text: str) -> float:
     return quantities.parse_duration_s(text if text[-1].isalpha() else f"{text}ms")
 
 
-def _translate_restarts(agent: ImportedAgent, settings: SourceSettings) -> None:
-    restarts = settings.consume_resolved_value("autorestart", quantities.parse_boolean, default=True)
+def _add_lifecycle(agent: ImportedAgent, settings: SourceSettings) -> None:
+    restarts = settings.take_value("autorestart", quantities.parse_boolean, default=True)
     agent.set_key("restart", "permanent" if restarts else "temporary", settings.find_origin("autorestart"))
-    codes = settings.consume_parsed_list("stop_exit_codes", quantities.parse_exit_code)
+    codes = settings.take_values("stop_exit_codes", quantities.parse_exit_code)
     if restarts and 0 in codes:
         agent.set_key("restart", "transient", settings.find_origin("stop_exit_codes"))
-        agent.set_normal_exit_codes(codes, settings.find_origin("stop_exit_codes"))
+        agent.set_normal_codes(codes, settings.find_origin("stop_exit_codes"))
     elif restarts and codes:
         settings.add_warning(
             "stop_exit_codes", "these codes count like exit code 0, so the member restarts after them too"
         )
-    settings.translate_setting_to_agent_key("min_uptime", "stableSeconds", _parse_milliseconds, 1)
+    settings.translate("min_uptime", "stableSeconds", _parse_milliseconds, 1)
     growing, fixed = (
-        settings.consume_resolved_value(name, _parse_milliseconds, 0.0)
-        for name in ("exp_backoff_restart_delay", "restart_delay")
+        settings.take_value(name, _parse_milliseconds, 0.0) for name in ("exp_backoff_restart_delay", "restart_delay")
     )
     if growing:
         agent.set_backoff(growing, settings.find_origin("exp_backoff_restart_delay"), factor=1.5, longest=15)
     elif fixed:
         agent.set_backoff(fixed, settings.find_origin("restart_delay"))
-    settings.translate_setting_to_agent_key(
-        "max_memory_restart", "recyclingMemoryMegabytes", quantities.parse_megabytes
-    )
+    settings.translate("max_memory_restart", "recyclingMemoryMegabytes", quantities.parse_megabytes)
     agent.set_key("stopSignal", "SIGINT")
-    if not settings.consume_resolved_value("treekill", quantities.parse_boolean, default=True):
+    if not settings.take_value("treekill", quantities.parse_boolean, default=True):
         agent.set_key("stopSignalTarget", "main", settings.find_origin("treekill"))
-    settings.translate_setting_to_agent_key(
+    settings.translate(
         "kill_timeout",
         "maxShutdownTimeSeconds",
         lambda text: _parse_milliseconds(text) or _KILL_TIMEOUT_S,
         _KILL_TIMEOUT_S,
     )
-    if not restarts and (schedule := settings.consume_resolved_value("cron_restart", _parse_cron_restart, "")):
-        agent.convert_to_scheduled_job(schedule, settings.locate_setting("cron_restart"))
+    if not restarts and (schedule := settings.take_value("cron_restart", _parse_cron, "")):
+        agent.make_job(schedule, settings.locate("cron_restart"))
         agent.set_key("overlappingRuns", "replace")
         settings.add_warning("cron_restart", "became a job, which runs by its schedule only, and not at the start, too")
-    if not settings.consume_resolved_value("autostart", quantities.parse_boolean, default=True):
-        agent.disable_autostart(settings.locate_setting("autostart"), "autostart")
+    if not settings.take_value("autostart", quantities.parse_boolean, default=True):
+        agent.disable_autostart(settings.locate("autostart"), "autostart")
 
 
-def _parse_cron_restart(text: str) -> str:
-    return "" if text in {"0", "false"} else convert_cron_to_schedule(text)
+def _parse_cron(text: str) -> str:
+    return "" if text in {"0", "false"} else convert_cron(text)

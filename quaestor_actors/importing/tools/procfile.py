@@ -8,23 +8,22 @@ from pathlib import Path
 from typing import Final
 
 from quaestor_actors.importing.agents import ImportedDependency, ImportedValue, ImportResult
-from quaestor_actors.importing.commands import convert_shell_command_to_argv, set_agent_command_keys
+from quaestor_actors.importing.commands import set_command, to_argv
 from quaestor_actors.importing.references import PORT_PLACEHOLDER
 from quaestor_actors.importing.source import SourceFile, SourceLine
-from quaestor_actors.importing.variables import read_dotenv_file
+from quaestor_actors.importing.variables import read_dotenv
 
-PROCESS_LINE_PATTERN: Final = re.compile(r"\s*([\w.-]+)\s*:\s*(\S.*)")
+_PROCESS_LINE: Final = re.compile(r"\s*([\w.-]+)\s*:\s*(\S.*)")
 
 _FIRST_PORT: Final = 5000
 _PORT_INCREMENT: Final = 100
 _SHUTDOWN_TIMEOUT_S: Final = 30
-_RELEASE_PROCESS: Final = "release"
-"""The name of the process that Heroku runs once, before the others."""
-_MANUALLY_STARTED_PROCESSES: Final = frozenset({"console", "rake"})
+_RELEASE: Final = "release"
+"""Heroku runs this process once, before the others."""
+_STARTED_BY_HAND: Final = frozenset({"console", "rake"})
 
 
 def translate(files: Sequence[Path], result: ImportResult) -> None:
-    """Translate the processes in Procfiles to agents, and add them to `result`."""
     processes: dict[str, tuple[str, SourceLine]] = {}
     for file in files:
         for name, command, origin in _parse_processes(result.sources.read(file)):
@@ -32,10 +31,10 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
                 result.add_warning(processes[name][1], name, "a later line has the same name, and replaces this one")
             processes[name] = command, origin
     env_file = files[0].with_name(".env")
-    variables = read_dotenv_file(result, env_file)
+    variables = read_dotenv(result, env_file)
     first_port = int(variables["PORT"]) if re.fullmatch("[0-9]{1,5}", variables.get("PORT", "")) else _FIRST_PORT
     result.program_count = len(processes)
-    by_port = sorted(processes, key=lambda name: (name != "web", name == _RELEASE_PROCESS))
+    by_port = sorted(processes, key=lambda name: (name != "web", name == _RELEASE))
     for name, (command, origin) in processes.items():
         agent = result.add_agent(name, origin)
         agent.set_key("workingDirectory", str(origin.file.parent))
@@ -44,17 +43,17 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
         port = first_port + by_port.index(name) * _PORT_INCREMENT
         if name == "web" or re.search(r"\$\{?PORT\b", command):
             agent.set_key("ports", port)
-            agent.environment_variables["PORT"] = ImportedValue(PORT_PLACEHOLDER)
+            agent.variables["PORT"] = ImportedValue(PORT_PLACEHOLDER)
         elif "PORT" in variables:
-            agent.environment_variables["PORT"] = ImportedValue(str(port))
-        set_agent_command_keys(agent, convert_shell_command_to_argv(command), origin)
-        agent.set_key("restart", "temporary" if name == _RELEASE_PROCESS else "permanent")
+            agent.variables["PORT"] = ImportedValue(str(port))
+        set_command(agent, to_argv(command), origin)
+        agent.set_key("restart", "temporary" if name == _RELEASE else "permanent")
         agent.set_key("maxShutdownTimeSeconds", _SHUTDOWN_TIMEOUT_S)
-        if name != _RELEASE_PROCESS and _RELEASE_PROCESS in processes:
-            agent.dependencies.append(ImportedDependency(_RELEASE_PROCESS, "completed", _RELEASE_PROCESS, origin))
-        if name in _MANUALLY_STARTED_PROCESSES:
+        if name != _RELEASE and _RELEASE in processes:
+            agent.dependencies.append(ImportedDependency(_RELEASE, "completed", _RELEASE, origin))
+        if name in _STARTED_BY_HAND:
             agent.disable_autostart(origin, name)
-    result.behaviour_differences += [
+    result.differences += [
         "A process that ends is restarted, as on Heroku; foreman and honcho would end all others.",
         "Each line has its own PORT."
         if "PORT" in variables
@@ -63,10 +62,10 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
 
 
 def _parse_processes(source: SourceFile) -> list[tuple[str, str, SourceLine]]:
-    source.extract_and_store_comments(match.span(1) for match in re.finditer(r"(?m)^[ \t]*(#.*)", source.text))
+    source.keep_comments(match.span(1) for match in re.finditer(r"(?m)^[ \t]*(#.*)", source.text))
     processes = []
     for number, line in enumerate(source.text.split("\n"), 1):
-        if process := PROCESS_LINE_PATTERN.fullmatch(line):
+        if process := _PROCESS_LINE.fullmatch(line):
             processes.append((process[1], process[2], SourceLine(source.file, number)))
         elif line.strip() and not line.lstrip().startswith("#"):
             raise SourceLine(source.file, number).build_error(

@@ -15,9 +15,9 @@ from quaestor_actors.core.spec import UNLIMITED
 from quaestor_actors.importing import quantities
 from quaestor_actors.importing.agents import LONGEST_SECONDS, ImportedAgent, ImportedDependency, ImportResult
 from quaestor_actors.importing.limits import set_rlimit
-from quaestor_actors.importing.references import UntranslatableSettingError
-from quaestor_actors.importing.schedules import convert_interval_to_cron, convert_on_calendar_to_schedule
-from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SourceSettings
+from quaestor_actors.importing.references import UntranslatableError
+from quaestor_actors.importing.schedules import convert_calendar, convert_interval
+from quaestor_actors.importing.settings import OUTPUT_REASON, SourceSettings
 from quaestor_actors.importing.source import SourceLine
 from quaestor_actors.importing.tools.systemd_commands import ServiceCommands
 from quaestor_actors.importing.tools.systemd_units import (
@@ -47,16 +47,16 @@ _NAMED_EXIT_CODES: Final = {
 }
 """The exit codes that have a name in systemd. The death by a signal counts as 128 and the signal's number."""
 
-_EXTERNAL_DEPENDENCY_WARNING: Final = "agents wait only for agents; give the cluster's own unit this setting"
-_STOP_PROPAGATION_WARNING: Final = "an agent does not stop when another one does"
-_UNSUPPORTED_SERVICE_TYPES: Final = {
+_ONLY_AGENTS: Final = "agents wait only for agents; give the cluster's own unit this setting"
+_NO_JOINT_STOP: Final = "an agent does not stop when another one does"
+_TYPE_REASONS: Final = {
     "forking": "a member must stay in the foreground; take away the option with which the program detaches",
     "dbus": "quaestor does not watch D-Bus, so the member serves at once; give it a `probe`",
 }
-_UNSUPPORTED_SETTING_REASONS: Final = {
+_REASONS: Final = {
     "Documentation": "agents have names only",
     "StandardInput*": "a member reads nothing: its input is /dev/null",
-    "StandardOutput StandardError Syslog* Log[LRNEF]*": LOG_SETTING_IGNORED_REASON,
+    "StandardOutput StandardError Syslog* Log[LRNEF]*": OUTPUT_REASON,
     "ExecReload ReloadSignal": "nothing reloads a member; send its signal with `quaestor signal`, or run the command "
     "with `quaestor exec`",
     "ExecStartPost ExecStopPost ExecCondition": "this command does not run; chain it to the member's own",
@@ -78,8 +78,8 @@ _UNSUPPORTED_SETTING_REASONS: Final = {
     "RestartPreventExitStatus": "the member restarts after these ends too; `normalExitCodes` can call them normal",
     "Nice IOSched* CPUSched* OOMScoreAdjust CPUAffinity": "put nice, ionice, chrt, choom or taskset before the command",
     "Condition* Assert*": "an agent starts without conditions",
-    "BindsTo PartOf": _STOP_PROPAGATION_WARNING,
-    "Conflicts Requisite RequiresMountsFor": _EXTERNAL_DEPENDENCY_WARNING,
+    "BindsTo PartOf": _NO_JOINT_STOP,
+    "Conflicts Requisite RequiresMountsFor": _ONLY_AGENTS,
     "OnFailure": "`notify` of clusterConfig tells of failures",
     "TimeoutStartSec": "a member without a `probe` serves as soon as it runs",
     "Randomized* Accuracy*": "a job runs at the minute of its schedule",
@@ -88,7 +88,6 @@ _UNSUPPORTED_SETTING_REASONS: Final = {
 
 
 def translate(files: Sequence[Path], result: ImportResult) -> None:
-    """Translate the systemd services in files and directories to agents, and add them to `result`."""
     units = read_units(files, result)
     services = {unit.name: unit for unit in units if unit.name.endswith(".service")}
     timers: dict[str, SystemdUnit] = {}
@@ -103,71 +102,70 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
             reason = reasons.get(unit.name.rpartition(".")[2], "not imported: only services and timers become agents")
             result.add_warning(SourceLine(unit.file), "", reason)
     result.program_count = len(services)
-    agents = {name: _translate_service(unit, timers.get(name), result) for name, unit in services.items()}
+    agents = {name: _add_service(unit, timers.get(name), result) for name, unit in services.items()}
     oneshots = {name for name, unit in services.items() if any(unit.iter_values("Service", "Type", "oneshot"))}
     for name, unit in services.items():
-        _translate_dependencies(agents[name], unit, agents, oneshots)
-    result.behaviour_differences += [
+        _add_dependencies(agents[name], unit, agents, oneshots)
+    result.differences += [
         "Members inherit the variables and limits of the launcher; systemd gives a service only a few of its own.",
         "SIGPIPE ends a member that does not handle it; systemd has a service ignore it.",
     ]
 
 
-def _translate_service(unit: SystemdUnit, timer: SystemdUnit | None, result: ImportResult) -> ImportedAgent:
+def _add_service(unit: SystemdUnit, timer: SystemdUnit | None, result: ImportResult) -> ImportedAgent:
     first = min(
         (section.origin for section in unit.sections.values() if section.origin.file == unit.file), default=None
     )
     agent = result.add_agent(unit.stem.replace("@", "-"), first or SourceLine(unit.file), program=unit.name)
     unit_settings, service = (
-        SourceSettings(unit.get_section(name), agent, expand=unit.expand_specifiers) for name in ("Unit", "Service")
+        SourceSettings(unit.get_section(name), agent, expand=unit.expand) for name in ("Unit", "Service")
     )
     if "ExecStart" not in service:
         agent.add_warning(
             service.node.origin, "ExecStart", "the unit has none; add executablePath, or remove the agent"
         )
-    kind = service.consume_resolved_value("Type", str, "simple")
-    if kind in _UNSUPPORTED_SERVICE_TYPES:
-        service.add_warning("Type", _UNSUPPORTED_SERVICE_TYPES[kind])
-    _translate_user_and_directory(agent, service, unit)
+    kind = service.take_value("Type", str, "simple")
+    if kind in _TYPE_REASONS:
+        service.add_warning("Type", _TYPE_REASONS[kind])
+    _add_user(agent, service, unit)
     commands = ServiceCommands(agent, service, unit)
-    commands.translate_variables(result)
-    commands.translate_start()
-    _translate_limits(agent, service)
-    _translate_restarts(agent, service, unit_settings)
-    _translate_exit_codes(agent, service)
-    kill_mode = _translate_stop_signal(service)
+    commands.add_variables(result)
+    commands.add_start()
+    _add_limits(agent, service)
+    _add_restarts(agent, service, unit_settings)
+    _add_exit_codes(agent, service)
+    kill_mode = _add_stop_signal(service)
     if kind != "oneshot":
-        commands.translate_stop(sends_signal=kill_mode != "none")
+        commands.add_stop(sends_signal=kill_mode != "none")
     if kind in _NOTIFY_TYPES:
-        _translate_notifications(agent, service)
+        _add_notify(agent, service)
     if timer:
-        _translate_timer(agent, service, timer, is_oneshot=kind == "oneshot")
-    elif kind == "oneshot" and "Install" not in unit.sections and agent.get_key_value("restart") == "temporary":
+        _add_timer(agent, service, timer, is_oneshot=kind == "oneshot")
+    elif kind == "oneshot" and "Install" not in unit.sections and agent.get_key("restart") == "temporary":
         agent.add_warning(
-            service.locate_setting("Type"),
+            service.locate("Type"),
             "Type",
             "runs once at each start of the cluster; to run it only by hand, set schedule: manual",
         )
-    _keep_description_as_comment(agent, unit_settings, result)
-    unit_settings.mark_settings_as_used(*_DEPENDENCY_SETTINGS)
-    service.mark_settings_as_used("RemainAfterExit")
-    if service.consume_resolved_value("IgnoreSIGPIPE", quantities.parse_boolean, default=False):
+    _keep_description(agent, unit_settings, result)
+    unit_settings.mark_used(*_DEPENDENCY_SETTINGS)
+    service.mark_used("RemainAfterExit")
+    if service.take_value("IgnoreSIGPIPE", quantities.parse_boolean, default=False):
         service.add_warning("IgnoreSIGPIPE", "SIGPIPE ends a member that does not handle it")
     for settings in (unit_settings, service):
-        settings.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
-    _warn_about_other_sections(agent, unit, ("Unit", "Service"))
+        settings.warn_of_unused(_REASONS)
+    _warn_of_sections(agent, unit, ("Unit", "Service"))
     return agent
 
 
-def _keep_description_as_comment(agent: ImportedAgent, unit_settings: SourceSettings, result: ImportResult) -> None:
-    """Keep a unit's Description= as a comment in the generated configuration."""
-    if node := unit_settings.consume_setting_node("Description"):
+def _keep_description(agent: ImportedAgent, unit_settings: SourceSettings, result: ImportResult) -> None:
+    if node := unit_settings.take_node("Description"):
         comments = result.sources.files[agent.origin.file].comments.setdefault(agent.origin.line, [])
         if node.value not in comments:
             comments.append(str(node.value))
 
 
-def _warn_about_other_sections(agent: ImportedAgent, unit: SystemdUnit, known_sections: Sequence[str]) -> None:
+def _warn_of_sections(agent: ImportedAgent, unit: SystemdUnit, known_sections: Sequence[str]) -> None:
     for name, section in unit.sections.items():
         if name == "Install":
             agent.add_warning(
@@ -177,50 +175,47 @@ def _warn_about_other_sections(agent: ImportedAgent, unit: SystemdUnit, known_se
             agent.add_warning(section.origin, f"[{name}]", "systemd ignores such a section")
 
 
-def _translate_user_and_directory(agent: ImportedAgent, service: SourceSettings, unit: SystemdUnit) -> None:
-    if unit.is_guessed_user_unit:
+def _add_user(agent: ImportedAgent, service: SourceSettings, unit: SystemdUnit) -> None:
+    """Also set the working directory and the umask, which depend on the user."""
+    if unit.is_guessed:
         agent.add_warning(
             unit.get_section("Install").origin,
             "WantedBy",
             "counts as a unit of `systemd --user`, with its directories; if it is the system's, import it from a "
             "directory named system",
         )
-    user = service.consume_setting_text("User")
-    if service.consume_resolved_value("DynamicUser", quantities.parse_boolean, default=False):
+    user = service.take_text("User")
+    if service.take_value("DynamicUser", quantities.parse_boolean, default=False):
         reason = "quaestor creates no user, and members run WITHOUT the sandbox"
         service.add_warning("DynamicUser", reason if user else f"{reason}; it got `user: nobody`, so give it its own")
         agent.set_key("user", "nobody", service.find_origin("DynamicUser"))
     if user:
         agent.set_key("user", user, service.find_origin("User"))
-    text = service.consume_setting_text("WorkingDirectory") or ("~" if unit.is_user_unit else "/")
+    text = service.take_text("WorkingDirectory") or ("~" if unit.is_user_unit else "/")
     home = os.path.expanduser(f"~{user or ('' if unit.is_user_unit else 'root')}")  # noqa: PTH111 - never raises
     directory = home if text.removeprefix("-") == "~" else text.removeprefix("-")
     if text.startswith("-") and not os.path.isdir(directory):  # noqa: PTH112 - Path's raises in a closed directory
         directory = "/"
         service.add_warning("WorkingDirectory", "is optional, and missing on this machine, so it became /")
     agent.set_key("workingDirectory", directory, service.find_origin("WorkingDirectory"))
-    service.translate_setting_to_agent_key(
-        "UMask", "umask", quantities.parse_umask, None if unit.is_user_unit else "022"
-    )
+    service.translate("UMask", "umask", quantities.parse_umask, None if unit.is_user_unit else "022")
 
 
 def _parse_memory_limit(text: str) -> int:
     if text.endswith("%"):
-        raise UntranslatableSettingError("memoryLimitMegabytes takes no share of the machine; write the megabytes")
+        raise UntranslatableError("memoryLimitMegabytes takes no share of the machine; write the megabytes")
     return 0 if text == "infinity" else quantities.parse_megabytes(text)
 
 
-def _translate_limits(agent: ImportedAgent, service: SourceSettings) -> None:
+def _add_limits(agent: ImportedAgent, service: SourceSettings) -> None:
     for limit in RLIMIT_NAMES:
         name = f"Limit{limit.upper()}"
-        if values := service.consume_resolved_value(name, partial(_parse_rlimits, limit), None):
-            set_rlimit(agent, limit, values[0], values[-1], name, service.locate_setting(name))
+        if values := service.take_value(name, partial(_parse_rlimits, limit), None):
+            set_rlimit(agent, limit, values[0], values[-1], name, service.locate(name))
     for name in ("MemoryLimit", "MemoryMax"):
-        if megabytes := service.consume_resolved_value(name, _parse_memory_limit, 0):
+        if megabytes := service.take_value(name, _parse_memory_limit, 0):
             agent.set_key("memoryLimitMegabytes", megabytes, service.find_origin(name))
-    service.translate_setting_to_agent_key(
-        "CPUQuota", "cpuLimit", lambda text: quantities.parse_number(text.removesuffix("%")) / 100
-    )
+    service.translate("CPUQuota", "cpuLimit", lambda text: quantities.parse_number(text.removesuffix("%")) / 100)
 
 
 def _parse_rlimits(limit: str, text: str) -> list[int]:
@@ -241,30 +236,28 @@ def _parse_rlimit(limit: str, text: str) -> int:
 
 
 def _parse_timeout(text: str) -> float:
-    """Parse a systemd timeout to seconds, where 0 and `infinity` both mean no timeout."""
+    """0 and `infinity` both mean no timeout."""
     return (0 if text == "infinity" else quantities.parse_duration_s(text)) or LONGEST_SECONDS
 
 
-def _translate_restarts(agent: ImportedAgent, service: SourceSettings, unit_settings: SourceSettings) -> None:
-    service.translate_setting_to_agent_key(
-        "Restart", "restart", partial(quantities.parse_choice, _RESTART_TYPES), "temporary"
-    )
-    if service.consume_resolved_value("Restart", str, "") in {"on-success", "on-abnormal", "on-abort", "on-watchdog"}:
+def _add_restarts(agent: ImportedAgent, service: SourceSettings, unit_settings: SourceSettings) -> None:
+    service.translate("Restart", "restart", partial(quantities.parse_choice, _RESTART_TYPES), "temporary")
+    if service.take_value("Restart", str, "") in {"on-success", "on-abnormal", "on-abort", "on-watchdog"}:
         service.add_warning(
-            "Restart", f"became {agent.get_key_value('restart')}, which also restarts after an exit code other than 0"
+            "Restart", f"became {agent.get_key('restart')}, which also restarts after an exit code other than 0"
         )
     # systemd's default of five starts would give a service up in an outage of a second.
     has_limit = any(name.startswith(("StartLimitBurst", "StartLimitInterval")) for name in (*service, *unit_settings))
-    delay, burst, period = service.consume_resolved_value("RestartSec", quantities.parse_duration_s, 0.1), 5, 10.0
+    delay, burst, period = service.take_value("RestartSec", quantities.parse_duration_s, 0.1), 5, 10.0
     for settings in (service, unit_settings):
-        burst = settings.consume_resolved_value("StartLimitBurst", quantities.parse_integer, burst)
+        burst = settings.take_value("StartLimitBurst", quantities.parse_integer, burst)
         for name in ("StartLimitInterval", "StartLimitIntervalSec"):
-            period = settings.consume_resolved_value(
+            period = settings.take_value(
                 name,
                 lambda text: _parse_timeout(text) if text == "infinity" else quantities.parse_duration_s(text),
                 period,
             )
-    if agent.get_key_value("restart") != "temporary":
+    if agent.get_key("restart") != "temporary":
         agent.set_backoff(delay, service.find_origin("RestartSec"))
         # With longer delays systemd never reaches its limit, either.
         if has_limit and burst and burst * delay < period:
@@ -279,29 +272,27 @@ def _parse_exit_codes(text: str) -> list[int]:
     ]
 
 
-def _translate_exit_codes(agent: ImportedAgent, service: SourceSettings) -> None:
+def _add_exit_codes(agent: ImportedAgent, service: SourceSettings) -> None:
     normal, forced = (
-        set[int]().union(*service.consume_parsed_list(name, _parse_exit_codes))
+        set[int]().union(*service.take_values(name, _parse_exit_codes))
         for name in ("SuccessExitStatus", "RestartForceExitStatus")
     )
-    restart = agent.get_key_value("restart")
+    restart = agent.get_key("restart")
     # Only an abnormal end restarts a transient member.
-    agent.set_normal_exit_codes(
+    agent.set_normal_codes(
         normal - forced if restart == "transient" else normal, service.find_origin("SuccessExitStatus")
     )
     if (forced and restart == "temporary") or (0 in forced and restart == "transient"):
         service.add_warning("RestartForceExitStatus", "the member does not restart after these ends; change `restart`")
 
 
-def _translate_stop_signal(service: SourceSettings) -> str:
+def _add_stop_signal(service: SourceSettings) -> str:
     """Set the signal that stops a member, its target, and the time until SIGKILL. Return the unit's KillMode=."""
-    service.translate_setting_to_agent_key("KillSignal", "stopSignal", quantities.parse_signal_name)
-    service.translate_setting_to_agent_key(
-        "KillMode", "stopSignalTarget", partial(quantities.parse_choice, _SIGNAL_TARGETS)
-    )
-    service.translate_setting_to_agent_key("TimeoutSec", "maxShutdownTimeSeconds", _parse_timeout, _DEFAULT_TIMEOUT_S)
-    service.translate_setting_to_agent_key("TimeoutStopSec", "maxShutdownTimeSeconds", _parse_timeout)
-    mode = service.consume_resolved_value("KillMode", str, "")
+    service.translate("KillSignal", "stopSignal", quantities.parse_signal)
+    service.translate("KillMode", "stopSignalTarget", partial(quantities.parse_choice, _SIGNAL_TARGETS))
+    service.translate("TimeoutSec", "maxShutdownTimeSeconds", _parse_timeout, _DEFAULT_TIMEOUT_S)
+    service.translate("TimeoutStopSec", "maxShutdownTimeSeconds", _parse_timeout)
+    mode = service.take_value("KillMode", str, "")
     if mode in {"process", "none"}:
         service.add_warning(
             "KillMode", "no process outlives a member here: a stop also kills its children, such as sessions and jobs"
@@ -309,71 +300,64 @@ def _translate_stop_signal(service: SourceSettings) -> str:
     return mode
 
 
-def _translate_notifications(agent: ImportedAgent, service: SourceSettings) -> None:
+def _add_notify(agent: ImportedAgent, service: SourceSettings) -> None:
     agent.set_key("probe", "notify", service.find_origin("Type"))
     # As in systemd, the old process stops first: the program's own port or lock would make a successor fail.
     agent.set_key("maxSurge", 0)
-    service.translate_setting_to_agent_key("TimeoutSec", "startupWaitSeconds", _parse_timeout, _DEFAULT_TIMEOUT_S)
-    service.translate_setting_to_agent_key("TimeoutStartSec", "startupWaitSeconds", _parse_timeout)
-    if (seconds := service.consume_resolved_value("WatchdogSec", _parse_timeout, LONGEST_SECONDS)) != LONGEST_SECONDS:
+    service.translate("TimeoutSec", "startupWaitSeconds", _parse_timeout, _DEFAULT_TIMEOUT_S)
+    service.translate("TimeoutStartSec", "startupWaitSeconds", _parse_timeout)
+    if (seconds := service.take_value("WatchdogSec", _parse_timeout, LONGEST_SECONDS)) != LONGEST_SECONDS:
         agent.set_key("watchdogSeconds", seconds, service.find_origin("WatchdogSec"))
-    service.translate_setting_to_agent_key(
-        "NotifyAccess", "notifyAccess", partial(quantities.parse_choice, _NOTIFY_ACCESS), "main"
-    )
-    if "notify-reload" in service.consume_resolved_value("Type", str, ""):
+    service.translate("NotifyAccess", "notifyAccess", partial(quantities.parse_choice, _NOTIFY_ACCESS), "main")
+    if "notify-reload" in service.take_value("Type", str, ""):
         service.add_warning("Type", "nothing reloads a member; send its signal with `quaestor signal`")
 
 
-def _translate_timer(agent: ImportedAgent, service: SourceSettings, timer: SystemdUnit, *, is_oneshot: bool) -> None:
+def _add_timer(agent: ImportedAgent, service: SourceSettings, timer: SystemdUnit, *, is_oneshot: bool) -> None:
     settings = SourceSettings(timer.get_section("Timer"), agent)
     schedules: list[tuple[str, str, SourceLine]] = []
     for name in ("OnCalendar", "OnUnitActiveSec", "OnUnitInactiveSec"):
-        for item in settings.consume_list(name):
-            with settings.catch_translation_errors(name, item.origin):
+        for item in settings.take_list(name):
+            with settings.catch_errors(name, item.origin):
                 if schedules:
-                    raise UntranslatableSettingError("a job has one schedule; copy the agent for another")
+                    raise UntranslatableError("a job has one schedule; copy the agent for another")
                 if name == "OnCalendar":
-                    schedules.append((*convert_on_calendar_to_schedule(str(item.value)), item.origin))
+                    schedules.append((*convert_calendar(str(item.value)), item.origin))
                 else:
-                    schedules.append(
-                        (convert_interval_to_cron(quantities.parse_duration_s(str(item.value))), "", item.origin)
-                    )
+                    schedules.append((convert_interval(quantities.parse_duration_s(str(item.value))), "", item.origin))
                     agent.add_warning(item.origin, name, "became times on the clock that are as far apart")
     schedule, zone, origin = schedules[0] if schedules else ("manual", "", settings.node.origin)
-    agent.convert_to_scheduled_job(schedule, origin)
+    agent.make_job(schedule, origin)
     if zone:
         agent.set_key("timeZone", zone)
-    if settings.consume_resolved_value("Persistent", quantities.parse_boolean, default=False) and schedules:
+    if settings.take_value("Persistent", quantities.parse_boolean, default=False) and schedules:
         agent.set_key("missedRuns", "catch_up", settings.find_origin("Persistent"))
     for name in ("TimeoutSec", "TimeoutStartSec") if is_oneshot else ("RuntimeMaxSec",):
-        if (seconds := service.consume_resolved_value(name, _parse_timeout, LONGEST_SECONDS)) != LONGEST_SECONDS:
+        if (seconds := service.take_value(name, _parse_timeout, LONGEST_SECONDS)) != LONGEST_SECONDS:
             agent.set_key("maxRunSeconds", seconds, service.find_origin(name))
     unit_settings = SourceSettings(timer.get_section("Unit"), agent)
-    unit_settings.mark_settings_as_used("Description")
-    settings.mark_settings_as_used("Unit")
+    unit_settings.mark_used("Description")
+    settings.mark_used("Unit")
     for each in (settings, unit_settings):
-        each.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
-    _warn_about_other_sections(agent, timer, ("Unit", "Timer"))
+        each.warn_of_unused(_REASONS)
+    _warn_of_sections(agent, timer, ("Unit", "Timer"))
 
 
-def _translate_dependencies(
+def _add_dependencies(
     agent: ImportedAgent, unit: SystemdUnit, agents: dict[str, ImportedAgent], oneshots: set[str]
 ) -> None:
-    """Translate a unit's After= and Before= to dependencies between agents.
-
-    Requires= and Wants= add none: they only start a unit, and all agents start anyway.
-    """
-    unit_settings = SourceSettings(unit.get_section("Unit"), agent, expand=unit.expand_specifiers)
+    """Only After= and Before= add dependencies. Requires= and Wants= just start a unit, and all agents start anyway."""
+    unit_settings = SourceSettings(unit.get_section("Unit"), agent, expand=unit.expand)
     for name in _DEPENDENCY_SETTINGS:
-        for item in unit_settings.consume_list(name):
-            with unit_settings.catch_translation_errors(name, item.origin):
-                for other in unit_settings.expand_node_to_text(item).split():
+        for item in unit_settings.take_list(name):
+            with unit_settings.catch_errors(name, item.origin):
+                for other in unit_settings.expand(item).split():
                     if other not in agents:
-                        agent.add_warning(item.origin, f"{name}={other}", _EXTERNAL_DEPENDENCY_WARNING)
+                        agent.add_warning(item.origin, f"{name}={other}", _ONLY_AGENTS)
                     elif name in {"After", "Before"}:
                         first, then = (agents[other], agent) if name == "After" else (agent, agents[other])
-                        condition = "serving" if first.get_key_value("probe") == "notify" else "started"
+                        condition = "serving" if first.get_key("probe") == "notify" else "started"
                         condition = "completed" if first.program in oneshots else condition
                         then.dependencies.append(ImportedDependency(first.program, condition, name, item.origin))
                     elif name == "Requires":
-                        agent.add_warning(item.origin, name, _STOP_PROPAGATION_WARNING)
+                        agent.add_warning(item.origin, name, _NO_JOINT_STOP)

@@ -13,11 +13,11 @@ from typing import Final
 
 from quaestor_actors.importing.agents import ImportResult
 from quaestor_actors.importing.formats.unit_file import read_unit_file
-from quaestor_actors.importing.references import UntranslatableSettingError
+from quaestor_actors.importing.references import UntranslatableError
 from quaestor_actors.importing.settings import SettingNode
 from quaestor_actors.importing.source import SourceLine
 
-UNIT_SUFFIXES: Final = (".service", ".timer", ".socket", ".target", ".path", ".mount", ".slice")
+_SUFFIXES: Final = (".service", ".timer", ".socket", ".target", ".path", ".mount", ".slice")
 
 DIRECTORY_SETTINGS: Final = {
     "RuntimeDirectory": ("RUNTIME_DIRECTORY", "t"),
@@ -28,8 +28,8 @@ DIRECTORY_SETTINGS: Final = {
 }
 """For each setting that names directories: the variable with their paths, and the specifier of their base."""
 
-_SYSTEM_DIRECTORY_SPECIFIERS: Final = {"t": "/run", "S": "/var/lib", "C": "/var/cache", "L": "/var/log", "E": "/etc"}
-_USER_DIRECTORY_SPECIFIERS: Final = {"S": ".local/state", "C": ".cache", "L": ".local/state/log", "E": ".config"}
+_SYSTEM_DIRECTORIES: Final = {"t": "/run", "S": "/var/lib", "C": "/var/cache", "L": "/var/log", "E": "/etc"}
+_USER_DIRECTORIES: Final = {"S": ".local/state", "C": ".cache", "L": ".local/state/log", "E": ".config"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,27 +37,26 @@ class SystemdUnit:
     """The parsed settings of a systemd unit, merged with its drop-in files."""
 
     name: str
-    """The unit's full name with instance and suffix, such as `web@1.service`."""
+    """Such as `web@1.service`."""
     file: Path
     sections: dict[str, SettingNode]
 
     @property
     def stem(self) -> str:
-        """The unit's name without its suffix, such as `web@1`."""
         return self.name.rpartition(".")[0]
 
     @property
     def is_user_unit(self) -> bool:
         """Whether the unit belongs to `systemd --user`."""
-        return self.is_guessed_user_unit or self._find_manager_by_evidence() == "user"
+        return self.is_guessed or self._find_manager() == "user"
 
     @property
-    def is_guessed_user_unit(self) -> bool:
+    def is_guessed(self) -> bool:
         """Whether only its target suggests `systemd --user`. Units of the system may name that target too."""
         targets = self.iter_values("Install", "WantedBy", r"default\.target|graphical-session\.target")
-        return self._find_manager_by_evidence() is None and any(targets)
+        return self._find_manager() is None and any(targets)
 
-    def _find_manager_by_evidence(self) -> str | None:
+    def _find_manager(self) -> str | None:
         """Return `system` or `user` if the unit's directory or its settings tell, else None."""
         if (directory := self.file.parent.name.partition(".")[0]) in {"system", "user"}:
             return directory
@@ -65,7 +64,6 @@ class SystemdUnit:
         return "system" if has_user or any(self.iter_values("Install", "WantedBy", r"multi-user\.target")) else None
 
     def get_section(self, name: str) -> SettingNode:
-        """Return a section of the unit file by name, or an empty section if it is missing."""
         return self.sections.get(name, SettingNode(None, SourceLine(self.file, 1)))
 
     def iter_values(self, section: str, name: str, pattern: str = r"\S+") -> Iterator[str]:
@@ -75,62 +73,51 @@ class SystemdUnit:
         for item in [] if node is None else node.value if isinstance(node.value, list) else [node]:
             yield from (word for word in str(item.value).split() if re.fullmatch(pattern, word))
 
-    def expand_specifiers(self, text: str, _: SourceLine | None = None) -> str:
-        """Return a text with its specifiers, such as `%i`, replaced by their values.
-
-        Raises:
-            UntranslatableSettingError: only systemd knows one of them.
-        """
+    def expand(self, text: str, _: SourceLine | None = None) -> str:
+        """Replace specifiers such as `%i`. Raise `UntranslatableError` if only systemd knows one."""
         if "%" not in text:
             return text
         prefix, _at, instance = self.stem.partition("@")
         user, home = (pwd.getpwuid(os.getuid()).pw_name, Path.home()) if self.is_user_unit else ("root", Path("/root"))
-        known = {"%": "%", "n": self.name, "N": self.stem, "p": prefix, "P": _unescape_unit_name(prefix), "i": instance}
-        known |= {
-            "I": _unescape_unit_name(instance),
-            "f": f"/{_unescape_unit_name(instance or prefix)}",
-            "j": prefix.rpartition("-")[2],
-        }
+        known = {"%": "%", "n": self.name, "N": self.stem, "p": prefix, "P": _unescape(prefix), "i": instance}
+        known |= {"I": _unescape(instance), "f": f"/{_unescape(instance or prefix)}", "j": prefix.rpartition("-")[2]}
         known |= {"H": platform.node(), "l": platform.node().partition(".")[0], "h": str(home), "u": user, "T": "/tmp"}  # noqa: S108 - its meaning
         known |= {"U": str(os.getuid() if self.is_user_unit else 0), "V": "/var/tmp"}  # noqa: S108 - its meaning
-        known |= _SYSTEM_DIRECTORY_SPECIFIERS
+        known |= _SYSTEM_DIRECTORIES
         if self.is_user_unit:
             known |= {
                 "t": f"/run/user/{os.getuid()}",
-                **{key: str(home / path) for key, path in _USER_DIRECTORY_SPECIFIERS.items()},
+                **{key: str(home / path) for key, path in _USER_DIRECTORIES.items()},
             }
 
-        def replace_specifier(match: re.Match[str]) -> str:
+        def fill(match: re.Match[str]) -> str:
             if match[1] not in known:
-                raise UntranslatableSettingError(f"only systemd knows {match[0]}; write the value")
+                raise UntranslatableError(f"only systemd knows {match[0]}; write the value")
             return known[match[1]]
 
-        return re.sub(r"%([%A-Za-z])", replace_specifier, text)
+        return re.sub(r"%([%A-Za-z])", fill, text)
 
 
-def _unescape_unit_name(text: str) -> str:
+def _unescape(text: str) -> str:
     return re.sub(r"\\x([2-7][0-9a-f])", lambda match: chr(int(match[1], 16)), text.replace("-", "/"))
 
 
-def find_unit_or_template_file(file: Path) -> Path:
+def find_unit_file(file: Path) -> Path:
     """Return the path of a unit's own file if it exists, or else the path of its template."""
     return file if file.exists() else file.with_name(re.sub(r"@.+(?=\.)", "@", file.name))
 
 
 def read_units(paths: Sequence[Path], result: ImportResult) -> list[SystemdUnit]:
-    """Read the systemd units in the given files and directories.
-
-    The timer of a service is read too, and so is the service of a timer.
-    """
+    """The timer of a service is read too, and so is the service of a timer."""
     files: dict[str, Path] = {}
     for path in paths:
-        for file in _list_unit_files(path, result) if path.is_dir() else [path]:
-            files.setdefault(file.name if file.suffix in UNIT_SUFFIXES else f"{file.stem}.service", file)
+        for file in _iter_files(path, result) if path.is_dir() else [path]:
+            files.setdefault(file.name if file.suffix in _SUFFIXES else f"{file.stem}.service", file)
     units: dict[str, SystemdUnit] = {}
     while name := next((name for name in files if name not in units), ""):
-        unit = units[name] = _read_unit_with_drop_ins(name, files[name], result)
-        for other in _list_related_units(unit):
-            if find_unit_or_template_file(files[name].with_name(other)).is_file():
+        unit = units[name] = _read_unit(name, files[name], result)
+        for other in _iter_related(unit):
+            if find_unit_file(files[name].with_name(other)).is_file():
                 files.setdefault(other, files[name].with_name(other))
     for name, unit in list(units.items()):
         if not unit.sections:
@@ -146,39 +133,38 @@ def read_units(paths: Sequence[Path], result: ImportResult) -> list[SystemdUnit]
     return list(units.values())
 
 
-def _list_unit_files(directory: Path, result: ImportResult) -> Iterator[Path]:
+def _iter_files(directory: Path, result: ImportResult) -> Iterator[Path]:
     for file in sorted(directory.iterdir()):
-        if file.suffix in UNIT_SUFFIXES and file.is_file():
+        if file.suffix in _SUFFIXES and file.is_file():
             is_alias = file.is_symlink() and "@" not in file.name and file.resolve().name != file.name
             if is_alias:
                 result.add_warning(SourceLine(file), "", "is another name of a unit")
             else:
                 yield file
-        elif file.suffix in UNIT_SUFFIXES:
+        elif file.suffix in _SUFFIXES:
             result.add_warning(SourceLine(file), "", "is masked, or its file is missing")
     # Links and drop-ins reveal the instances of templates.
     for link in sorted([*directory.glob("*.wants/*@?*.*"), *directory.glob("*@?*.*.d")]):
-        if find_unit_or_template_file(instance := directory / link.name.removesuffix(".d")).is_file():
+        if find_unit_file(instance := directory / link.name.removesuffix(".d")).is_file():
             yield instance
 
 
-def _read_unit_with_drop_ins(name: str, file: Path, result: ImportResult) -> SystemdUnit:
+def _read_unit(name: str, file: Path, result: ImportResult) -> SystemdUnit:
     stem, _, kind = name.rpartition(".")
     prefix = stem.partition("@")[0]
     families = [f"{prefix[: dash.end()]}.{kind}" for dash in re.finditer("-", prefix)]
     drop_ins: dict[str, Path] = {}
     for directory in (kind, *families, f"{prefix}@.{kind}" if "@" in stem else name, name):
         drop_ins |= {each.name: each for each in (file.parent / f"{directory}.d").glob("*.conf") if each.is_file()}
-    files = [find_unit_or_template_file(file), *(drop_ins[each] for each in sorted(drop_ins))]
+    files = [find_unit_file(file), *(drop_ins[each] for each in sorted(drop_ins))]
     return SystemdUnit(name, files[0], read_unit_file(result.sources.read(each) for each in files))
 
 
 def find_timer_service(timer: SystemdUnit) -> str:
-    """Return the name of the service that a timer starts."""
-    return timer.expand_specifiers(next(timer.iter_values("Timer", "Unit"), f"{timer.stem}.service"))
+    return timer.expand(next(timer.iter_values("Timer", "Unit"), f"{timer.stem}.service"))
 
 
-def _list_related_units(unit: SystemdUnit) -> Iterator[str]:
+def _iter_related(unit: SystemdUnit) -> Iterator[str]:
     """Yield the names of the units that belong to a unit, such as its timer or its instances."""
     if unit.stem.endswith("@"):
         yield from (

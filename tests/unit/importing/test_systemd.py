@@ -9,12 +9,8 @@ from pathlib import Path
 import pytest
 from unit.importing.imports import refusal, translated
 
-from quaestor_actors.importing.references import UntranslatableSettingError
-from quaestor_actors.importing.schedules import (
-    convert_cron_to_schedule,
-    convert_interval_to_cron,
-    convert_on_calendar_to_schedule,
-)
+from quaestor_actors.importing.references import UntranslatableError
+from quaestor_actors.importing.schedules import convert_calendar, convert_cron, convert_interval
 
 
 def test_a_service_with_its_drop_in() -> None:
@@ -197,19 +193,19 @@ def test_an_instance_is_named_like_a_file_and_has_limits() -> None:
     ],
 )
 def test_a_calendar_becomes_cron(calendar: str, schedule: str) -> None:
-    assert convert_on_calendar_to_schedule(calendar) == (schedule, "")
+    assert convert_calendar(calendar) == (schedule, "")
 
 
 @pytest.mark.parametrize("calendar", ["Mon *-*-02..08 03:00", "*:*:30.5", "2030-01-01", "*-*~02", "often"])
 def test_a_calendar_without_a_known_expression_is_not_approximated(calendar: str) -> None:
-    with pytest.raises(UntranslatableSettingError):
-        convert_on_calendar_to_schedule(calendar)
+    with pytest.raises(UntranslatableError):
+        convert_calendar(calendar)
 
 
 def test_seconds_get_a_sixth_field():
-    assert (convert_interval_to_cron(15), convert_cron_to_schedule("*/10 * * * * *")) == (
+    assert (convert_interval(15), convert_cron("*/10 * * * * *")) == (
         "*/15 * * * * *",
         "*/10 * * * * *",
     )
-    with pytest.raises(UntranslatableSettingError):
-        convert_interval_to_cron(45)
+    with pytest.raises(UntranslatableError):
+        convert_interval(45)
