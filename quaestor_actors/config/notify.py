@@ -15,7 +15,7 @@ from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.messages import suggest_name
 from quaestor_actors.core.alerts.placeholders import (
     PLACEHOLDER_NAMES,
-    iter_template_strings,
+    iter_texts,
     list_secret_names,
     parse_secrets,
     strip_placeholders,
@@ -68,7 +68,7 @@ def read_receivers(
 
 
 def _list_texts(webhook: WebhookSpec | None) -> list[str]:
-    return [] if webhook is None else list(iter_template_strings((webhook.url, dict(webhook.headers), webhook.body)))
+    return [] if webhook is None else list(iter_texts((webhook.url, dict(webhook.headers), webhook.body)))
 
 
 def _read_program(section: ConfigSection[NotifyKeys], context: LoadContext) -> tuple[str, ...]:
@@ -102,7 +102,7 @@ def _read_webhook(section: ConfigSection[NotifyKeys], report: ConfigReport) -> W
     data = None if body is None else read_json_value(body.value_node, body.value_place.key_path, report)
     keys = inner.keys
     for key, value in (("url", keys.url), ("headers", keys.headers), ("body", data)):
-        for text in iter_template_strings(value):
+        for text in iter_texts(value):
             if problem := _explain_typo(text):
                 report.add_error(inner.locate_key(key), problem)
             elif mask_secrets(bare := strip_placeholders(text)) != bare or _TOKEN_IN_URL.search(bare):

@@ -16,7 +16,7 @@ from quaestor_actors.config.checks.ports import PortClaim
 from quaestor_actors.config.checks.private_file import FileNeed, read_private_file
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.sections import ConfigSection
-from quaestor_actors.core.access.api_access import describe_unknown_token_agents
+from quaestor_actors.core.access.api_access import describe_unknown_agents
 from quaestor_actors.core.keys.balancer import DnsKeys, LoadBalancerKeys, XdsKeys
 from quaestor_actors.core.keys.cluster import ApiKeys, ClusterKeys, MetricsKeys
 from quaestor_actors.core.keys.declaration import SectionKeys
@@ -136,7 +136,7 @@ def _check_tokens(
     if file is not None:
         try:
             # An error would refuse every change that removes an agent, and the next launch.
-            for message in describe_unknown_token_agents(file.content, names):
+            for message in describe_unknown_agents(file.content, names):
                 report.warn(place, f"{path}: {message}")
         except ValueError as error:
             report.add_error(place, f"{path}: {error}")

@@ -32,7 +32,7 @@ from quaestor_actors.actors.problems import (
     is_on_trial,
 )
 from quaestor_actors.actors.services import merge_services
-from quaestor_actors.core.alerts.crashes import CrashSeries, describe_crash_loop, update_crash_series
+from quaestor_actors.core.alerts.crashes import CrashSeries, describe_loop, update_series
 from quaestor_actors.core.alerts.incidents import CRASH_LOOP_STAGE, SERVICE_PREFIX, AlertCondition
 from quaestor_actors.core.alerts.message import HOST_PART_PREFIX, WHOLE_CLUSTER_SUBJECT
 from quaestor_actors.core.hosts.membership import HOST_LEFT_REASON
@@ -50,12 +50,12 @@ from quaestor_actors.core.states import (
 )
 
 RECOVERY_PERIOD_S = 30.0
-"""The seconds for which a member, actor or host must be healthy to count as recovered."""
+"""How long a member, actor or host must be healthy to count as recovered."""
 SAME_INCIDENT_WINDOW_S = 600.0
-"""The seconds within which the same alert condition on two hosts counts as one incident."""
-CONFIGURATION_ALERT_SUBJECT = "the changed configuration"
-ETCD_ALERT_SUBJECT = "etcd"
-ETCD_DATABASE_ALERT_SUBJECT = "etcd's database"
+"""Within this time, the same condition on two hosts counts as one incident."""
+_CONFIGURATION = "the changed configuration"
+_ETCD = "etcd"
+_DATABASE = "etcd's database"
 
 _RESTING_STATES = frozenset(
     {
@@ -72,11 +72,8 @@ _INCIDENT_KINDS = {ProblemKind.GIVEN_UP: IncidentKind.GIVEN_UP, ProblemKind.JOB_
 """The kinds of problems that do not pass by themselves. All others are `unhealthy` once they have lasted."""
 _FAILED_OUTCOMES = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.PAUSED})
 
-ConditionsOrUncertainSubjects = Iterator[AlertCondition | str]
-"""An iterator that yields an `AlertCondition` for each problem, and a string for each uncertain case.
-
-The string names an alert subject, such as a member, of which it is not yet known whether it is healthy.
-"""
+Findings = Iterator[AlertCondition | str]
+"""A condition for each problem, and the name of each subject of which it is not yet known whether it is healthy."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -89,7 +86,7 @@ class LatestClusterViews:
     registry: RegistryView | None = None
     configuration: ConfigurationView | None = None
     hosts: dict[str, HostView] = field(default_factory=dict)
-    """The views of the cluster's hosts by name, in configuration order, or empty for a single host."""
+    """In the order of the configuration. Empty for a single host."""
     ejected_members: dict[str, MemberView] = field(default_factory=dict)
     """The members that the balancers last reported as ejected or withheld, with their error rates."""
     last_ejected_at: dict[str, float] = field(default_factory=dict)
@@ -107,7 +104,6 @@ class LatestClusterViews:
 
     @property
     def floating_agents(self) -> frozenset[str]:
-        """The agents of the floating members."""
         return frozenset(MemberName.parse(name).agent for name in self.floating)
 
     @property
@@ -115,18 +111,17 @@ class LatestClusterViews:
         """The other hosts that are up."""
         return {name: host for name, host in self.hosts.items() if host.state == HostConnectionState.JOINED}
 
-    def list_floating_members_on(self, host: HostView) -> dict[str, MemberView]:
+    def list_floating(self, host: HostView) -> dict[str, MemberView]:
         """Return the floating members in another host's last answer, unless they have moved here."""
         elsewhere = set(self.floating) - self.members.keys()
         return {one.member: one for one in (host.tree.members if host.tree else ()) if one.member in elsewhere}
 
-    def list_followed_members(self) -> dict[str, MemberView]:
+    def list_followed(self) -> dict[str, MemberView]:
         """Return this host's members, and the floating ones of the other hosts."""
-        others = (self.list_floating_members_on(host) for host in self.joined_hosts.values())
+        others = (self.list_floating(host) for host in self.joined_hosts.values())
         return {name: one for members in (*others, self.members) for name, one in members.items()}
 
     def set_tree(self, tree: TreeView) -> None:
-        """Take over the latest status of this host."""
         self.members = {each.member: each for each in tree.members}
         self.agents = {each.agent: each for each in tree.agents}
         self.actors = {each.name: each for each in tree.actors}
@@ -137,16 +132,16 @@ class LatestClusterViews:
         """Add the latest crash of each member and actor to its series, and drop the series that are over."""
         # One that is missing may have a supervisor that has not reported yet.
         latest: dict[str, float | None] = {name: series.last_at for name, series in self.crashes.items()}
-        members = self.list_followed_members()
+        members = self.list_followed()
         latest |= {name: None if one.state in _RESTING_STATES else one.crashed_at for name, one in members.items()}
         latest |= {name: None if one.state in _RESTING_STATES else one.crashed_at for name, one in self.actors.items()}
-        updated = ((name, update_crash_series(self.crashes.get(name), last, at=at)) for name, last in latest.items())
+        updated = ((name, update_series(self.crashes.get(name), last, at=at)) for name, last in latest.items())
         self.crashes = {name: series for name, series in updated if series is not None}
 
-    def update_floating_members(self, *, own: str, at: float) -> None:
+    def update_absences(self, *, own: str, at: float) -> None:
         """Note which floating members run nowhere."""
         joined, coordination = self.joined_hosts, self.get_coordination(own)
-        absent = find_absent_members(self.floating, self.list_followed_members(), {own, *joined}, coordination)
+        absent = find_absent_members(self.floating, self.list_followed(), {own, *joined}, coordination)
         # A host without a tree may run them.
         is_unsure = any(host.tree is None for host in joined.values())
         self.absences = {
@@ -166,7 +161,7 @@ class LatestClusterViews:
         A member counts as recovered only after `RECOVERY_PERIOD_S` without an ejection, because a restarted balancer
         must see new calls before it ejects the member again.
         """
-        members = add_error_rates(self.list_followed_members().values(), reply.loads)
+        members = add_error_rates(self.list_followed().values(), reply.loads)
         self.ejected_members = {each.member: each for each in members if each.ejected_at or each.withheld_at}
         self.troubled_services = reply.services
 
@@ -182,20 +177,17 @@ class LatestClusterViews:
         self.last_troubled_at = update(self.last_troubled_at, (each["service"] for each in reply.services))
 
 
-def find_host_alert_conditions(views: LatestClusterViews, *, host: str, at: float) -> ConditionsOrUncertainSubjects:
-    """Yield the alert conditions of the members, agents and actors of a host, and of all floating members.
+def find_host_alert_conditions(views: LatestClusterViews, *, host: str, at: float) -> Findings:
+    """Yield the conditions of a host's members, agents and actors, and of all floating members.
 
-    Args:
-        views: the latest views of the host's tree.
-        host: the host's name, if the cluster has several.
-        at: the current time, in seconds since the epoch.
+    `host` is empty on a single machine. As everywhere here, `at` is the current time in seconds since the epoch.
     """
     floating = views.floating_agents
     # Of two conditions of one subject, the later counts. So this host's own come last.
     for each in (
-        *_find_floating_conditions_elsewhere(views, own=host, at=at),
-        *_find_conditions_of_absent_members(views, own=host),
-        *_find_conditions_on_host(views, host=host, at=at),
+        *_find_elsewhere(views, own=host, at=at),
+        *_find_absent(views, own=host),
+        *_find_on_host(views, host=host, at=at),
     ):
         if isinstance(each, AlertCondition):
             yield replace(each, is_floating=each.agent in floating)
@@ -204,35 +196,33 @@ def find_host_alert_conditions(views: LatestClusterViews, *, host: str, at: floa
             yield from (each, MemberName.parse(each).agent) if each in views.floating else (each,)
 
 
-def find_service_conditions(views: LatestClusterViews, *, own: str, at: float) -> ConditionsOrUncertainSubjects:
+def find_service_conditions(views: LatestClusterViews, *, own: str, at: float) -> Findings:
     """Yield the conditions of services that fail their callers. The first host whose balancer sees one reports it."""
     reports = views.troubled_services
     own_reports = (each for each in reports if each["host"] in {"", own})
     yield from (SERVICE_PREFIX + name for name in views.last_troubled_at)
     for problem in find_service_problems(merge_services(own_reports, (), views.agents.values())):
         witnesses = {each["host"] for each in reports if each["service"] == problem.subject}
-        reporters = [host for host in _list_earlier_hosts(own, views.hosts) if host.name in witnesses]
+        reporters = [host for host in _list_earlier(own, views.hosts) if host.name in witnesses]
         yield _assign_reporters(_build_condition(problem, SERVICE_PREFIX + problem.subject, at=at), reporters)
 
 
-def _find_floating_conditions_elsewhere(
-    views: LatestClusterViews, *, own: str, at: float
-) -> ConditionsOrUncertainSubjects:
+def _find_elsewhere(views: LatestClusterViews, *, own: str, at: float) -> Findings:
     """Yield the conditions of the floating members on other hosts, which those report."""
-    followers = _list_earlier_followers(own, views.hosts)
+    followers = _list_followers(own, views.hosts)
     for name, host in views.joined_hosts.items():
-        if host.tree is not None and (members := views.list_floating_members_on(host)):
+        if host.tree is not None and (members := views.list_floating(host)):
             held = {one.agent for one in members.values()}
             agents = {each.agent: each for each in host.tree.agents if each.agent in held}
             there = replace(views, members=members, agents=agents, actors={})
-            for each in _find_conditions_on_host(there, host=name, at=at):
+            for each in _find_on_host(there, host=name, at=at):
                 yield each if isinstance(each, str) else _assign_reporters(each, [host, *followers])
 
 
-def _find_conditions_of_absent_members(views: LatestClusterViews, *, own: str) -> ConditionsOrUncertainSubjects:
+def _find_absent(views: LatestClusterViews, *, own: str) -> Findings:
     """Yield the conditions of the floating members that no host is known to run."""
-    coordination, followed = views.get_coordination(own), views.list_followed_members()
-    followers = _list_earlier_followers(own, views.hosts)
+    coordination, followed = views.get_coordination(own), views.list_followed()
+    followers = _list_followers(own, views.hosts)
     for name in views.floating:
         if name in followed or (coordination is not None and name in coordination.withheld):
             continue
@@ -250,15 +240,15 @@ def _find_conditions_of_absent_members(views: LatestClusterViews, *, own: str) -
             yield _assign_reporters(condition, [host for host in followers if host.tree and name in host.tree.floating])
 
 
-def _list_earlier_hosts(own: str, hosts: Mapping[str, HostView]) -> list[HostView]:
+def _list_earlier(own: str, hosts: Mapping[str, HostView]) -> list[HostView]:
     """Return the joined hosts that come before this host in the configuration."""
     earlier = takewhile(lambda host: host.name != own, hosts.values())
     return [host for host in earlier if host.state == HostConnectionState.JOINED]
 
 
-def _list_earlier_followers(own: str, hosts: Mapping[str, HostView]) -> list[HostView]:
+def _list_followers(own: str, hosts: Mapping[str, HostView]) -> list[HostView]:
     """Return the earlier hosts that have sent a status, and so follow the floating members of others."""
-    return [host for host in _list_earlier_hosts(own, hosts) if host.tree is not None]
+    return [host for host in _list_earlier(own, hosts) if host.tree is not None]
 
 
 def _assign_reporters(condition: AlertCondition, reporters: Sequence[HostView]) -> AlertCondition:
@@ -277,12 +267,12 @@ def map_old_subjects(views: LatestClusterViews, *, host: str) -> dict[str, str]:
     return {append_host_to_member_name(name, host): name for name in (*views.floating, *views.floating_agents)}
 
 
-def _find_conditions_on_host(views: LatestClusterViews, *, host: str, at: float) -> ConditionsOrUncertainSubjects:
-    for each in _find_conditions_of_tree(views, host=host, at=at):
+def _find_on_host(views: LatestClusterViews, *, host: str, at: float) -> Findings:
+    for each in _find_in_tree(views, host=host, at=at):
         yield each if isinstance(each, str) else replace(each, host=host)
 
 
-def _find_conditions_of_tree(views: LatestClusterViews, *, host: str, at: float) -> ConditionsOrUncertainSubjects:
+def _find_in_tree(views: LatestClusterViews, *, host: str, at: float) -> Findings:
     floating = views.floating_agents
     members = [
         views.ejected_members.get(name, one) if one.state == MemberState.SERVING else one
@@ -300,24 +290,24 @@ def _find_conditions_of_tree(views: LatestClusterViews, *, host: str, at: float)
             # One message covers all members of an agent.
             found: list[AlertCondition | str] = [subject]
         else:
-            found = list(_find_member_conditions(one, problem, views, subject=subject, at=at))
+            found = list(_find_of_member(one, problem, views, subject=subject, at=at))
         yield from found
         if found:
             unwell.setdefault(one.agent, []).append(one)
     for name, those in unwell.items():
         # An agent or a cluster that was given up has not recovered just because it was started again.
         subject = _format_subject(name, host, is_floating=name in floating)
-        yield _build_agent_condition(views.agents[name], those, subject, at=at) if name in gave_up else subject
+        yield _build_given_up(views.agents[name], those, subject, at=at) if name in gave_up else subject
         if any(one.job is None for one in those):
             yield WHOLE_CLUSTER_SUBJECT
     for problem in problems.values():
         yield _build_condition(problem, append_host_to_member_name(problem.subject, host), at=at)
     for actor in views.actors.values():
         if not actor.name.startswith("agent/"):
-            yield from _find_actor_conditions(actor, views.crashes.get(actor.name), host=host, at=at)
+            yield from _find_of_actor(actor, views.crashes.get(actor.name), host=host, at=at)
 
 
-def list_unreported_subjects(views: LatestClusterViews, subjects: Iterable[str]) -> set[str]:
+def list_unreported(views: LatestClusterViews, subjects: Iterable[str]) -> set[str]:
     """Return those subjects of incidents about which no supervisor has reported since the root's start."""
     silent = {name for name, agent in views.agents.items() if agent.phase == AgentPhase.WAITING}
     silent.difference_update(one.agent for one in views.members.values() if silent)
@@ -348,9 +338,7 @@ def _build_condition(problem: Problem, subject: str, *, at: float) -> AlertCondi
     )
 
 
-def _build_agent_condition(
-    agent: AgentView, members: Iterable[MemberView], subject: str, *, at: float
-) -> AlertCondition:
+def _build_given_up(agent: AgentView, members: Iterable[MemberView], subject: str, *, at: float) -> AlertCondition:
     last = find_last_failed_member(members)
     return AlertCondition(
         subject=subject,
@@ -362,19 +350,19 @@ def _build_agent_condition(
     )
 
 
-def _build_loop_condition(series: CrashSeries, last_failure: str, subject: str, agent: str) -> AlertCondition:
+def _build_loop(series: CrashSeries, last_failure: str, subject: str, agent: str) -> AlertCondition:
     return AlertCondition(
         subject=subject,
         kind=IncidentKind.UNHEALTHY,
         since=series.since,
-        reason=describe_crash_loop(series, last_failure),
+        reason=describe_loop(series, last_failure),
         agent=agent,
         has_grace_period=True,
         stage=CRASH_LOOP_STAGE,
     )
 
 
-def list_observed_subjects(views: LatestClusterViews, *, host: str) -> frozenset[str]:
+def list_observed(views: LatestClusterViews, *, host: str) -> frozenset[str]:
     """Return the subjects of which one report tells whether they have recovered: jobs that ran, and stopped members.
 
     A member that serves may yet be ejected again by a balancer that has only just started.
@@ -387,12 +375,12 @@ def list_observed_subjects(views: LatestClusterViews, *, host: str) -> frozenset
     )
 
 
-def _find_member_conditions(
+def _find_of_member(
     one: MemberView, problem: Problem | None, views: LatestClusterViews, *, subject: str, at: float
-) -> ConditionsOrUncertainSubjects:
+) -> Findings:
     """Yield a member's conditions, or its subject until it has served for a while, completed, or been stopped."""
     if one.job is None and (series := views.crashes.get(one.member)) is not None and series.is_loop:
-        yield replace(_build_loop_condition(series, one.last_failure, subject, one.agent), member=one.member)
+        yield replace(_build_loop(series, one.last_failure, subject, one.agent), member=one.member)
         # The loop covers the earlier failures. Only an outage since the last crash is another condition.
         problem = problem and replace(problem, since=max(problem.since or 0.0, one.crashed_at or 0.0))
     is_unread = one.job is not None and one.job.awaits_record
@@ -408,14 +396,12 @@ def _has_recovered(one: MemberView, views: LatestClusterViews, *, at: float) -> 
     return not one.failures and at >= one.since + RECOVERY_PERIOD_S and one.member not in views.last_ejected_at
 
 
-def _find_actor_conditions(
-    actor: ActorView, series: CrashSeries | None, *, host: str, at: float
-) -> ConditionsOrUncertainSubjects:
+def _find_of_actor(actor: ActorView, series: CrashSeries | None, *, host: str, at: float) -> Findings:
     """Yield an actor's crash loop, and its subject until it has run for a while."""
     name = actor.name.removeprefix("actor/")
     subject = append_host_to_member_name(name, host)
     if series is not None and series.is_loop:
-        yield _build_loop_condition(series, actor.last_failure, subject, name)
+        yield _build_loop(series, actor.last_failure, subject, name)
     is_back = actor.state == ActorState.RUNNING and at >= actor.since + RECOVERY_PERIOD_S
     if not is_back and actor.state not in {ActorState.STOPPED, ActorState.DONE}:
         yield subject
@@ -427,20 +413,13 @@ def find_cluster_conditions(
     refusal: tuple[str, float] | None,
     *,
     at: float,
-) -> ConditionsOrUncertainSubjects:
-    """Yield the cluster-wide alert conditions, which several hosts may report at the same time.
-
-    Args:
-        registry: the connection to the store.
-        configuration: the latest configuration.
-        refusal: why the files are refused, and since when; None: they are not.
-        at: the current time, in seconds since the epoch.
-    """
+) -> Findings:
+    """Several hosts may find these at the same time. `refusal` is why the files are refused, and since when."""
     match registry:
         case RegistryView(state=StoreConnectionState.DEGRADED | StoreConnectionState.FALLBACK):
             reason = f"{registry.store}: {registry.reason}"
             yield AlertCondition(
-                subject=ETCD_ALERT_SUBJECT,
+                subject=_ETCD,
                 kind=IncidentKind.ETCD_AWAY,
                 since=registry.since,
                 reason=reason,
@@ -449,31 +428,31 @@ def find_cluster_conditions(
         case RegistryView(state=StoreConnectionState.FOLLOWING) if at >= registry.since + RECOVERY_PERIOD_S:
             pass
         case _:
-            yield ETCD_ALERT_SUBJECT
-    yield from _find_etcd_space_conditions(registry, at=at)
+            yield _ETCD
+    yield from _find_of_database(registry, at=at)
     failed = configuration is not None and configuration.result in _FAILED_OUTCOMES
     if refusal is not None:
         reason, since = refusal
         # Someone who is editing the files probably corrects them soon.
-        yield _build_config_condition(reason, since, stage=reason, is_delayed=True)
+        yield _build_bad_deploy(reason, since, stage=reason, is_delayed=True)
     elif configuration is not None and failed:
         reason = configuration.differs or configuration.reason
-        condition = _build_config_condition(reason, configuration.at, stage=str(configuration.number), is_delayed=False)
+        condition = _build_bad_deploy(reason, configuration.at, stage=str(configuration.number), is_delayed=False)
         yield replace(condition, number=configuration.number)
     elif configuration is not None and configuration.result in {
         ConfigurationOutcome.TRIAL,
         ConfigurationOutcome.CANARY,
     }:
-        yield CONFIGURATION_ALERT_SUBJECT
+        yield _CONFIGURATION
 
 
-def _find_etcd_space_conditions(registry: RegistryView | None, *, at: float) -> ConditionsOrUncertainSubjects:
+def _find_of_database(registry: RegistryView | None, *, at: float) -> Findings:
     if registry is None or registry.size_bytes is None:
-        yield ETCD_DATABASE_ALERT_SUBJECT
+        yield _DATABASE
     elif registry.space_warning:
         # A compaction may free enough space.
         yield AlertCondition(
-            subject=ETCD_DATABASE_ALERT_SUBJECT,
+            subject=_DATABASE,
             kind=IncidentKind.ETCD_SPACE,
             since=at,
             reason=registry.space_warning,
@@ -482,9 +461,9 @@ def _find_etcd_space_conditions(registry: RegistryView | None, *, at: float) -> 
         )
 
 
-def _build_config_condition(reason: str, since: float, *, stage: str, is_delayed: bool) -> AlertCondition:
+def _build_bad_deploy(reason: str, since: float, *, stage: str, is_delayed: bool) -> AlertCondition:
     return AlertCondition(
-        subject=CONFIGURATION_ALERT_SUBJECT,
+        subject=_CONFIGURATION,
         kind=IncidentKind.DEPLOY_FAILED,
         since=since,
         reason=reason,
@@ -494,9 +473,9 @@ def _build_config_condition(reason: str, since: float, *, stage: str, is_delayed
     )
 
 
-def suppress_duplicate_conditions(
+def drop_duplicates(
     conditions: Iterable[AlertCondition | str], views: LatestClusterViews, *, own: str, at: float
-) -> ConditionsOrUncertainSubjects:
+) -> Findings:
     """Suppress the cluster-wide alert conditions that another host already reports.
 
     For a suppressed condition, only the name of its subject is yielded, which marks its state as uncertain. It is not
@@ -506,23 +485,23 @@ def suppress_duplicate_conditions(
         if isinstance(each, str):
             yield each
         elif each.kind is IncidentKind.DEPLOY_FAILED:
-            yield each.subject if each.number is not None and _has_failed_elsewhere_first(views, own) else each
+            yield each.subject if each.number is not None and _failed_elsewhere(views, own) else each
         else:
-            yield each.subject if _is_seen_by_earlier_host(each, views, own=own, at=at) else each
+            yield each.subject if _is_seen_earlier(each, views, own=own, at=at) else each
 
 
-def _is_seen_by_earlier_host(condition: AlertCondition, views: LatestClusterViews, *, own: str, at: float) -> bool:
+def _is_seen_earlier(condition: AlertCondition, views: LatestClusterViews, *, own: str, at: float) -> bool:
     return any(
         isinstance(other, AlertCondition)
         and other.subject == condition.subject
         and abs(other.since - condition.since) < SAME_INCIDENT_WINDOW_S
-        for host in _list_earlier_hosts(own, views.hosts)
+        for host in _list_earlier(own, views.hosts)
         if host.is_current and host.tree is not None
         for other in find_cluster_conditions(host.tree.registry, None, None, at=at)
     )
 
 
-def _has_failed_elsewhere_first(views: LatestClusterViews, own: str) -> bool:
+def _failed_elsewhere(views: LatestClusterViews, own: str) -> bool:
     """Return whether the files of this host's latest configuration have failed on a host that got them before."""
     mine = views.configuration
     if mine is None or not mine.digest:
@@ -537,20 +516,12 @@ def _has_failed_elsewhere_first(views: LatestClusterViews, own: str) -> bool:
     )
 
 
-def find_lost_host_conditions(
-    hosts: Mapping[str, HostView], known: frozenset[str], *, own: str, at: float
-) -> ConditionsOrUncertainSubjects:
-    """Yield an alert condition for each lost host.
+def find_lost_hosts(hosts: Mapping[str, HostView], known: frozenset[str], *, own: str, at: float) -> Findings:
+    """The first host that is up reports a lost one, and the others stand by.
 
-    The first host that is up reports it, and the others stand by.
-
-    Args:
-        hosts: in the order of the configuration.
-        known: the hosts that were up when this host last saw them.
-        own: the name of this host.
-        at: the current time, in seconds since the epoch.
+    `hosts` are in the order of the configuration. `known` are those that were up when this host last saw them.
     """
-    reporters = _list_earlier_hosts(own, hosts)
+    reporters = _list_earlier(own, hosts)
     for name, host in hosts.items():
         if name in known and host.state in {HostConnectionState.LOST, HostConnectionState.AWAITED}:
             condition = AlertCondition(
@@ -566,8 +537,7 @@ def find_lost_host_conditions(
             yield format_host_subject(name)
 
 
-def find_fault_conditions(faults: Mapping[str, str], *, own: str, at: float) -> Iterator[AlertCondition]:
-    """Yield an alert condition for each part of this host that has a fault."""
+def find_faults(faults: Mapping[str, str], *, own: str, at: float) -> Iterator[AlertCondition]:
     for part in filter(faults.get, faults):
         yield AlertCondition(
             subject=HOST_PART_PREFIX + part,
@@ -580,10 +550,10 @@ def find_fault_conditions(faults: Mapping[str, str], *, own: str, at: float) -> 
         )
 
 
-def find_release_conditions(hosts: Mapping[str, HostView], *, own: str, at: float) -> ConditionsOrUncertainSubjects:
-    """Yield an alert condition for each host with another release. The first host that knows releases reports it."""
+def find_other_releases(hosts: Mapping[str, HostView], *, own: str, at: float) -> Findings:
+    """The first host that knows releases reports each host with another one."""
     trees = collect_current_trees(hosts.values())
-    reporters = [host for host in _list_earlier_hosts(own, hosts) if host.tree is not None and host.tree.release]
+    reporters = [host for host in _list_earlier(own, hosts) if host.tree is not None and host.tree.release]
     reasons = find_release_differences(trees)
     for name in hosts:
         subject = f"the check of the release on {name}"
@@ -602,11 +572,10 @@ def find_release_conditions(hosts: Mapping[str, HostView], *, own: str, at: floa
 
 
 def format_host_subject(name: str) -> str:
-    """Return the subject of the alerts about a host."""
     return f"host {name}"
 
 
-def compute_expected_hosts(hosts: Mapping[str, HostView], before: frozenset[str]) -> frozenset[str]:
+def update_expected(hosts: Mapping[str, HostView], before: frozenset[str]) -> frozenset[str]:
     """Return the hosts that should be up, because they have joined and have not left gracefully."""
     joined = {name for name, host in hosts.items() if host.state == HostConnectionState.JOINED}
     left = {

@@ -37,7 +37,7 @@ from quaestor_actors.adapters.output.member_output import build_log_path, read_l
 from quaestor_actors.adapters.records import alert_file, kept_secrets, refused_configuration
 from quaestor_actors.adapters.records.host_faults import find_host_faults
 from quaestor_actors.core.alerts import delivery, incidents
-from quaestor_actors.core.alerts.delivery import DeliveryOutcome, NotificationOutbox, PendingNotification
+from quaestor_actors.core.alerts.delivery import DeliveryOutcome, Outbox, PendingNotification
 from quaestor_actors.core.alerts.incidents import AlertCondition, ConditionsObserved, IncidentState, SendAlert
 from quaestor_actors.core.alerts.message import (
     MAX_OUTPUT_CHARACTERS,
@@ -54,69 +54,58 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.util.certificate_times import read_validity_period
 
 EVENT_LOG_FILE_NAME = "notifier.events"
-CONDITION_POLL_INTERVAL_S = 5.0
-"""The seconds between two polls of the alert sources that send no updates.
-
-These are other hosts, balancers, disks, refused configuration files and the clock.
-"""
-PENDING_ALERT_POLL_INTERVAL_S = 1.0
-"""The seconds between two polls while an alert condition is waiting to be reported."""
-CERTIFICATE_CHECK_INTERVAL_S = 3600.0
-RENEWAL_CHECK_INTERVAL_S = 60.0
-"""The seconds between two checks of the certificates while one has to be renewed."""
+_POLL_INTERVAL_S = 5.0
+"""For the sources that send no updates: other hosts, balancers, disks, refused configuration files and the clock."""
+_PENDING_INTERVAL_S = 1.0
+"""While a condition waits to be reported."""
+_CERTIFICATE_INTERVAL_S = 3600.0
+_RENEWAL_INTERVAL_S = 60.0
+"""While a certificate has to be renewed."""
 FINAL_SEND_TIMEOUT_S = 10.0
-"""The seconds for which the notifier keeps sending alerts after a failure has stopped the cluster."""
+"""How long the notifier keeps sending alerts after a failure has stopped the cluster."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class ReceiverState:
-    """The specification, incidents, outbox and running send process of one alert receiver."""
-
+class _Receiver:
     spec: ReceiverSpec
-    incident_state: IncidentState
-    outbox: NotificationOutbox = field(default_factory=NotificationOutbox)
-    send_process: DeliveryAttempt | None = None
+    state: IncidentState
+    outbox: Outbox = field(default_factory=Outbox)
+    attempt: DeliveryAttempt | None = None
 
 
 class NotifierActor(ProcessActor):
-    """The actor that detects incidents and delivers alerts about them to the configured receivers.
+    """The decisions are in `core.alerts.incidents` and `core.alerts.delivery`."""
 
-    The decisions are in `core.alerts.incidents` and `core.alerts.delivery`.
-    """
-
-    _start_message: StartNotifier
-    _event_recorder: EventRecorder
+    _settings: StartNotifier
+    _recorder: EventRecorder
 
     def __init__(self) -> None:
-        """Create the actor without receivers; StartNotifier lists them."""
         super().__init__()
-        self._receivers: dict[str, ReceiverState] = {}
+        self._receivers: dict[str, _Receiver] = {}
         self._views = LatestClusterViews()
-        self._trees_by_host: dict[str, TreeCopy] = {}
+        self._trees: dict[str, TreeCopy] = {}
         """The trees of all hosts, while they are requested."""
         self._own_tree = TreeCopy()
         self._expected_hosts: frozenset[str] = frozenset()
-        """The names of the hosts that are expected to be up."""
-        self._certificate_conditions: tuple[AlertCondition, ...] = ()
+        self._expiring: tuple[AlertCondition, ...] = ()
         self._faults: dict[str, str] = {}
-        self._next_certificate_check_at = 0.0
-        """The monotonic time of the next check of the certificates."""
+        self._certificates_due_at = 0.0
+        """Monotonic."""
         self._next_poll_at = math.inf
-        """The monotonic time of the next poll. Updates that arrive meanwhile do not put it off."""
-        self._saved_state = alert_file.SavedAlerts()
-        self._is_state_file_writable = True
+        """Monotonic. Updates that arrive meanwhile do not put the poll off."""
+        self._saved = alert_file.SavedAlerts()
+        self._can_save = True
         self._is_cluster_ending = False
-        """Whether the cluster is stopping, in which case stopped members cause no alerts."""
+        """Stopped members then cause no alerts."""
         self._has_cluster_failed = False
         self._is_stopping = False
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
-        """Handle the root's commands, and status updates about the tree, other hosts and ejected members."""
         match message:
             case StartNotifier():
-                self._start_notifier(message, sender)
+                self._start(message, sender)
             case StatusDifferenceReply() | HostsChanged() | HostsReply() | LoadsReply():
-                self._handle_update(message)
+                self._on_update(message)
             case ClusterEnding():
                 self._on_cluster_ending(message)
             case StopActor():
@@ -124,35 +113,35 @@ class NotifierActor(ProcessActor):
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
-    def _start_notifier(self, start: StartNotifier, sender: ActorAddress) -> None:
+    def _start(self, start: StartNotifier, sender: ActorAddress) -> None:
         self.begin(start.identity, sender)
-        self._start_message = start
-        self._event_recorder = EventRecorder(self, start.log_directory / EVENT_LOG_FILE_NAME)
+        self._settings = start
+        self._recorder = EventRecorder(self, start.log_directory / EVENT_LOG_FILE_NAME)
         try:
-            self._saved_state = alert_file.load_alerts(start.log_directory)
+            self._saved = alert_file.load_alerts(start.log_directory)
         except OperationError as error:
             # The next message replaces the unreadable file.
             self.log.error("%s", error)  # noqa: TRY400 - it says everything
         now = self.env.clock()
-        self._expected_hosts = self._saved_state.hosts
-        self._views.crashes = dict(self._saved_state.crashes)
+        self._expected_hosts = self._saved.hosts
+        self._views.crashes = dict(self._saved.crashes)
         for spec in start.receivers:
-            saved = self._saved_state.get_receiver(spec.name)
-            self._receivers[spec.name] = ReceiverState(
+            saved = self._saved.get_receiver(spec.name)
+            self._receivers[spec.name] = _Receiver(
                 spec=spec,
-                incident_state=IncidentState(incidents=saved.incidents, loaded_from_file_at=now),
-                outbox=NotificationOutbox(
+                state=IncidentState(incidents=saved.incidents, loaded_at=now),
+                outbox=Outbox(
                     notifications=saved.notifications,
-                    last_sequence_number=max((each.sequence_number for each in saved.notifications), default=0),
+                    last_number=max((each.sequence_number for each in saved.notifications), default=0),
                 ),
             )
         self.report_ready()
         self.send(sender, self._own_tree.request_next())
-        self._send_due_notifications()
+        self._send_due()
 
     # Alert conditions
 
-    def _handle_update(self, update: StatusDifferenceReply | HostsChanged | HostsReply | LoadsReply) -> None:
+    def _on_update(self, update: StatusDifferenceReply | HostsChanged | HostsReply | LoadsReply) -> None:
         # Updates that arrive after the cluster has begun to stop do not count.
         if self._is_cluster_ending:
             return
@@ -162,13 +151,13 @@ class NotifierActor(ProcessActor):
             case LoadsReply():
                 self._views.update_ejections(update, at=self.env.wall_clock())
             case HostsReply():
-                self._trees_by_host, hosts = apply_hosts_reply(self._trees_by_host, update)
+                self._trees, hosts = apply_hosts_reply(self._trees, update)
                 # The list is empty while the hosts actor is being replaced.
                 self._views.hosts = {host.name: host for host in hosts} or self._views.hosts
             case HostsChanged():
                 # The first word of a host may come before the list of all hosts.
                 self._views.hosts.update({each.name: each for each in update.hosts if each.name in self._views.hosts})
-        self._check_alert_conditions()
+        self._check()
 
     def _follow_tree(self, difference: TreeDifference) -> None:
         before, self._own_tree = self._own_tree.tree, self._own_tree.apply(difference)
@@ -177,60 +166,52 @@ class NotifierActor(ProcessActor):
             return
         self._views.set_tree(tree)
         if before is None or before.floating != tree.floating:
-            new_names = alert_conditions.map_old_subjects(self._views, host=self._start_message.host)
+            new_names = alert_conditions.map_old_subjects(self._views, host=self._settings.host)
             for receiver in self._receivers.values():
-                receiver.incident_state = incidents.rename_subjects(receiver.incident_state, new_names)
-            self._request_host_states()
-            self._request_ejected_members()
+                receiver.state = incidents.rename_subjects(receiver.state, new_names)
+            self._ask_hosts()
+            self._ask_balancers()
 
     def _poll(self) -> None:
         self._next_poll_at = math.inf
-        self._faults = self.env.create_adapter(find_host_faults, self._start_message.directory)
-        self._request_host_states()
-        self._check_alert_conditions()
+        self._faults = self.env.create_adapter(find_host_faults, self._settings.directory)
+        self._ask_hosts()
+        self._check()
 
-    def _request_host_states(self) -> None:
-        if not self._start_message.host:
+    def _ask_hosts(self) -> None:
+        if not self._settings.host:
             return
         asks = ((ALL_HOSTS_WILDCARD, StatusRequest(request_id="")),)
-        self.send(
-            self.parent, HostsRequest(request_id="", asks=asks, known_versions=list_versions(self._trees_by_host))
-        )
+        self.send(self.parent, HostsRequest(request_id="", asks=asks, known_versions=list_versions(self._trees)))
 
-    def _request_ejected_members(self) -> None:
-        """Ask the balancers, through the root, which members are ejected, and schedule the next request.
-
-        Polling is needed because a balancer on another host does not notify this host when it ejects a member.
-        """
+    def _ask_balancers(self) -> None:
+        """Ask again and again: a balancer on another host does not tell this host when it ejects a member."""
         if not self._is_cluster_ending:
             self.send(self.parent, LoadsRequest(request_id="", needs_only_ejected=True))
-            self.call_in(self._request_ejected_members, CONDITION_POLL_INTERVAL_S)
+            self.call_in(self._ask_balancers, _POLL_INTERVAL_S)
 
-    def _check_alert_conditions(self) -> None:
-        """Collect the current alert conditions, and notify the receivers of new and resolved incidents."""
+    def _check(self) -> None:
         if self._is_cluster_ending or self._own_tree.tree is None:
             return
-        at, host = self.env.wall_clock(), self._start_message.host
-        self._expected_hosts = alert_conditions.compute_expected_hosts(self._views.hosts, self._expected_hosts)
+        at, host = self.env.wall_clock(), self._settings.host
+        self._expected_hosts = alert_conditions.update_expected(self._views.hosts, self._expected_hosts)
         self._views.update_crashes(at=at)
-        self._views.update_floating_members(own=host, at=at)
+        self._views.update_absences(own=host, at=at)
         found = [
             *alert_conditions.find_host_alert_conditions(self._views, host=host, at=at),
             *alert_conditions.find_service_conditions(self._views, own=host, at=at),
-            *alert_conditions.suppress_duplicate_conditions(
-                self._find_cluster_conditions(at), self._views, own=host, at=at
-            ),
-            *alert_conditions.find_lost_host_conditions(self._views.hosts, self._expected_hosts, own=host, at=at),
-            *alert_conditions.find_release_conditions(self._views.hosts, own=host, at=at),
-            *alert_conditions.find_fault_conditions(self._faults, own=host, at=at),
-            *self._list_expiring_certificates(at),
-            *alert_conditions.list_unreported_subjects(self._views, self._list_open_subjects()),
+            *alert_conditions.drop_duplicates(self._find_in_cluster(at), self._views, own=host, at=at),
+            *alert_conditions.find_lost_hosts(self._views.hosts, self._expected_hosts, own=host, at=at),
+            *alert_conditions.find_other_releases(self._views.hosts, own=host, at=at),
+            *alert_conditions.find_faults(self._faults, own=host, at=at),
+            *self._list_expiring(at),
+            *alert_conditions.list_unreported(self._views, self._list_open_subjects()),
         ]
-        self._notify_receivers(
+        self._notify(
             ConditionsObserved(
                 conditions=tuple(each for each in found if isinstance(each, AlertCondition)),
-                subjects_with_unknown_health=frozenset(each for each in found if isinstance(each, str)),
-                observed_subjects=alert_conditions.list_observed_subjects(self._views, host=host),
+                uncertain_subjects=frozenset(each for each in found if isinstance(each, str)),
+                observed_subjects=alert_conditions.list_observed(self._views, host=host),
                 silences=self._views.silences,
                 own_host=host,
                 live_hosts=frozenset(self._views.joined_hosts),
@@ -240,37 +221,35 @@ class NotifierActor(ProcessActor):
         is_soon = any(
             not pending.is_silenced
             for receiver in self._receivers.values()
-            for pending in receiver.incident_state.pending_alerts.values()
+            for pending in receiver.state.pending.values()
         )
-        interval_s = PENDING_ALERT_POLL_INTERVAL_S if is_soon else CONDITION_POLL_INTERVAL_S
+        interval_s = _PENDING_INTERVAL_S if is_soon else _POLL_INTERVAL_S
         self._next_poll_at = min(self._next_poll_at, self.env.clock() + interval_s)
         self.call_at(self._poll, self._next_poll_at)
 
-    def _find_cluster_conditions(self, at: float) -> alert_conditions.ConditionsOrUncertainSubjects:
+    def _find_in_cluster(self, at: float) -> alert_conditions.Findings:
         views = self._views
         return alert_conditions.find_cluster_conditions(
-            views.registry, views.configuration, self._read_config_rejection(), at=at
+            views.registry, views.configuration, self._read_refusal(), at=at
         )
 
-    def _read_config_rejection(self) -> tuple[str, float] | None:
+    def _read_refusal(self) -> tuple[str, float] | None:
         """Return the reason and the time of the launcher's refusal of the configuration files, or None."""
-        lines = refused_configuration.read_configuration_refusal(self._start_message.directory)
+        lines = refused_configuration.read_configuration_refusal(self._settings.directory)
         if not lines:
             return None
-        return lines[0], (
-            self._start_message.directory / refused_configuration.REFUSED_CONFIG_FILE_NAME
-        ).stat().st_mtime
+        return lines[0], (self._settings.directory / refused_configuration.REFUSED_CONFIG_FILE_NAME).stat().st_mtime
 
-    def _list_expiring_certificates(self, at: float) -> tuple[AlertCondition, ...]:
+    def _list_expiring(self, at: float) -> tuple[AlertCondition, ...]:
         now = self.env.clock()
-        if now >= self._next_certificate_check_at:
-            self._certificate_conditions = tuple(self._check_certificates(at))
-            interval_s = RENEWAL_CHECK_INTERVAL_S if self._certificate_conditions else CERTIFICATE_CHECK_INTERVAL_S
-            self._next_certificate_check_at = now + interval_s
-        return self._certificate_conditions
+        if now >= self._certificates_due_at:
+            self._expiring = tuple(self._check_certificates(at))
+            interval_s = _RENEWAL_INTERVAL_S if self._expiring else _CERTIFICATE_INTERVAL_S
+            self._certificates_due_at = now + interval_s
+        return self._expiring
 
     def _check_certificates(self, at: float) -> Iterator[AlertCondition]:
-        for chain, key in self._start_message.certificates:
+        for chain, key in self._settings.certificates:
             times = read_validity_period(chain, key)
             if times is None:
                 continue
@@ -278,7 +257,7 @@ class NotifierActor(ProcessActor):
             if finding is not None:
                 yield AlertCondition(
                     subject=chain,
-                    host=self._start_message.host,
+                    host=self._settings.host,
                     kind=IncidentKind.CERTIFICATE,
                     since=at,
                     reason=f"{finding.what}; {finding.remedy}",
@@ -299,12 +278,12 @@ class NotifierActor(ProcessActor):
                 member=ending.last_failed_member,
                 is_per_host=True,
             )
-            self._notify_receivers(
+            self._notify(
                 ConditionsObserved(
                     conditions=(condition,),
-                    subjects_with_unknown_health=self._list_open_subjects(),
+                    uncertain_subjects=self._list_open_subjects(),
                     silences=self._views.silences,
-                    own_host=self._start_message.host,
+                    own_host=self._settings.host,
                     observed_at=at,
                     is_cluster_stopping=True,
                 )
@@ -314,154 +293,145 @@ class NotifierActor(ProcessActor):
         return frozenset(
             subject
             for receiver in self._receivers.values()
-            for incident in receiver.incident_state.incidents
+            for incident in receiver.state.incidents
             for subject in incident.reported_stages
         )
 
     # Messages
 
-    def _notify_receivers(self, observation: ConditionsObserved) -> None:
+    def _notify(self, observation: ConditionsObserved) -> None:
         now = self.env.clock()
         for receiver in self._receivers.values():
-            receiver.incident_state, announcements = incidents.decide_alerts(
-                receiver.incident_state, observation, now, receiver.spec
-            )
-            for announcement in announcements:
+            receiver.state, alerts = incidents.decide_alerts(receiver.state, observation, now, receiver.spec)
+            for alert in alerts:
                 message = build_message(
-                    announcement,
+                    alert,
                     cluster=self.identity.cluster,
-                    host=self._start_message.host or platform.node(),
-                    output=self._read_member_output(announcement),
-                    link=self._format_link(announcement.incident.view),
+                    host=self._settings.host or platform.node(),
+                    output=self._read_output(alert),
+                    link=self._format_link(alert.incident.view),
                     at=observation.observed_at,
                 )
-                receiver.outbox = delivery.enqueue_message(receiver.outbox, message, at=observation.observed_at)
-        self._save_state()
-        self._send_due_notifications()
+                receiver.outbox = delivery.enqueue(receiver.outbox, message, at=observation.observed_at)
+        self._save()
+        self._send_due()
 
     def _format_link(self, view: str) -> str:
         away = {HostConnectionState.LOST, HostConnectionState.AWAITED}
         absent = [name for name, host in self._views.hosts.items() if host.state in away]
-        return self._start_message.page.format_link(view, absent_hosts=absent)
+        return self._settings.page.format_link(view, absent_hosts=absent)
 
-    def _read_member_output(self, announcement: SendAlert) -> tuple[str, ...]:
-        """Return the last log lines of the member that an alert is about."""
-        member = next((condition.member for condition in announcement.conditions), "")
+    def _read_output(self, alert: SendAlert) -> tuple[str, ...]:
+        member = next((condition.member for condition in alert.conditions), "")
         if not member:
             return ()
-        path = build_log_path(self._start_message.log_directory, member)
-        mask = prepare_masker(kept_secrets.read_secret_values(self._start_message.directory)).mask
+        path = build_log_path(self._settings.log_directory, member)
+        mask = prepare_masker(kept_secrets.read_secret_values(self._settings.directory)).mask
         words = read_log_excerpt(
             path, since=0, count=MAX_OUTPUT_LINES, max_chars=MAX_OUTPUT_CHARACTERS, separator="\n", mask=mask
         )
         return tuple(words.splitlines())
 
-    def _save_state(self) -> None:
+    def _save(self) -> None:
         remembered = alert_file.SavedAlerts(
             receivers={
-                name: alert_file.SavedReceiver(
-                    incidents=each.incident_state.incidents, notifications=each.outbox.notifications
-                )
+                name: alert_file.SavedReceiver(incidents=each.state.incidents, notifications=each.outbox.notifications)
                 for name, each in self._receivers.items()
             },
             hosts=self._expected_hosts,
             crashes=self._views.crashes,
         )
-        if remembered == self._saved_state:
+        if remembered == self._saved:
             return
         try:
-            alert_file.save_alerts(self._start_message.log_directory, remembered)
+            alert_file.save_alerts(self._settings.log_directory, remembered)
         except OSError as error:
-            if self._is_state_file_writable:
-                self._is_state_file_writable = False
+            if self._can_save:
+                self._can_save = False
                 self.log.error(  # noqa: TRY400 - a full disk is no bug
                     "cannot write %s: %s; messages are still sent", alert_file.ALERT_FILE_NAME, error.strerror or error
                 )
         else:
-            self._saved_state, self._is_state_file_writable = remembered, True
+            self._saved, self._can_save = remembered, True
 
-    def _send_due_notifications(self) -> None:
+    def _send_due(self) -> None:
         now = self.env.clock()
         for receiver in self._receivers.values():
-            if (notification := delivery.find_due_notification(receiver.outbox, now)) is not None:
-                self._start_send_process(receiver, notification)
-        times = (delivery.find_next_due_time(receiver.outbox) for receiver in self._receivers.values())
-        self.call_at(self._send_due_notifications, min((at for at in times if at is not None), default=None))
+            if (notification := delivery.find_due(receiver.outbox, now)) is not None:
+                self._attempt(receiver, notification)
+        times = (delivery.find_due_time(receiver.outbox) for receiver in self._receivers.values())
+        self.call_at(self._send_due, min((at for at in times if at is not None), default=None))
 
-    def _start_send_process(self, receiver: ReceiverState, notification: PendingNotification) -> None:
+    def _attempt(self, receiver: _Receiver, notification: PendingNotification) -> None:
         receiver.outbox = delivery.mark_in_flight(receiver.outbox, notification)
         try:
             spec = delivery.select_recipients(receiver.spec, notification)
             message = notification.shorter_message or notification.message
-            receiver.send_process = self.env.create_adapter(DeliveryAttempt, spec, message)
+            receiver.attempt = self.env.create_adapter(DeliveryAttempt, spec, message)
         except OSError as error:
             # The machine may have no memory or no process left, which is no reason to be silent later.
-            self._apply_send_outcome(receiver, DeliveryOutcome(problem=f"no process can be started: {error.strerror}"))
+            self._on_outcome(receiver, DeliveryOutcome(problem=f"no process can be started: {error.strerror}"))
         else:
-            self.watch(receiver.send_process.pidfd, partial(self._finish_send_process, receiver))
-            self.call_in(CallWith(self._finish_send_process, receiver), DELIVERY_ATTEMPT_TIMEOUT_S)
+            self.watch(receiver.attempt.pidfd, partial(self._finish_attempt, receiver))
+            self.call_in(CallWith(self._finish_attempt, receiver), DELIVERY_ATTEMPT_TIMEOUT_S)
 
-    def _finish_send_process(self, receiver: ReceiverState) -> None:
-        if receiver.send_process is None:
+    def _finish_attempt(self, receiver: _Receiver) -> None:
+        if receiver.attempt is None:
             return
-        self.call_at(CallWith(self._finish_send_process, receiver), None)
-        self.unwatch(receiver.send_process.pidfd)
-        outcome, receiver.send_process = receiver.send_process.finish(), None
-        self._apply_send_outcome(receiver, outcome)
+        self.call_at(CallWith(self._finish_attempt, receiver), None)
+        self.unwatch(receiver.attempt.pidfd)
+        outcome, receiver.attempt = receiver.attempt.finish(), None
+        self._on_outcome(receiver, outcome)
         if self._is_stopping:
             self._stop()
         else:
-            self._send_due_notifications()
+            self._send_due()
 
-    def _apply_send_outcome(self, receiver: ReceiverState, outcome: DeliveryOutcome) -> None:
-        """Record whether the notification that was being sent to a receiver was delivered or failed."""
+    def _on_outcome(self, receiver: _Receiver, outcome: DeliveryOutcome) -> None:
         notification = receiver.outbox.in_flight
         if outcome.problem:
             now, at = self.env.clock(), self.env.wall_clock()
-            receiver.outbox, is_kept = delivery.record_delivery_failure(
+            receiver.outbox, is_kept = delivery.record_failure(
                 receiver.outbox, outcome, now, at=at, is_last_chance=self._has_cluster_failed
             )
             if not notification.last_error or not is_kept:
                 consequence = "it is tried again" if is_kept else "it is dropped"
-                self._record_event("not sent", receiver, notification, f"{outcome.problem}; {consequence}")
+                self._record("not sent", receiver, notification, f"{outcome.problem}; {consequence}")
         else:
             receiver.outbox = delivery.record_delivery(receiver.outbox)
             tries = f"after {notification.tries + 1} tries" if notification.tries else ""
             form = "in a shorter form" if notification.shorter_message else ""
-            self._record_event("sent", receiver, notification, "; ".join(filter(None, (tries, form, outcome.remark))))
-        self._save_state()
+            self._record("sent", receiver, notification, "; ".join(filter(None, (tries, form, outcome.remark))))
+        self._save()
 
-    def _record_event(self, what: str, receiver: ReceiverState, notification: PendingNotification, detail: str) -> None:
+    def _record(self, what: str, receiver: _Receiver, notification: PendingNotification, detail: str) -> None:
         reason = f"to {receiver.spec.name}: {notification.message.summary}{f': {detail}' if detail else ''}"
         (self.log.warning if what == "not sent" else self.log.info)("%s %s", what, reason)
-        self._event_recorder.record(EventKind.ACTOR, self.identity.name, what, reason)
+        self._recorder.record(EventKind.ACTOR, self.identity.name, what, reason)
 
     # Stopping
 
     def _stop(self) -> None:
-        """Stop the notifier once the sends in progress have finished.
-
-        If the cluster has failed, all due notifications are sent first.
-        """
+        """Wait for the attempts in progress. If the cluster has failed, all due notifications are sent first."""
         if not self._is_stopping:
             self._is_stopping = self._is_cluster_ending = True
             self.call_in(self._finish_stop, FINAL_SEND_TIMEOUT_S)
         if self._has_cluster_failed:
-            self._send_due_notifications()
-        if all(receiver.send_process is None for receiver in self._receivers.values()):
+            self._send_due()
+        if all(receiver.attempt is None for receiver in self._receivers.values()):
             self._finish_stop()
 
     def _finish_stop(self) -> None:
         for receiver in self._receivers.values():
-            if receiver.send_process is not None:
-                self.unwatch(receiver.send_process.pidfd)
-                receiver.send_process.finish()
-                receiver.send_process = None
+            if receiver.attempt is not None:
+                self.unwatch(receiver.attempt.pidfd)
+                receiver.attempt.finish()
+                receiver.attempt = None
         if not self._has_cluster_failed:
             # At the next start, the hosts may come up one after the other. One that was reported lost is still missed.
             reported = self._list_open_subjects()
             self._expected_hosts = frozenset(
                 name for name in self._expected_hosts if alert_conditions.format_host_subject(name) in reported
             )
-            self._save_state()
+            self._save()
         self.finish()

@@ -1,1 +1,1 @@
-"""The package with the actor that serves Prometheus metrics, and the functions that build them."""
+"""The actor that serves Prometheus metrics, and the functions that build them."""

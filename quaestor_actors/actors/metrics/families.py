@@ -32,19 +32,12 @@ from quaestor_actors.core.metrics.counter_files import (
     build_probe_counter_file_name,
     build_restart_counter_file_name,
 )
-from quaestor_actors.core.metrics.exposition import (
-    Labels,
-    MetricFamily,
-    MetricType,
-    build_histogram_samples,
-    counter,
-    gauge,
-)
+from quaestor_actors.core.metrics.exposition import Labels, MetricFamily, MetricType, counter, gauge, list_samples
 from quaestor_actors.core.service_report import ServiceReport
 from quaestor_actors.core.states import ConfigurationOutcome, HostConnectionState, MemberState, StoreConnectionState
 from quaestor_actors.util.data_classes import dataclass
 
-REGISTRY_CONNECTION_STATES = (
+_REGISTRY_STATES = (
     StoreConnectionState.CONNECTING,
     StoreConnectionState.FALLBACK,
     StoreConnectionState.FOLLOWING,
@@ -52,13 +45,11 @@ REGISTRY_CONNECTION_STATES = (
 )
 
 CounterFileReader = Callable[[str], Sequence[float]]
-"""A function that returns the numbers in the counter file with the given name."""
+"""Returns the numbers in the counter file of a name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BuildInfo:
-    """The running versions of quaestor and Python."""
-
     version: str
     python: str
 
@@ -72,9 +63,8 @@ class HostMeasurements:
     queues: Sequence[QueueLength] = ()
     services: Sequence[ServiceReport] = ()
     hosts: Sequence[HostView] = ()
-    member_usage_by_pid: Mapping[int, Usage] = field(default_factory=dict)
-    """The CPU and memory usage of the members, by pid."""
-    host_resource_usage: HostUsage | None = None
+    usage_by_pid: Mapping[int, Usage] = field(default_factory=dict)
+    host_usage: HostUsage | None = None
     host_faults: Mapping[str, str] = field(default_factory=dict)
     certificates: Mapping[str, tuple[float, float]] = field(default_factory=dict)
     """The start and the end of each certificate's validity, in seconds since the epoch, by file."""
@@ -83,19 +73,18 @@ class HostMeasurements:
 def build_metric_families(
     tree: TreeView, *, build: BuildInfo, read_counters: CounterFileReader, measurements: HostMeasurements
 ) -> Iterator[MetricFamily]:
-    """Yield all metrics of a cluster."""
     build_labels = (("version", build.version), ("python", build.python), ("cluster", tree.cluster))
     yield gauge("quaestor_build_info", "The software that runs; the value is always 1.", [(build_labels, 1)])
     started = [((), actor.since) for actor in tree.actors if actor.parent is None]
     yield gauge("process_start_time_seconds", "When the root actor was started, in seconds since the epoch.", started)
-    yield from _build_member_metrics(tree, read_counters)
-    yield from _build_job_metrics(tree)
-    yield from _build_usage_metrics(tree, measurements)
+    yield from _build_members(tree, read_counters)
+    yield from _build_jobs(tree)
+    yield from _build_usage(tree, measurements)
     probes = [
         sample
         for agent in tree.agents
         if (counters := read_counters(build_probe_counter_file_name(agent.agent)))
-        for sample in build_histogram_samples((("agent", agent.agent),), PROBE_LATENCY_BUCKETS, counters)
+        for sample in list_samples((("agent", agent.agent),), PROBE_LATENCY_BUCKETS, counters)
     ]
     yield MetricFamily(
         name="quaestor_probe_duration_seconds",
@@ -103,9 +92,9 @@ def build_metric_families(
         help="Duration of health checks, including those without an answer.",
         samples=probes,
     )
-    yield from _build_balancer_metrics(tree, read_counters)
-    yield from _build_registry_metrics(tree)
-    yield from _build_cluster_metrics(tree, measurements)
+    yield from _build_balancer(tree, read_counters)
+    yield from _build_registry(tree)
+    yield from _build_cluster(tree, measurements)
     yield counter(
         "quaestor_actor_restarts_total",
         "Restarts of an actor. For root, restarts of the whole tree.",
@@ -113,7 +102,7 @@ def build_metric_families(
     )
 
 
-def _build_member_metrics(tree: TreeView, read_counters: CounterFileReader) -> Iterator[MetricFamily]:
+def _build_members(tree: TreeView, read_counters: CounterFileReader) -> Iterator[MetricFamily]:
     count = Counter((member.agent, member.state) for member in tree.members)
     yield gauge(
         "quaestor_members",
@@ -134,18 +123,18 @@ def _build_member_metrics(tree: TreeView, read_counters: CounterFileReader) -> I
     yield gauge(
         "quaestor_member_serving",
         "Whether a member serves: 1 or 0.",
-        [(_build_member_labels(member), member.state == MemberState.SERVING) for member in members],
+        [(_label_member(member), member.state == MemberState.SERVING) for member in members],
     )
     yield gauge(
         "quaestor_member_state",
         "The current state of a member; the value is always 1.",
-        [((*_build_member_labels(member), ("state", member.state)), 1) for member in members],
+        [((*_label_member(member), ("state", member.state)), 1) for member in members],
     )
     troubled = {each.subject for each in find_problems(members, tree.agents) if not each.is_mild}
     yield gauge(
         "quaestor_member_problem",
         "Whether a member has failed, or cannot start: 1 or 0. One that was stopped by hand has 0.",
-        [(_build_member_labels(member), member.member in troubled) for member in members],
+        [(_label_member(member), member.member in troubled) for member in members],
     )
     counters = {
         agent: read_counters(build_restart_counter_file_name(agent)) for agent in {member.agent for member in members}
@@ -154,7 +143,7 @@ def _build_member_metrics(tree: TreeView, read_counters: CounterFileReader) -> I
         "quaestor_member_restarts_total",
         "Restarts of a member, by the cause of the restart.",
         [
-            ((*_build_member_labels(member), ("reason", kind.value)), _get_counter_value(counters[member.agent], slot))
+            ((*_label_member(member), ("reason", kind.value)), _get_count(counters[member.agent], slot))
             for member in members
             for slot, kind in enumerate(
                 RESTART_KINDS, start=(MemberName.parse(member.member).number - 1) * len(RESTART_KINDS)
@@ -163,7 +152,7 @@ def _build_member_metrics(tree: TreeView, read_counters: CounterFileReader) -> I
     )
 
 
-def _build_job_metrics(tree: TreeView) -> Iterator[MetricFamily]:
+def _build_jobs(tree: TreeView) -> Iterator[MetricFamily]:
     jobs = [((("agent", each.agent),), each.job) for each in tree.members if each.job is not None]
     if not jobs:
         return
@@ -199,12 +188,11 @@ def _build_job_metrics(tree: TreeView) -> Iterator[MetricFamily]:
         yield gauge(f"quaestor_job_{name}", text, values)
 
 
-def _build_usage_metrics(tree: TreeView, measurements: HostMeasurements) -> Iterator[MetricFamily]:
-    """Yield the CPU, memory and load metrics of the members and of their host."""
+def _build_usage(tree: TreeView, measurements: HostMeasurements) -> Iterator[MetricFamily]:
     used = [
-        (_build_member_labels(each), measurements.member_usage_by_pid[each.pid])
+        (_label_member(each), measurements.usage_by_pid[each.pid])
         for each in tree.members
-        if each.pid and each.pid in measurements.member_usage_by_pid
+        if each.pid and each.pid in measurements.usage_by_pid
     ]
     yield counter(
         "quaestor_member_cpu_seconds_total",
@@ -216,7 +204,7 @@ def _build_usage_metrics(tree: TreeView, measurements: HostMeasurements) -> Iter
         "Resident memory of a member and of the processes that it has started.",
         [(labels, total.memory_bytes) for labels, total in used],
     )
-    members = {join_address(each.host, each.port): _build_member_labels(each) for each in tree.members if each.port}
+    members = {join_address(each.host, each.port): _label_member(each) for each in tree.members if each.port}
     yield gauge(
         "quaestor_member_load",
         "How busy a member is, as the balancer ranks it: 0 is idle, 1 is full.",
@@ -226,9 +214,9 @@ def _build_usage_metrics(tree: TreeView, measurements: HostMeasurements) -> Iter
             if each.address in members
         ],
     )
-    yield from _build_call_error_metrics(members, measurements.loads)
-    yield from _build_queue_metrics(measurements)
-    if (machine := measurements.host_resource_usage) is not None:
+    yield from _build_calls(members, measurements.loads)
+    yield from _build_queues(measurements)
+    if (machine := measurements.host_usage) is not None:
         yield counter("quaestor_host_cpu_seconds_total", "Total CPU time used on this host.", [((), machine.cpu_s)])
         yield gauge("quaestor_host_cpus", "CPUs of this host.", [((), machine.cpu_count)])
         yield gauge("quaestor_host_memory_bytes", "Memory of this host.", [((), machine.memory_bytes)])
@@ -239,7 +227,7 @@ def _build_usage_metrics(tree: TreeView, measurements: HostMeasurements) -> Iter
         )
 
 
-def _build_queue_metrics(measurements: HostMeasurements) -> Iterator[MetricFamily]:
+def _build_queues(measurements: HostMeasurements) -> Iterator[MetricFamily]:
     yield gauge(
         "quaestor_queue_waiting_calls",
         "Calls that wait for a slot at this host's balancer.",
@@ -268,15 +256,12 @@ def _build_queue_metrics(measurements: HostMeasurements) -> Iterator[MetricFamil
             type=MetricType.HISTOGRAM,
             help=f"Time that each of these calls has spent {place}.",
             samples=[
-                sample
-                for at, _, row in pools
-                for sample in build_histogram_samples(at, CALL_DURATION_BUCKETS, getattr(row, name))
+                sample for at, _, row in pools for sample in list_samples(at, CALL_DURATION_BUCKETS, getattr(row, name))
             ],
         )
 
 
-def _build_call_error_metrics(members: Mapping[str, Labels], loads: Sequence[LoadView]) -> Iterator[MetricFamily]:
-    """Yield the call, failure and ejection metrics of the members at the given addresses."""
+def _build_calls(members: Mapping[str, Labels], loads: Sequence[LoadView]) -> Iterator[MetricFamily]:
     located = [((*members[each.address], ("service", each.service)), each) for each in loads if each.address in members]
     # A sum would fall when one of the balancers restarts, which Prometheus takes for a new start of the whole counter.
     counted = [
@@ -301,8 +286,7 @@ def _build_call_error_metrics(members: Mapping[str, Labels], loads: Sequence[Loa
     )
 
 
-def _build_cluster_metrics(tree: TreeView, measurements: HostMeasurements) -> Iterator[MetricFamily]:
-    """Yield the metrics of the other hosts, of the configuration, and of the certificates."""
+def _build_cluster(tree: TreeView, measurements: HostMeasurements) -> Iterator[MetricFamily]:
     yield gauge(
         "quaestor_host_joined",
         "Whether this host reaches another host of the cluster: 1 or 0.",
@@ -331,13 +315,11 @@ def _build_cluster_metrics(tree: TreeView, measurements: HostMeasurements) -> It
         )
 
 
-def _build_balancer_metrics(tree: TreeView, read_counters: CounterFileReader) -> Iterator[MetricFamily]:
+def _build_balancer(tree: TreeView, read_counters: CounterFileReader) -> Iterator[MetricFamily]:
     frontends = [
-        (name, read_counters(build_discovery_counter_file_name(int(number or 1))))
-        for name, is_frontend, number in (
-            (actor.name, *_parse_balancer_actor_name(actor.name)) for actor in tree.actors
-        )
-        if is_frontend
+        (actor.name, read_counters(build_discovery_counter_file_name(int(actor.name.partition("/")[2] or 1))))
+        for actor in tree.actors
+        if actor.name.partition("/")[0] == "balancer"
     ]
     parts = [
         (
@@ -352,24 +334,17 @@ def _build_balancer_metrics(tree: TreeView, read_counters: CounterFileReader) ->
         type=MetricType.HISTOGRAM,
         help="Duration of the balancer's answers to clients; the count is the number of answers.",
         samples=[
-            sample
-            for labels, counters in parts
-            for sample in build_histogram_samples(labels, DISCOVER_LATENCY_BUCKETS, counters)
+            sample for labels, counters in parts for sample in list_samples(labels, DISCOVER_LATENCY_BUCKETS, counters)
         ],
     )
     yield counter(
         "quaestor_discover_empty_total",
         "Answers of the balancer without any location.",
-        [(labels, _get_counter_value(counters, NO_LOCATION_ANSWER_COUNTER_INDEX)) for labels, counters in parts],
+        [(labels, _get_count(counters, NO_LOCATION_ANSWER_COUNTER_INDEX)) for labels, counters in parts],
     )
 
 
-def _parse_balancer_actor_name(actor: str) -> tuple[bool, str]:
-    name, _, number = actor.partition("/")
-    return name == "balancer", number
-
-
-def _build_registry_metrics(tree: TreeView) -> Iterator[MetricFamily]:
+def _build_registry(tree: TreeView) -> Iterator[MetricFamily]:
     if (registry := tree.registry) is None:
         return
     store = (("store", registry.store.partition(" at ")[0]),)
@@ -382,7 +357,7 @@ def _build_registry_metrics(tree: TreeView) -> Iterator[MetricFamily]:
     yield gauge(
         "quaestor_registry_state",
         "Connection of the registry to its store: 1 for the current state, 0 for the others.",
-        [((*store, ("state", state)), registry.state == state) for state in REGISTRY_CONNECTION_STATES],
+        [((*store, ("state", state)), registry.state == state) for state in _REGISTRY_STATES],
     )
     if registry.size_bytes is not None:
         for field, text in SPACE_METRIC_DESCRIPTIONS.items():
@@ -394,9 +369,9 @@ def _build_registry_metrics(tree: TreeView) -> Iterator[MetricFamily]:
         )
 
 
-def _build_member_labels(member: MemberView) -> Labels:
+def _label_member(member: MemberView) -> Labels:
     return (("agent", member.agent), ("member", member.member))
 
 
-def _get_counter_value(counters: Sequence[float], slot: int) -> float:
+def _get_count(counters: Sequence[float], slot: int) -> float:
     return counters[slot] if slot < len(counters) else 0.0

@@ -36,17 +36,11 @@ from quaestor_actors.util.peers_directory import find_peers_directory, has_contr
 if TYPE_CHECKING:
     from quaestor_actors.adapters.peers.group_metrics import GroupMetricsClient
 
-ROOT_ANSWER_TIMEOUT_S = 3.0
-"""The seconds within which the root must return the cluster's state for a metrics page.
+_ROOT_TIMEOUT_S = 3.0
+"""Usually the root answers within milliseconds."""
 
-Usually it takes milliseconds.
-"""
-
-BALANCER_ANSWER_TIMEOUT_S = 1.0
-"""The seconds for which the metrics actor waits for the balancer to report the members' loads.
-
-After that, it serves the metrics without the loads.
-"""
+_BALANCER_TIMEOUT_S = 1.0
+"""After that, the metrics are served without the members' loads."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,151 +49,132 @@ class MetricsRequested:
 
 
 class MetricsActor(ProcessActor):
-    """The actor that serves the cluster's Prometheus metrics over HTTP.
+    """The server is in `adapters.connections.metrics_server`."""
 
-    The server is in `adapters.connections.metrics_server`.
-    """
-
-    _start_message: StartMetrics
+    _settings: StartMetrics
     _server: MetricsServer
-    _port_listener: PortListener
+    _listener: PortListener
 
     def __init__(self) -> None:
-        """Create the actor without a server; StartMetrics brings the specification."""
         super().__init__()
-        self._mailbox = Mailbox(self, self._request_cluster_state)
-        self._event_loop_thread = self.env.create_adapter(LoopThread, name="metrics", on_crash=self._mailbox.post)
-        self._pending_metrics_page: asyncio.Future[str] | None = None
-        """The future for the next metrics page, which all current HTTP clients wait for.
-
-        Only the server's thread uses it.
-        """
-        self._last_request_number = 0
-        """The number of the last request to the root."""
-        self._replies_by_type: dict[type, Any] = {}
-        """The replies received so far to the last request for the cluster's state, by message type."""
-        self._member_usage_meter = UsageMeter()
+        self._mailbox = Mailbox(self, self._ask_root)
+        self._thread = self.env.create_adapter(LoopThread, name="metrics", on_crash=self._mailbox.post)
+        self._next_page: asyncio.Future[str] | None = None
+        """All current HTTP clients wait for it. Only the server's thread uses it."""
+        self._request_number = 0
+        self._replies: dict[type, Any] = {}
+        """To the last request, by their type."""
+        self._meter = UsageMeter()
         self._peers_directory = find_peers_directory(os.environ)
-        self._peer_group_metrics_client: GroupMetricsClient | None = None
+        self._group_client: GroupMetricsClient | None = None
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
-        """Handle messages of the root."""
         match message:
             case StartMetrics():
                 self._start(message, sender)
             case StatusReply() | LoadsReply() | HostsReply():
-                self._handle_answer(message)
+                self._on_answer(message)
             case StopActor():
-                stop_server(self._event_loop_thread, self._server)
-                self._event_loop_thread.stop()
+                stop_server(self._thread, self._server)
+                self._thread.stop()
                 self.finish()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def _start(self, message: StartMetrics, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
-        self._start_message = message
+        self._settings = message
         self._build_info = BuildInfo(version=get_package_version(), python=platform.python_version())
-        self._event_loop_thread.start()
+        self._thread.start()
         spec = message.spec
-        self._server = MetricsServer(
-            host=spec.host, port=spec.port, content_type=CONTENT_TYPE, page=self._render_metrics_page
-        )
+        self._server = MetricsServer(host=spec.host, port=spec.port, content_type=CONTENT_TYPE, page=self._render_page)
         address = f"http://{join_address(spec.host, spec.port)}/metrics"
-        self._port_listener = PortListener(self, lambda: start_server(self._event_loop_thread, self._server), address)
-        self._port_listener.listen()
+        self._listener = PortListener(self, lambda: start_server(self._thread, self._server), address)
+        self._listener.listen()
         self.report_ready()
 
-    async def _render_metrics_page(self) -> str:
-        """Return the complete metrics page, including the metrics of peer groups if there are any.
+    async def _render_page(self) -> str:
+        """This runs on the server's thread."""
+        return "".join(await asyncio.gather(self._fetch_tree(), self._fetch_groups()))
 
-        This runs on the server's thread.
-        """
-        return "".join(await asyncio.gather(self._request_tree_metrics(), self._render_group_metrics()))
-
-    async def _render_group_metrics(self) -> str:
+    async def _fetch_groups(self) -> str:
         if not has_control_socket(self._peers_directory):
             return ""
-        if self._peer_group_metrics_client is None:
+        if self._group_client is None:
             # Imported only where a service has joined a group.
             from quaestor_actors.adapters.peers.group_metrics import GroupMetricsClient  # noqa: PLC0415
 
-            self._peer_group_metrics_client = GroupMetricsClient(self._peers_directory)
-        return await self._peer_group_metrics_client.fetch_metrics()
+            self._group_client = GroupMetricsClient(self._peers_directory)
+        return await self._group_client.fetch_metrics()
 
-    async def _request_tree_metrics(self) -> str:
-        """Have the actor fetch the cluster's state from the root, and return the resulting metrics as text.
-
-        HTTP clients that ask at the same time share one request to the root.
-        """
-        if self._pending_metrics_page is None:
-            self._pending_metrics_page = asyncio.get_running_loop().create_future()
+    async def _fetch_tree(self) -> str:
+        """HTTP clients that ask at the same time share one request to the root."""
+        if self._next_page is None:
+            self._next_page = asyncio.get_running_loop().create_future()
             self._mailbox.post(MetricsRequested())
-        page = self._pending_metrics_page
+        page = self._next_page
         try:
-            return await asyncio.wait_for(asyncio.shield(page), ROOT_ANSWER_TIMEOUT_S)
+            return await asyncio.wait_for(asyncio.shield(page), _ROOT_TIMEOUT_S)
         except TimeoutError:
             # The request or its answer is lost, so the next client sends a new request.
-            if self._pending_metrics_page is page:
-                self._pending_metrics_page = None
+            if self._next_page is page:
+                self._next_page = None
             raise
 
-    def _deliver_page_to_waiting_clients(self, text: str) -> None:
-        page, self._pending_metrics_page = self._pending_metrics_page, None
+    def _deliver(self, text: str) -> None:
+        page, self._next_page = self._next_page, None
         if page is not None and not page.done():
             page.set_result(text)
 
-    def _request_cluster_state(self, _notice: MetricsRequested) -> None:
-        self._last_request_number += 1
-        self._replies_by_type = {}
-        request_id = str(self._last_request_number)
+    def _ask_root(self, _notice: MetricsRequested) -> None:
+        self._request_number += 1
+        self._replies = {}
+        request_id = str(self._request_number)
         self.send(self.parent, StatusRequest(request_id=request_id))
         self.send(self.parent, LoadsRequest(request_id=request_id))
         # The states of the hosts alone: each of them has metrics of its own.
         self.send(self.parent, HostsRequest(request_id=request_id, asks=()))
-        self.call_in(self._publish_without_late_answers, BALANCER_ANSWER_TIMEOUT_S)
+        self.call_in(self._stop_waiting, _BALANCER_TIMEOUT_S)
 
-    def _handle_answer(self, answer: StatusReply | LoadsReply | HostsReply) -> None:
-        if answer.request_id != str(self._last_request_number):
+    def _on_answer(self, answer: StatusReply | LoadsReply | HostsReply) -> None:
+        if answer.request_id != str(self._request_number):
             return
-        self._replies_by_type[type(answer)] = answer
-        if self._replies_by_type.keys() == {StatusReply, LoadsReply, HostsReply}:
-            self._publish_metrics_page()
+        self._replies[type(answer)] = answer
+        if self._replies.keys() == {StatusReply, LoadsReply, HostsReply}:
+            self._publish()
 
-    def _publish_without_late_answers(self) -> None:
-        if StatusReply in self._replies_by_type:
-            self._publish_metrics_page()
+    def _stop_waiting(self) -> None:
+        if StatusReply in self._replies:
+            self._publish()
         else:
-            self.call_in(self._publish_without_late_answers, BALANCER_ANSWER_TIMEOUT_S)
+            self.call_in(self._stop_waiting, _BALANCER_TIMEOUT_S)
 
-    def _publish_metrics_page(self) -> None:
-        self.call_at(self._publish_without_late_answers, None)
-        text = self._render_tree_metrics()
-        self._event_loop_thread.post(lambda: self._deliver_page_to_waiting_clients(text))
+    def _publish(self) -> None:
+        self.call_at(self._stop_waiting, None)
+        text = self._render_tree()
+        self._thread.post(lambda: self._deliver(text))
 
-    def _render_tree_metrics(self) -> str:
-        tree = self._replies_by_type[StatusReply].tree
-        loads, hosts = self._replies_by_type.get(LoadsReply), self._replies_by_type.get(HostsReply)
+    def _render_tree(self) -> str:
+        tree = self._replies[StatusReply].tree
+        loads, hosts = self._replies.get(LoadsReply), self._replies.get(HostsReply)
         found = HostMeasurements(
             loads=() if loads is None else loads.loads,
             queues=() if loads is None else loads.queues,
             services=() if loads is None else loads.services,
             hosts=() if hosts is None else hosts.hosts,
-            member_usage_by_pid=self._member_usage_meter.measure(
-                each.pid for each in tree.members if each.pid is not None
-            ),
-            host_resource_usage=measure_host_usage(),
-            host_faults=find_host_faults(self._start_message.directory.parent),
-            certificates=_read_certificate_validities(self._start_message.certificates),
+            usage_by_pid=self._meter.measure(each.pid for each in tree.members if each.pid is not None),
+            host_usage=measure_host_usage(),
+            host_faults=find_host_faults(self._settings.directory.parent),
+            certificates=_read_validities(self._settings.certificates),
         )
-        directory = self._start_message.directory
+        directory = self._settings.directory
         families = build_metric_families(
             tree, build=self._build_info, read_counters=lambda name: read_counters(directory / name), measurements=found
         )
         return render_metrics(families)
 
 
-def _read_certificate_validities(certificates: tuple[CertificateFiles, ...]) -> dict[str, tuple[float, float]]:
+def _read_validities(certificates: tuple[CertificateFiles, ...]) -> dict[str, tuple[float, float]]:
     if not certificates:
         return {}
     # Imported late, because it takes memory that a cluster without TLS does not need.

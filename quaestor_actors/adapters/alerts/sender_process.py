@@ -16,10 +16,9 @@ from dataclasses import replace
 from typing import NoReturn, TextIO
 
 from quaestor_actors.adapters.alerts.mail import send_mail
-from quaestor_actors.adapters.alerts.outcome import AlertNotSentError
-from quaestor_actors.adapters.alerts.program import run_alert_program
-from quaestor_actors.adapters.alerts.webhook import list_webhook_secrets, post_to_webhook
-from quaestor_actors.core.alerts.delivery import DeliveryOutcome
+from quaestor_actors.adapters.alerts.program import run_program
+from quaestor_actors.adapters.alerts.webhook import list_secrets, post_to_webhook
+from quaestor_actors.core.alerts.delivery import DeliveryOutcome, NotSentError
 from quaestor_actors.core.alerts.message import AlertMessage
 from quaestor_actors.core.alerts.placeholders import parse_secrets
 from quaestor_actors.core.secrets.masking import SecretMasker
@@ -29,24 +28,13 @@ from quaestor_actors.util import bounded, records, system_calls
 from quaestor_actors.util.secret_file import RELOADED_SECRET_FILE_RULES, describe_read_error, read_secret_file
 
 DELIVERY_ATTEMPT_TIMEOUT_S = 30.0
-"""The seconds that one attempt to deliver an alert may take.
-
-Then the sending process and all that it has started are killed.
-"""
+"""Then the sending process and all that it has started are killed."""
 _MAX_PROBLEM_LENGTH = 300
 
 
 class DeliveryAttempt:
-    """One attempt to deliver an alert, in a forked process."""
-
     def __init__(self, receiver: ReceiverSpec, message: AlertMessage) -> None:
-        """Fork the process that delivers the alert.
-
-        The caller waits until `pidfd` is readable, or until the deadline.
-
-        Raises:
-            OSError: it cannot be started.
-        """
+        """Fork, or raise `OSError`. The caller waits until `pidfd` is readable, or until the deadline."""
         # A pipe can be full or broken, and a full disk is a reason for a message.
         self._result_file = os.fdopen(system_calls.memfd_create("answer"), "w+")
         self._pid = os.fork()
@@ -82,7 +70,6 @@ class DeliveryAttempt:
 
 
 def _deliver_and_exit(receiver: ReceiverSpec, message: AlertMessage, answer: TextIO) -> NoReturn:
-    """Deliver an alert in the forked process, write the outcome as JSON to the given file, and exit."""
     code = 1
     try:
         os.setsid()
@@ -110,37 +97,34 @@ def _deliver(receiver: ReceiverSpec, message: AlertMessage) -> DeliveryOutcome:
         except ValueError as error:
             return DeliveryOutcome(problem=f"{path}: {error}")
     try:
-        remark = _sanitize_problem(_send_to_receiver(receiver, message, secrets), receiver, secrets)
+        remark = _sanitize(_send(receiver, message, secrets), receiver, secrets)
         return DeliveryOutcome(remark="; ".join(filter(None, (remark, *warnings))))
     except KeyError as error:
         return DeliveryOutcome(problem=f"{path} has no secret {error.args[0]}")
-    except AlertNotSentError as error:
-        return replace(error.outcome, problem=_sanitize_problem(str(error), receiver, secrets))
+    except NotSentError as error:
+        return replace(error.outcome, problem=_sanitize(str(error), receiver, secrets))
     except ValueError as error:
-        return DeliveryOutcome(problem=_sanitize_problem(str(error), receiver, secrets))
+        return DeliveryOutcome(problem=_sanitize(str(error), receiver, secrets))
 
 
-def _send_to_receiver(receiver: ReceiverSpec, message: AlertMessage, secrets: Mapping[str, str]) -> str:
-    """Send an alert to a webhook, mailbox or program, and return any warning about the delivery."""
+def _send(receiver: ReceiverSpec, message: AlertMessage, secrets: Mapping[str, str]) -> str:
+    """Return any warning about the delivery."""
     if receiver.webhook is not None:
         post_to_webhook(receiver.webhook, message, secrets)
     elif receiver.mail is not None:
         return send_mail(receiver.mail, message, secrets)
     else:
-        run_alert_program(receiver.program, message)
+        run_program(receiver.program, message)
     return ""
 
 
-def _sanitize_problem(problem: str, receiver: ReceiverSpec, secrets: Mapping[str, str]) -> str:
-    """Return an error text as one short line, with secrets masked.
-
-    A server or a program may repeat whatever it was sent.
-    """
+def _sanitize(problem: str, receiver: ReceiverSpec, secrets: Mapping[str, str]) -> str:
+    """Make it one short line, with secrets masked. A server or a program may repeat whatever it was sent."""
     if not problem:
         return ""
     # A program inherits the environment, and the address of a proxy may have a password.
     hidden = [*secrets.values(), *select_credentials(os.environ.items(), receiver.program[1:])]
-    hidden += () if receiver.webhook is None else list_webhook_secrets(receiver.webhook, secrets)
+    hidden += () if receiver.webhook is None else list_secrets(receiver.webhook, secrets)
     problem = SecretMasker(hidden).mask(problem)
     line = " ".join("".join(each if each.isprintable() else " " for each in problem).split())
     return line[:_MAX_PROBLEM_LENGTH]

@@ -26,37 +26,32 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.util.data_classes import dataclass
 
 MIN_TOKEN_LENGTH = 20
-"""The minimum length of a token, in characters. A shorter one can be guessed."""
+"""A shorter token can be guessed."""
 
-TOKEN_LINE_FORMAT = "NAME read|operate TOKEN [AGENT...]"  # noqa: S105 - no secret
-"""The format of a line in the file of tokens, for messages."""
+_LINE_FORMAT = "NAME read|operate TOKEN [AGENT...]"
 
-_AGENT_NAME_PATTERN = re.compile(r"(?!(?:not?|never|except|but|without)$)\w[^/#*,;!()\"']{0,59}", re.IGNORECASE)
-"""The pattern of an agent's name in the tokens file.
+_AGENT_NAME = re.compile(r"(?!(?:not?|never|except|but|without)$)\w[^/#*,;!()\"']{0,59}", re.IGNORECASE)
+"""It rejects wildcards, punctuation and words such as `except`.
 
-It rejects wildcards, punctuation and words such as `except`. The user means those as a pattern, a comment or an
-exclusion, so reading them as a list of allowed agents would grant too much.
+The user means those as a pattern, a comment or an exclusion, so reading them as allowed agents would grant too much.
 """
 
 
 class ApiPermission(StrEnum):
-    """The permission level of an API token, which is to read only or also to operate the cluster."""
-
     READ = "read"
     OPERATE = "operate"
-    """The client may also change the cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApiToken:
-    """An API token's name, permission and allowed agents, with a hash instead of the token itself."""
+    """Only the hash of the token itself is kept."""
 
     name: str
-    """The name of the token, which appears in events and in the history."""
+    """It appears in events and in the history."""
     token_digest: bytes
     permission: ApiPermission
     agents: tuple[str, ...] = ()
-    """The agents that the token may see and command, or an empty tuple for the whole cluster."""
+    """Those that the token may see and command. Empty for the whole cluster."""
 
 
 def derive_api_token_from_cookie(cookie: bytes) -> str:
@@ -68,20 +63,15 @@ def derive_api_token_from_cookie(cookie: bytes) -> str:
 
 
 def build_api_token(name: str, text: str, permission: ApiPermission, agents: Iterable[str] = ()) -> ApiToken:
-    """Build an `ApiToken` from a token's text, of which only the hash is kept."""
     return ApiToken(name=name, token_digest=sha256(text.encode()).digest(), permission=permission, agents=tuple(agents))
 
 
 def parse_tokens_file(content: bytes) -> tuple[ApiToken, ...]:
-    """Parse the content of the API's tokens file.
-
-    Raises:
-        ValueError: a line is wrong; the message has its number, and never the token.
-    """
-    return tuple(_parse_tokens_by_line(content).values())
+    """A wrong line is a `ValueError`, whose message has its number, and never the token."""
+    return tuple(_parse_lines(content).values())
 
 
-def describe_unknown_token_agents(content: bytes, configured_agents: Sequence[str]) -> list[str]:
+def describe_unknown_agents(content: bytes, configured_agents: Sequence[str]) -> list[str]:
     """Return a warning for each agent name in the tokens file that the cluster does not have.
 
     Such a name grants nothing until the agent is configured.
@@ -91,28 +81,27 @@ def describe_unknown_token_agents(content: bytes, configured_agents: Sequence[st
     """
     known = {each.lower() for each in configured_agents}
     return [
-        f"line {number}: {_quote_unless_token(word)} is no agent of this cluster; "
-        f"{_suggest_agent_name_correction(word, configured_agents)}"
-        for number, token in _parse_tokens_by_line(content).items()
+        f"line {number}: {_quote(word)} is no agent of this cluster; {_suggest_remedy(word, configured_agents)}"
+        for number, token in _parse_lines(content).items()
         for word in token.agents
         if word.lower() not in known
     ]
 
 
-def _suggest_agent_name_correction(word: str, configured_agents: Sequence[str]) -> str:
+def _suggest_remedy(word: str, configured_agents: Sequence[str]) -> str:
     if word.lower() in ALL_SELECTORS:
         return "for the whole cluster, name no agent"
     near = find_nearest_name(word, configured_agents)
     return "remove the word, or begin a comment with #" if near is None else f"did you mean {near}?"
 
 
-def _quote_unless_token(word: str) -> str:
-    """Quote a word for an error message, or give only its length if it is long enough to be a token."""
+def _quote(word: str) -> str:
+    """Give only the length of a word that is long enough to be a token."""
     return repr(word) if len(word) < MIN_TOKEN_LENGTH else f"a word of {len(word)} characters"
 
 
-def _parse_tokens_by_line(content: bytes) -> dict[int, ApiToken]:
-    """Parse the tokens file, and return its tokens by line number."""
+def _parse_lines(content: bytes) -> dict[int, ApiToken]:
+    """Return the tokens by the numbers of their lines."""
     try:
         text = content.decode("utf-8-sig" if content.startswith(b"\xef\xbb\xbf") else json.detect_encoding(content))
     except UnicodeDecodeError as error:
@@ -124,13 +113,13 @@ def _parse_tokens_by_line(content: bytes) -> dict[int, ApiToken]:
         fields = line.split()
         if not fields or fields[0].startswith("#"):
             continue
-        token = found[number] = _parse_token_line(fields, number)
+        token = found[number] = _parse_line(fields, number)
         if (first := first_lines.setdefault(token.name, number)) != number:
             raise ValueError(f"line {number}: a second token with the name of line {first}; give each its own name")
     return found
 
 
-def _parse_token_line(fields: Sequence[str], number: int) -> ApiToken:
+def _parse_line(fields: Sequence[str], number: int) -> ApiToken:
     match fields:
         case [name, permission, text, *rest] if permission.lower() in {*ApiPermission}:
             if len(text) < MIN_TOKEN_LENGTH:
@@ -139,22 +128,19 @@ def _parse_token_line(fields: Sequence[str], number: int) -> ApiToken:
                     "openssl rand -hex 32"
                 )
             agents = list(takewhile(lambda word: not word.startswith("#"), rest))
-            if wrong := [word for word in agents if not (word.isprintable() and _AGENT_NAME_PATTERN.fullmatch(word))]:
+            if wrong := [word for word in agents if not (word.isprintable() and _AGENT_NAME.fullmatch(word))]:
                 raise ValueError(
-                    f"line {number}: expected an agent's name, found {_quote_unless_token(wrong[0])}; "
+                    f"line {number}: expected an agent's name, found {_quote(wrong[0])}; "
                     "list only the agents that "
                     "the token is for, with spaces between them, and begin a comment with a space and #"
                 )
             return build_api_token(name, text, ApiPermission(permission.lower()), agents)
         case _:
-            raise ValueError(f"line {number}: expected {TOKEN_LINE_FORMAT}")
+            raise ValueError(f"line {number}: expected {_LINE_FORMAT}")
 
 
 def find_matching_token(tokens: Iterable[ApiToken], supplied_token: str) -> ApiToken | None:
-    """Return the `ApiToken` that matches the token that a client has sent, or None if none does.
-
-    Each check takes the same time.
-    """
+    """Each check takes the same time."""
     digest = sha256(supplied_token.encode(errors="surrogateescape")).digest()
     found = None
     for token in tokens:
@@ -166,11 +152,7 @@ def find_matching_token(tokens: Iterable[ApiToken], supplied_token: str) -> ApiT
 def is_selector_allowed(token: ApiToken, selector: str, hosts: Sequence[str], *, may_be_all: bool) -> bool:
     """Return whether a selector names only agents, or members of agents, that a limited token allows.
 
-    Args:
-        token: the client's.
-        selector: as for commands: `Worker`, `Worker/2@a3`.
-        hosts: the names of the cluster's hosts; one empty name on one machine.
-        may_be_all: whether `all` is allowed, which means all of the token's agents.
+    `hosts` has one empty name on one machine. If `all` is allowed, it means all of the token's agents.
     """
     name = split_selector(selector, hosts)[0].lower()
     if name in ALL_SELECTORS:
@@ -186,11 +168,7 @@ def limit_selectors_to_token(
 
     For an unlimited token, the selectors stay unchanged.
 
-    Args:
-        token: the client's.
-        selectors: as for commands.
-        hosts: the names of the cluster's hosts; one empty name on one machine.
-        list_agents: returns the agents to choose from, on one host or with None on all.
+    `list_agents` returns the agents to choose from, on one host or with None on all.
     """
     if not token.agents:
         return tuple(selectors)

@@ -29,7 +29,7 @@ class CookieStatus(WireMessage):
     has_command: bool = False
     """Whether `quaestor hosts rotate-cookie` runs on the host."""
     delay_reason: str = ""
-    """The reason why the host has not completed its phase, apart from etcd, or empty if it has."""
+    """Why the host has not completed its phase, apart from etcd. Empty if it has."""
     has_etcd: bool = False
     """Whether the host runs a member of etcd whose certificates come from the cookie."""
     is_etcd_outdated: bool = False
@@ -37,21 +37,17 @@ class CookieStatus(WireMessage):
 
 
 class EnterPhase(NamedTuple):
-    """The step in which a host enters its next phase."""
-
     host: str
     phase: CookiePhase
 
 
 class AwaitHost(NamedTuple):
-    """The step that waits until a host has completed its phase."""
-
     host: str
     reason: str
 
 
 class RestartOneEtcd(NamedTuple):
-    """The step that restarts the etcd of one of these hosts."""
+    """Restart the etcd of one of these hosts."""
 
     hosts: tuple[str, ...]
 
@@ -59,9 +55,7 @@ class RestartOneEtcd(NamedTuple):
 def find_change_to_resume(statuses: Collection[CookieStatus], supplied: str) -> str:
     """Return the digest of the new cookie that all hosts have already, or "" if they must get one.
 
-    Args:
-        statuses: those of all hosts.
-        supplied: the digest of the cookie that the user has supplied, or "" for any.
+    `supplied` is the digest of the cookie that the user has supplied, or "" for any.
 
     Raises:
         ConflictError: the supplied cookie cannot be the new one.

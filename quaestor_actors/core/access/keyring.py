@@ -25,8 +25,6 @@ class CookiePhase(IntEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Keyring:
-    """The cookies of one host."""
-
     cookies: tuple[bytes, ...] = field(repr=False)
     """The cookies that the host accepts. It uses the first one."""
     phase: CookiePhase = CookiePhase.FINISHED

@@ -11,12 +11,12 @@ from dataclasses import replace
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.util.data_classes import dataclass
 
-MIN_CRASHES_OF_LOOP = 3
-MIN_CRASH_INTERVAL_S = 30.0
-"""The seconds within which further crashes belong to the one before. One short burst is no loop."""
-MAX_CRASH_INTERVAL_S = 48 * 3600.0
-"""The seconds after which a crash has nothing to do with the one before."""
-QUIET_FACTOR = 3.0
+_MIN_CRASHES = 3
+_MIN_INTERVAL_S = 30.0
+"""Further crashes within this time belong to the one before. One short burst is no loop."""
+_MAX_INTERVAL_S = 48 * 3600.0
+"""After this time, a crash has nothing to do with the one before."""
+_QUIET_FACTOR = 3.0
 """A loop is over after this many times the longest of its recent intervals."""
 _MAX_KEPT_INTERVALS = 10
 
@@ -34,30 +34,26 @@ class CrashSeries:
 
     @property
     def is_loop(self) -> bool:
-        """Whether there were enough crashes for an incident."""
-        return len(self.intervals_s) + 1 >= MIN_CRASHES_OF_LOOP
+        return len(self.intervals_s) + 1 >= _MIN_CRASHES
 
     @property
     def ends_at(self) -> float:
         """When the series is over, unless there is another crash."""
-        quiet_s = max(MIN_CRASH_INTERVAL_S, QUIET_FACTOR * max(self.intervals_s)) if self.is_loop else math.inf
-        return self.last_at + min(MAX_CRASH_INTERVAL_S, quiet_s)
+        quiet_s = max(_MIN_INTERVAL_S, _QUIET_FACTOR * max(self.intervals_s)) if self.is_loop else math.inf
+        return self.last_at + min(_MAX_INTERVAL_S, quiet_s)
 
 
-def update_crash_series(series: CrashSeries | None, crashed_at: float | None, *, at: float) -> CrashSeries | None:
+def update_series(series: CrashSeries | None, crashed_at: float | None, *, at: float) -> CrashSeries | None:
     """Return the series at the time `at`, or None if there is none.
 
-    Args:
-        series: the series so far.
-        crashed_at: the time of the last crash, which may be known already. None: there was none since an operator
-            has started it, and earlier ones no longer count.
-        at: the current time.
+    `crashed_at` is the time of the last crash, which may be known already. If it is None, there was none since an
+    operator has started the member or actor, and earlier ones no longer count.
     """
     if crashed_at is None:
         return None
     if series is None or crashed_at >= series.ends_at:
         series = CrashSeries(since=crashed_at, last_at=crashed_at, counted_at=crashed_at)
-    elif crashed_at >= series.counted_at + MIN_CRASH_INTERVAL_S:
+    elif crashed_at >= series.counted_at + _MIN_INTERVAL_S:
         intervals_s = (*series.intervals_s, crashed_at - series.last_at)[-_MAX_KEPT_INTERVALS:]
         series = replace(series, last_at=crashed_at, counted_at=crashed_at, intervals_s=intervals_s)
     elif crashed_at > series.last_at:
@@ -65,7 +61,6 @@ def update_crash_series(series: CrashSeries | None, crashed_at: float | None, *,
     return series if at < series.ends_at else None
 
 
-def describe_crash_loop(series: CrashSeries, last_failure: str) -> str:
-    """Return the reason of the alert about a loop."""
+def describe_loop(series: CrashSeries, last_failure: str) -> str:
     within = format_duration(series.last_at - series.since, in_sentence=True)
     return f"at least {len(series.intervals_s) + 1} crashes within {within}; the last failure: {last_failure}"

@@ -29,17 +29,11 @@ from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.records import Key
 
 GROUPING_WINDOW_S = 5.0
-"""The seconds to wait for further failures that belong in the same message."""
+"""How long to wait for further failures that belong in the same message."""
 MIN_ALERT_INTERVAL_S = 60.0
-"""The minimum seconds between two alerts about new incidents of the same kind.
-
-Incidents that begin in between share the next alert.
-"""
+"""Between two alerts about new incidents of one kind. Incidents that begin in between share the next alert."""
 RESTART_GRACE_S = 30.0
-"""The seconds after a restart during which only `observed_subjects` leave their incidents.
-
-The supervisors and balancers may not have reported the others yet.
-"""
+"""So long after a restart, only `observed_subjects` leave their incidents. Others may not have been reported yet."""
 CRASH_LOOP_STAGE = "crash loop"
 """The stage of a member or an actor that keeps crashing. It lasts while that serves between its crashes."""
 SERVICE_PREFIX = "service "
@@ -63,30 +57,23 @@ class AlertCondition:
     """A current problem that may cause an alert, such as an unhealthy member or a lost host."""
 
     subject: str
-    """The name of what the condition affects, such as `Worker/2` or `host a3`.
-
-    It stays the same while the condition lasts.
-    """
+    """Such as `Worker/2` or `host a3`. It stays the same while the condition lasts."""
     kind: IncidentKind
     since: float
-    """When the condition began, in seconds since the epoch."""
+    """In seconds since the epoch."""
     reason: str
-    """A readable explanation of the condition."""
     agent: str = ""
-    """The name of the affected agent or actor, or "" if the condition concerns the cluster."""
+    """The agent or actor, or "" if the condition concerns the cluster."""
     host: str = ""
-    """The affected host, or "" on a single machine, and if the condition concerns the cluster."""
+    """Empty on a single machine, and if the condition concerns the cluster."""
     has_grace_period: bool = False
-    """Whether the condition must last for the receiver's `unhealthySeconds` before it causes an alert.
-
-    This is for problems that may go away by themselves.
-    """
+    """It may go away by itself, so it must last for the receiver's `unhealthySeconds`."""
     is_wait: bool = False
     """Whether nothing has failed, as at an ordinary start. Such times do not add up."""
     member: str = ""
     """The member whose output may explain the condition."""
     stage: str = ""
-    """The stage that the problem has reached; each new stage causes another alert."""
+    """Each new stage that the problem reaches causes another alert."""
     number: int | None = None
     """The number of the configuration, or of the job's run, that has failed."""
     is_per_host: bool = False
@@ -100,7 +87,6 @@ class AlertCondition:
 
     @property
     def batch(self) -> AlertBatch:
-        """What another condition must have to share a message with this one."""
         return AlertBatch(self.kind, self.is_floating, self.reporters[0] if self.reporters else "")
 
     @property
@@ -121,25 +107,22 @@ class AlertCondition:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConditionsObserved:
-    """The event that lists all current alert conditions."""
+    """All current conditions."""
 
     conditions: tuple[AlertCondition, ...]
-    subjects_with_unknown_health: frozenset[str] = frozenset()
-    """The names of the members or hosts whose recovery is still uncertain.
-
-    Their incidents do not change. All other subjects without a condition are healthy.
-    """
+    uncertain_subjects: frozenset[str] = frozenset()
+    """Their incidents do not change. All other subjects without a condition are healthy."""
     observed_subjects: frozenset[str] = frozenset()
     """The subjects whose state is known, also just after a restart."""
     silences: tuple[SilenceView, ...] = ()
     own_host: str = ""
-    """The name of the observing host, or "" on a single machine."""
+    """Empty on a single machine."""
     live_hosts: frozenset[str] = frozenset()
     """The other hosts that are up."""
     observed_at: float
-    """The time of the observation, in seconds since the epoch."""
+    """In seconds since the epoch."""
     is_cluster_stopping: bool = False
-    """Whether the cluster is stopping, so that alerts are sent without waiting to be grouped."""
+    """Alerts are then sent without waiting to be grouped."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -152,7 +135,7 @@ class Incident:
     """The names of the members, hosts or other things that the incident began with."""
     kind: IncidentKind
     since: float
-    """When the incident began, in seconds since the epoch."""
+    """In seconds since the epoch."""
     reported_stages: Annotated[Mapping[str, frozenset[str]], Key("open")]
     """The subjects that have not recovered, each with the escalation stages that the receiver has heard of."""
     view: str = ""
@@ -164,10 +147,7 @@ class Incident:
 
 
 class AlertAction(StrEnum):
-    """Whether an alert message opens or resolves an incident.
-
-    The values are PagerDuty's terms, which other services use, too.
-    """
+    """The values are PagerDuty's terms, which other services use, too."""
 
     TRIGGER = "trigger"
     RESOLVE = "resolve"
@@ -175,8 +155,6 @@ class AlertAction(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SendAlert:
-    """Send the receiver a message."""
-
     action: AlertAction
     incident: Incident
     conditions: tuple[AlertCondition, ...] = ()
@@ -203,36 +181,27 @@ class IncidentState:
     """The incidents that were reported to a receiver, and the conditions that may be reported soon."""
 
     incidents: tuple[Incident, ...] = ()
-    pending_alerts: Mapping[tuple[str, str], PendingAlert] = field(default_factory=dict)
+    pending: Mapping[tuple[str, str], PendingAlert] = field(default_factory=dict)
     """The conditions that are not reported yet, by subject and escalation stage."""
     last_sent_at: Mapping[AlertBatch, float] = field(default_factory=dict)
     """When a condition of each batch was last reported, in monotonic seconds."""
-    loaded_from_file_at: float = -math.inf
+    loaded_at: float = -math.inf
     """The monotonic time at which this state was loaded from its file after a restart."""
 
 
 def decide_alerts(
     state: IncidentState, observation: ConditionsObserved, now: float, receiver: ReceiverSpec
 ) -> tuple[IncidentState, tuple[SendAlert, ...]]:
-    """Return the new incident state and the alerts to send, given the current alert conditions.
-
-    The alerts are in the order in which they must be sent.
-
-    Args:
-        state: the state before the observation.
-        observation: what is wrong now.
-        now: monotonic seconds.
-        receiver: who gets the messages.
-    """
-    is_early = now < state.loaded_from_file_at + RESTART_GRACE_S
-    incidents, resolutions = _release_recovered_subjects(state.incidents, observation, is_early=is_early)
-    pending_alerts = _update_pending_alerts(state.pending_alerts, incidents, observation, now, receiver)
-    due_conditions = _select_due_conditions(pending_alerts.values(), state.last_sent_at, observation, now)
-    triggers = _build_trigger_alerts(due_conditions, incidents, observation)
+    """Return the new state, and the alerts in the order in which they must be sent. `now` is monotonic."""
+    is_early = now < state.loaded_at + RESTART_GRACE_S
+    incidents, resolutions = _release_recovered(state.incidents, observation, is_early=is_early)
+    pending = _update_pending(state.pending, incidents, observation, now, receiver)
+    due_conditions = _select_due(pending.values(), state.last_sent_at, observation, now)
+    triggers = _build_triggers(due_conditions, incidents, observation)
     after = {each.name: each for each in (*incidents, *(alert.incident for alert in triggers))}
     repeats = [] if is_early else list(_build_repeats(after.values(), observation, receiver))
     after |= {alert.incident.name: alert.incident for alert in repeats}
-    reported = _index_reported_stages(after.values())
+    reported = _index_stages(after.values())
     own_alerts = (
         *(each for each in resolutions if observation.live_hosts.isdisjoint(each.incident.reporters)),
         *(each for each in (*triggers, *repeats) if not each.conditions[0].reporters),
@@ -240,9 +209,9 @@ def decide_alerts(
     return replace(
         state,
         incidents=tuple(after.values()),
-        pending_alerts={
-            (subject, stage): pending
-            for (subject, stage), pending in pending_alerts.items()
+        pending={
+            (subject, stage): each
+            for (subject, stage), each in pending.items()
             if stage not in reported.get(subject, ())
         },
         last_sent_at={**state.last_sent_at, **dict.fromkeys((condition.batch for condition in due_conditions), now)},
@@ -258,11 +227,11 @@ def rename_subjects(state: IncidentState, new_names: Mapping[str, str]) -> Incid
     return replace(state, incidents=tuple(renamed))
 
 
-def _concerns_receiver(receiver: ReceiverSpec, condition: AlertCondition) -> bool:
+def _concerns(receiver: ReceiverSpec, condition: AlertCondition) -> bool:
     return condition.kind in receiver.incidents and (not receiver.agents or condition.agent in receiver.agents)
 
 
-def _index_reported_stages(incidents: Iterable[Incident]) -> dict[str, frozenset[str]]:
+def _index_stages(incidents: Iterable[Incident]) -> dict[str, frozenset[str]]:
     return {subject: stages for each in incidents for subject, stages in each.reported_stages.items()}
 
 
@@ -276,7 +245,7 @@ def add_implied_stages(stages: Collection[str]) -> frozenset[str]:
     return frozenset({*stages, *implied})
 
 
-def _release_recovered_subjects(
+def _release_recovered(
     incidents: Iterable[Incident], observation: ConditionsObserved, *, is_early: bool
 ) -> tuple[list[Incident], list[SendAlert]]:
     """Return the incidents that stay open, without the subjects that have recovered, and the alerts about the others.
@@ -285,7 +254,7 @@ def _release_recovered_subjects(
     """
     loops = {each.subject: each for each in observation.conditions if each.stage == CRASH_LOOP_STAGE}
     lasting = {each.subject for each in observation.conditions if each.stage != CRASH_LOOP_STAGE}
-    lasting |= observation.subjects_with_unknown_health
+    lasting |= observation.uncertain_subjects
     kept, resolutions = [], []
     for incident in incidents:
         left = {}
@@ -303,7 +272,7 @@ def _release_recovered_subjects(
     return kept, resolutions
 
 
-def _update_pending_alerts(
+def _update_pending(
     before: Mapping[tuple[str, str], PendingAlert],
     incidents: Iterable[Incident],
     observation: ConditionsObserved,
@@ -311,16 +280,16 @@ def _update_pending_alerts(
     receiver: ReceiverSpec,
 ) -> dict[tuple[str, str], PendingAlert]:
     """Return the conditions of which the receiver has not heard yet, each with the time from which it may."""
-    reported = _index_reported_stages(incidents)
-    before = {key: _advance_pending_alert(pending, now) for key, pending in before.items()}
+    reported = _index_stages(incidents)
+    before = {key: _advance(pending, now) for key, pending in before.items()}
     found = {
         (subject, stage): kept
         for (subject, stage), pending in before.items()
-        if subject not in reported and (kept := _keep_without_condition(pending, observation)) is not None
+        if subject not in reported and (kept := _keep_unobserved(pending, observation)) is not None
     }
     for condition in observation.conditions:
         key = (condition.subject, condition.escalation_stage)
-        if not _concerns_receiver(receiver, condition) or key[1] in reported.get(condition.subject, ()):
+        if not _concerns(receiver, condition) or key[1] in reported.get(condition.subject, ()):
             continue
         due_at = now - max(0.0, observation.observed_at - condition.since)
         due_at += receiver.unhealthy_s if condition.has_grace_period else 0.0
@@ -338,7 +307,7 @@ def _update_pending_alerts(
     return found
 
 
-def _advance_pending_alert(pending: PendingAlert, now: float) -> PendingAlert:
+def _advance(pending: PendingAlert, now: float) -> PendingAlert:
     """Return a pending alert at a later time.
 
     The time between two outages does not count, except for a member that stays on its host and keeps failing. A
@@ -349,14 +318,14 @@ def _advance_pending_alert(pending: PendingAlert, now: float) -> PendingAlert:
     return replace(pending, due_at=pending.due_at + (now - pending.updated_at if is_paused else 0.0), updated_at=now)
 
 
-def _keep_without_condition(pending: PendingAlert, observation: ConditionsObserved) -> PendingAlert | None:
+def _keep_unobserved(pending: PendingAlert, observation: ConditionsObserved) -> PendingAlert | None:
     """Return what remains of a pending alert if its condition is no longer observed."""
     condition = pending.condition
     if condition.kind is IncidentKind.JOB_FAILED:
         # A later run does not undo a failed one.
         return None if pending.is_silenced or condition.reporters else pending
     # It may fail again at once. What was given up is started by somebody, and an incident covers short failures.
-    is_unsure = condition.has_grace_period and condition.subject in observation.subjects_with_unknown_health
+    is_unsure = condition.has_grace_period and condition.subject in observation.uncertain_subjects
     return replace(pending, is_active=False) if is_unsure and not condition.is_wait else None
 
 
@@ -367,13 +336,13 @@ def _is_silenced(condition: AlertCondition, observation: ConditionsObserved) -> 
     )
 
 
-def _select_due_conditions(
+def _select_due(
     pending_alerts: Iterable[PendingAlert],
     last_sent_at: Mapping[AlertBatch, float],
     observation: ConditionsObserved,
     now: float,
 ) -> tuple[AlertCondition, ...]:
-    """Return the alert conditions to report now.
+    """Return the conditions to report now.
 
     A due condition that has passed is still reported along with active ones of its kind, because some of the members
     that crash together may serve for a moment.
@@ -387,41 +356,40 @@ def _select_due_conditions(
         # Another host has sent the alert only if it has lived until then.
         heard_at = max(pending.condition.reporter_heard_at for pending in group)
         lived_until = now - max(0.0, observation.observed_at - heard_at) if batch.reporter else now
-        is_time = lived_until >= _compute_send_time(batch, group, last_sent_at)
+        is_time = lived_until >= _find_send_time(batch, group, last_sent_at)
         is_last = observation.is_cluster_stopping and not batch.reporter
         if is_last or (is_time and any(pending.is_active for pending in group)):
             selected += (pending.condition for pending in group)
     return tuple(selected)
 
 
-def _compute_send_time(
+def _find_send_time(
     batch: AlertBatch, group: Iterable[PendingAlert], last_sent_at: Mapping[AlertBatch, float]
 ) -> float:
-    """Return the time at which to send the alert for the due conditions of one batch."""
     return max(
         min(pending.due_at for pending in group) + GROUPING_WINDOW_S,
         last_sent_at.get(batch, -math.inf) + MIN_ALERT_INTERVAL_S,
     )
 
 
-def _select_worst_per_subject(conditions: Iterable[AlertCondition]) -> list[AlertCondition]:
-    """Return them in an order that all hosts share, in which `W/10` comes after `W/2`."""
-    worst = {each.subject: each for each in sorted(conditions, key=_rank_by_severity)}
+def _select_worst(conditions: Iterable[AlertCondition]) -> list[AlertCondition]:
+    """Return the worst of each subject, in an order that all hosts share. `W/10` comes after `W/2`."""
+    worst = {each.subject: each for each in sorted(conditions, key=_rank)}
     return sorted(worst.values(), key=lambda each: (each.agent, len(each.subject), each.subject))
 
 
-def _rank_by_severity(condition: AlertCondition) -> tuple[bool, bool]:
+def _rank(condition: AlertCondition) -> tuple[bool, bool]:
     return condition.kind is not IncidentKind.UNHEALTHY, condition.stage != CRASH_LOOP_STAGE
 
 
-def _build_trigger_alerts(
+def _build_triggers(
     due_conditions: Iterable[AlertCondition], incidents: Collection[Incident], observation: ConditionsObserved
 ) -> list[SendAlert]:
     """Return an alert for each incident that has become worse, and one per batch of new conditions."""
     by_name = {each.name: each for each in incidents}
     name_by_subject = {subject: each.name for each in incidents for subject in each.reported_stages}
     groups: dict[tuple[str | None, AlertBatch], list[AlertCondition]] = {}
-    for condition in _select_worst_per_subject(due_conditions):
+    for condition in _select_worst(due_conditions):
         groups.setdefault((name_by_subject.get(condition.subject), condition.batch), []).append(condition)
     alerts = []
     for (name, _), conditions in groups.items():
@@ -452,12 +420,12 @@ def _build_repeats(
         if receiver.repeat_s is None or abs(observation.observed_at - incident.alerted_at) < receiver.repeat_s:
             continue
         lasting = (each for each in observation.conditions if each.subject in incident.reported_stages)
-        conditions = _select_worst_per_subject(
-            each for each in lasting if _concerns_receiver(receiver, each) and not _is_silenced(each, observation)
+        conditions = _select_worst(
+            each for each in lasting if _concerns(receiver, each) and not _is_silenced(each, observation)
         )
         if not conditions:
             continue
-        conditions.sort(key=_rank_by_severity, reverse=True)
+        conditions.sort(key=_rank, reverse=True)
         first, repeated = conditions[0], replace(incident, alerted_at=observation.observed_at)
         if not first.reporters:
             # Whoever tells a receiver of an incident owes it the end.

@@ -50,12 +50,7 @@ def format_view_address(
 ) -> str:
     """Return the part of the page's address behind `#` that shows a failure, or empty for the overview.
 
-    Args:
-        kind: the kind of the failure.
-        host: where it is; empty on a single machine.
-        agent: the agent or actor, if it concerns one.
-        member: the member, if it concerns one.
-        number: the number of the job's run that has failed, or of the configuration if the history has it.
+    `number` is that of the job's run that has failed, or of the configuration if the history has it.
     """
     query: dict[str, str | int | None]
     match kind:

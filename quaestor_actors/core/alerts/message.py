@@ -20,25 +20,22 @@ from quaestor_actors.util.data_classes import dataclass
 HOST_PART_PREFIX: Final = "the host's "
 """Begins the subject of an alert about a disk or the launcher."""
 WHOLE_CLUSTER_SUBJECT: Final = "the cluster"
-"""The subject of an alert condition that stops the whole cluster."""
+"""The subject of a condition that stops the whole cluster."""
 MAX_OUTPUT_LINES: Final = 10
 _MAX_REASONS: Final = 3
 _MAX_REASON_LENGTH: Final = 250
 MAX_OUTPUT_CHARACTERS: Final = 1000
-"""The maximum length of the output in a message. Slack accepts 3000 characters in one text."""
+"""Slack accepts 3000 characters in one text."""
 _SHORTER_LENGTHS: Final = ((400, 800, 500), (0, 250, 250), (0, 0, 120))
 """The characters that are kept of the output, the reason and the summary in each shorter form of a message.
 
 With usual names, the texts fit limits of 2,000, 1,000 and 500 characters.
 """
 _OMISSION: Final = "..."
-_NUMBER_IN_REASON_PATTERN: Final = re.compile(r"\d+")
-"""The pattern of numbers, which are ignored when failure reasons are compared.
+_NUMBER: Final = re.compile(r"\d+")
+"""Reasons are compared without numbers: ports and pids differ among members that fail for the same reason."""
 
-Ports and pids differ among members that fail for the same reason.
-"""
-
-_PHRASES_BY_KIND: Final[Mapping[IncidentKind, tuple[str, str]]] = {
+_PHRASES: Final[Mapping[IncidentKind, tuple[str, str]]] = {
     IncidentKind.GIVEN_UP: ("was given up", "were given up"),
     IncidentKind.UNHEALTHY: ("is unhealthy", "are unhealthy"),
     IncidentKind.HOST_LOST: ("is lost", "are lost"),
@@ -48,9 +45,9 @@ _PHRASES_BY_KIND: Final[Mapping[IncidentKind, tuple[str, str]]] = {
     IncidentKind.CERTIFICATE: ("has to be renewed", "have to be renewed"),
     IncidentKind.JOB_FAILED: ("has failed", "have failed"),
 }
-"""The words for each kind of incident, in the singular and in the plural."""
-_PAST_TENSE_BY_COMMAND: Final = {"is": "was", "are": "were", "does": "did", "do": "did", "has": "had", "have": "had"}
-_COMMANDS_BY_KIND: Final = {
+"""In the singular and in the plural."""
+_PAST_TENSE: Final = {"is": "was", "are": "were", "does": "did", "do": "did", "has": "had", "have": "had"}
+_COMMANDS: Final = {
     IncidentKind.HOST_LOST: "hosts",
     IncidentKind.ETCD_AWAY: "status",
     IncidentKind.ETCD_SPACE: "status",
@@ -64,18 +61,15 @@ class AlertMessage:
     """A message to a receiver. The placeholders of `core.alerts.placeholders` have the names of these fields."""
 
     id: str
-    """The id of the incident, which all messages about it share."""
+    """All messages about one incident share it."""
     action: str
-    """The purpose of the message: `trigger`, or `resolve` when the incident is over."""
+    """`trigger`, or `resolve` when the incident is over."""
     kind: str
     cluster: str
     host: str
-    """The host that reports the incident.
-
-    Without `hosts` in the configuration, it is the name of the machine.
-    """
+    """The reporting host. Without `hosts` in the configuration, it is the name of the machine."""
     summary: str
-    """A description of the incident in one line."""
+    """One line."""
     reason: str
     output: str
     """The last lines of a member's output."""
@@ -95,7 +89,6 @@ class AlertMessage:
 
     @property
     def text(self) -> str:
-        """The whole message as readable text."""
         facts = [self.reason, f"Since {self.since}, reported by {self.host}.", f"More: {self.command}"]
         if self.link:
             facts.insert(1, self.link)
@@ -105,7 +98,6 @@ class AlertMessage:
 
     @property
     def placeholder_values(self) -> dict[str, str]:
-        """The values that this message gives to a receiver's template placeholders, by name."""
         return {name.capitalize(): str(value) for name, value in to_receiver_json(self).items()}
 
 
@@ -117,16 +109,7 @@ def to_receiver_json(message: AlertMessage) -> dict[str, str]:
 def build_message(
     alert: SendAlert, *, cluster: str, host: str, output: Sequence[str] = (), link: str = "", at: float
 ) -> AlertMessage:
-    """Return the message about an incident.
-
-    Args:
-        alert: the alert to describe.
-        cluster: the name of the cluster.
-        host: the name of this host.
-        output: the last lines of the first member.
-        link: the address of the incident's view.
-        at: the current time, in seconds since the epoch.
-    """
+    """`output` has the last lines of the first member. `at` is the current time, in seconds since the epoch."""
     incident = alert.incident
     is_over = alert.action is AlertAction.RESOLVE
     subjects_by_kind = {incident.kind: list(incident.subjects)} if is_over else {}
@@ -153,8 +136,8 @@ def build_message(
 
 
 def _describe_subjects(kind: IncidentKind, subjects: Sequence[str], *, is_over: bool) -> str:
-    verb, _, rest = _PHRASES_BY_KIND[kind][len(subjects) > 1].partition(" ")
-    return f"{format_member_list(subjects)} {_PAST_TENSE_BY_COMMAND.get(verb, verb) if is_over else verb} {rest}"
+    verb, _, rest = _PHRASES[kind][len(subjects) > 1].partition(" ")
+    return f"{format_member_list(subjects)} {_PAST_TENSE.get(verb, verb) if is_over else verb} {rest}"
 
 
 def shorten_message(message: AlertMessage) -> AlertMessage | None:
@@ -177,7 +160,6 @@ def _cut(text: str, *, head: int = 0, tail: int = 0) -> str:
 
 
 def build_test_message(*, cluster: str, host: str, link: str = "", at: float) -> AlertMessage:
-    """Return the message that tests a receiver."""
     return AlertMessage(
         id=f"{cluster} trial",
         action=AlertAction.TRIGGER.value,
@@ -202,9 +184,9 @@ def build_test_resolution(test: AlertMessage) -> AlertMessage:
 def _summarize_reasons(conditions: Sequence[AlertCondition]) -> str:
     """Return the reasons of the conditions, each once, the most frequent first."""
     alike: dict[str, str] = {}
-    counts = Counter(_NUMBER_IN_REASON_PATTERN.sub("", condition.reason) for condition in conditions)
+    counts = Counter(_NUMBER.sub("", condition.reason) for condition in conditions)
     for condition in conditions:
-        alike.setdefault(_NUMBER_IN_REASON_PATTERN.sub("", condition.reason), condition.reason)
+        alike.setdefault(_NUMBER.sub("", condition.reason), condition.reason)
     found = [(alike[each][:_MAX_REASON_LENGTH], count) for each, count in counts.most_common(_MAX_REASONS)]
     if len(counts) == 1:
         return found[0][0]
@@ -212,9 +194,7 @@ def _summarize_reasons(conditions: Sequence[AlertCondition]) -> str:
 
 
 def _suggest_command(subject: str, kind: IncidentKind, cluster: str) -> str:
-    words = (
-        [_COMMANDS_BY_KIND[kind]] if kind in _COMMANDS_BY_KIND else ["explain", subject.removeprefix(SERVICE_PREFIX)]
-    )
+    words = [_COMMANDS[kind]] if kind in _COMMANDS else ["explain", subject.removeprefix(SERVICE_PREFIX)]
     if subject == WHOLE_CLUSTER_SUBJECT:
         words = ["events"]
     elif subject.startswith(HOST_PART_PREFIX):

@@ -22,31 +22,22 @@ PLACEHOLDER_NAMES: Final = (
     "Summary",
     "Text",
 )
-"""The names of a message's placeholders; `core.alerts.message` says what they mean."""
+"""`AlertMessage` says what they mean."""
 
-_MESSAGE_PLACEHOLDER_PATTERN: Final = re.compile(rf"\{{({'|'.join(PLACEHOLDER_NAMES)})\}}")
-_SECRET_PLACEHOLDER_PATTERN: Final = re.compile(r"\{secret:([\w.-]+)\}", re.ASCII | re.IGNORECASE)
-_ANY_PLACEHOLDER_PATTERN: Final = re.compile(
-    f"{_MESSAGE_PLACEHOLDER_PATTERN.pattern}|{_SECRET_PLACEHOLDER_PATTERN.pattern}", re.ASCII
-)
+_FIELD: Final = re.compile(rf"\{{({'|'.join(PLACEHOLDER_NAMES)})\}}")
+_SECRET: Final = re.compile(r"\{secret:([\w.-]+)\}", re.ASCII | re.IGNORECASE)
+_PLACEHOLDER: Final = re.compile(f"{_FIELD.pattern}|{_SECRET.pattern}", re.ASCII)
 
 
 def fill_placeholders(template: Any, values: Mapping[str, str], secrets: Mapping[str, str]) -> Any:
     """Return plain data with the placeholders in its strings filled. Inserted values are not expanded again.
-
-    Args:
-        template: text, or lists and mappings with texts.
-        values: by the names in `PLACEHOLDER_NAMES`.
-        secrets: by name.
 
     Raises:
         KeyError: there is no such secret.
     """
     match template:
         case str():
-            return _ANY_PLACEHOLDER_PATTERN.sub(
-                lambda found: values[found[1]] if found[1] else secrets[found[2]], template
-            )
+            return _PLACEHOLDER.sub(lambda found: values[found[1]] if found[1] else secrets[found[2]], template)
         case Mapping():
             return {key: fill_placeholders(value, values, secrets) for key, value in template.items()}
         case list() | tuple():
@@ -55,31 +46,24 @@ def fill_placeholders(template: Any, values: Mapping[str, str], secrets: Mapping
             return template
 
 
-def iter_template_strings(template: Any) -> Iterator[str]:
-    """Yield all strings in nested lists and mappings."""
+def iter_texts(template: Any) -> Iterator[str]:
     match template:
         case str():
             yield template
         case Mapping():
             for value in template.values():
-                yield from iter_template_strings(value)
+                yield from iter_texts(value)
         case list() | tuple():
             for value in template:
-                yield from iter_template_strings(value)
+                yield from iter_texts(value)
 
 
 def strip_placeholders(text: str) -> str:
-    """Return a text without its placeholders."""
-    return _ANY_PLACEHOLDER_PATTERN.sub("", text)
+    return _PLACEHOLDER.sub("", text)
 
 
 def list_secret_names(template: Any) -> tuple[str, ...]:
-    """Return the names of the secrets that a template refers to."""
-    return tuple(
-        dict.fromkeys(
-            name for text in iter_template_strings(template) for name in _SECRET_PLACEHOLDER_PATTERN.findall(text)
-        )
-    )
+    return tuple(dict.fromkeys(name for text in iter_texts(template) for name in _SECRET.findall(text)))
 
 
 def parse_secrets(content: bytes) -> dict[str, str]:

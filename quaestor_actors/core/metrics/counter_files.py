@@ -21,23 +21,19 @@ class LatencyHistogramLayout:
 
     @property
     def counter_count(self) -> int:
-        """The number of counters that a histogram needs: one for each bucket, and one for the sum of durations."""
+        """One for each bucket, and one for the sum of durations."""
         return len(self.bounds_s) + 2
 
     def find_bucket_index(self, duration_s: float) -> int:
-        """Return the position of the bucket for a duration. A bound belongs to the bucket below it."""
+        """A bound belongs to the bucket below it."""
         return bisect_left(self.bounds_s, duration_s)
 
     @property
     def sum_index(self) -> int:
-        """The index of the counter that holds the sum of all durations, after the buckets' counters."""
         return len(self.bounds_s) + 1
 
     def compute_cumulative_counts(self, values: Sequence[float]) -> list[float]:
-        """Return the cumulative count of each histogram bucket, including the bucket for infinity.
-
-        Counters that are missing in `values` count as 0.
-        """
+        """The last is that of the bucket for infinity. Counters that are missing in `values` count as 0."""
         total, totals = 0.0, []
         for slot in range(self.sum_index):
             total += values[slot] if slot < len(values) else 0.0
@@ -45,7 +41,6 @@ class LatencyHistogramLayout:
         return totals
 
     def compute_mean_s(self, values: Sequence[float]) -> float | None:
-        """Return the mean duration, or None if there is none."""
         count = sum(values[: self.sum_index])
         return values[self.sum_index] / count if count else None
 
@@ -62,18 +57,12 @@ class LatencyHistogramLayout:
 PROBE_LATENCY_BUCKETS = LatencyHistogramLayout(
     (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 )
-"""The histogram buckets for the duration of health checks.
-
-They range from an idle service on the same machine to beyond the usual deadline.
-"""
+"""From an idle service on the same machine to beyond the usual deadline."""
 
 DISCOVER_LATENCY_BUCKETS = LatencyHistogramLayout(
     (0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.5, 1.0)
 )
-"""The histogram buckets for the time that the balancer takes to answer a discovery request.
-
-An answer takes as long as a gRPC call that does nothing. Only the first answers after a start take longer.
-"""
+"""An answer takes as long as a gRPC call that does nothing. Only the first answers after a start take longer."""
 
 CALL_DURATION_BUCKETS = LatencyHistogramLayout(
     (
@@ -83,43 +72,33 @@ CALL_DURATION_BUCKETS = LatencyHistogramLayout(
         *(1200.0, 1800.0, 3600.0),
     )
 )
-"""The histogram buckets for the wait and the work of calls. Hosts exchange the counters, so these stay."""
+"""For the wait and the work of calls. Hosts exchange the counters, so these stay."""
 
 COUNTER_FILE_SUFFIX = ".tally"
-"""The suffix of the counter files."""
 
 COUNTED_RPC_METHODS = ("DiscoverServices", "DiscoverTopServices")
-"""The gRPC methods of the balancer whose calls are counted, in the order of their counters.
-
-Each method has a histogram and a count of empty answers.
-"""
+"""In the order of their counters. Each method has a histogram, and then a count of empty answers."""
 
 NO_LOCATION_ANSWER_COUNTER_INDEX = DISCOVER_LATENCY_BUCKETS.counter_count
-"""The index of the counter of empty answers among the counters of one gRPC method."""
 
 COUNTERS_PER_RPC_METHOD = DISCOVER_LATENCY_BUCKETS.counter_count + 1
-"""The number of counters that each gRPC method of the balancer has in the counter file."""
 
 
 def build_restart_counter_file_name(agent: str) -> str:
-    """Return the name of the file in which an agent's supervisor counts restarts.
-
-    The file has one count per reason for each member number.
-    """
+    """An agent's supervisor keeps one count per reason for each member number there."""
     return f"{agent}.restarts{COUNTER_FILE_SUFFIX}"
 
 
 def build_probe_counter_file_name(agent: str) -> str:
-    """Return the file in which an agent's prober counts health checks, as one histogram."""
+    """An agent's prober keeps one histogram there."""
     return f"{agent}.probes{COUNTER_FILE_SUFFIX}"
 
 
 def build_discovery_counter_file_name(frontend: int) -> str:
-    """Return the file in which a balancer counts requests."""
     return f"discover-{frontend}{COUNTER_FILE_SUFFIX}"
 
 
 def build_call_counter_file_name(service: str, *, has_queue: bool) -> str:
-    """Return the file in which a balancer counts the calls of a service, whose name may be any text."""
+    """The name of a service may be any text."""
     readable = "".join(each for each in service if each.isascii() and each.isalnum())[-100:]
     return f"{readable}-{zlib.crc32(service.encode()):08x}.{'queue' if has_queue else 'calls'}{COUNTER_FILE_SUFFIX}"

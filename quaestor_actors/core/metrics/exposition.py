@@ -19,8 +19,6 @@ Labels = tuple[tuple[str, str], ...]
 
 
 class MetricType(StrEnum):
-    """The type of a metric."""
-
     GAUGE = "gauge"
     COUNTER = "counter"
     HISTOGRAM = "histogram"
@@ -28,12 +26,10 @@ class MetricType(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class MetricSample:
-    """One value of a metric, with its labels."""
-
     labels: Labels
     value: float
     suffix: str = ""
-    """The suffix that is added to the family's name; only for histograms."""
+    """Histograms add it to the family's name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,10 +57,7 @@ def counter(name: str, text: str, values: Iterable[tuple[Labels, float | None]])
     return replace(gauge(name, text, values), type=MetricType.COUNTER)
 
 
-def build_histogram_samples(
-    labels: Labels, buckets: LatencyHistogramLayout, values: Sequence[float]
-) -> Iterator[MetricSample]:
-    """Yield the Prometheus samples of one histogram, computed from its stored counters."""
+def list_samples(labels: Labels, buckets: LatencyHistogramLayout, values: Sequence[float]) -> Iterator[MetricSample]:
     cumulated = buckets.compute_cumulative_counts(values)
     for bound, count in zip((*buckets.bounds_s, math.inf), cumulated, strict=True):
         yield MetricSample((*labels, ("le", _format_number(bound))), count, "_bucket")
@@ -74,12 +67,11 @@ def build_histogram_samples(
 
 
 def render_metrics(families: Iterable[MetricFamily]) -> str:
-    """Return the metrics in the Prometheus text format, as the answer to a scrape."""
     lines: list[str] = []
     for family in families:
         if not family.samples:
             continue
-        lines.append(f"# HELP {family.name} {_escape_text(family.help)}")
+        lines.append(f"# HELP {family.name} {_escape(family.help)}")
         lines.append(f"# TYPE {family.name} {family.type}")
         lines += (
             f"{family.name}{sample.suffix}{_format_labels(sample.labels)} {_format_number(sample.value)}"
@@ -91,15 +83,15 @@ def render_metrics(families: Iterable[MetricFamily]) -> str:
 def _format_labels(labels: Labels) -> str:
     if not labels:
         return ""
-    return "{" + ",".join(f'{name}="{_escape_label_value(value)}"' for name, value in labels) + "}"
+    return "{" + ",".join(f'{name}="{_escape_label(value)}"' for name, value in labels) + "}"
 
 
-def _escape_text(text: str) -> str:
+def _escape(text: str) -> str:
     return text.replace("\\", "\\\\").replace("\n", "\\n")
 
 
-def _escape_label_value(text: str) -> str:
-    return _escape_text(text).replace('"', '\\"')
+def _escape_label(text: str) -> str:
+    return _escape(text).replace('"', '\\"')
 
 
 def _format_number(value: float) -> str:

@@ -15,10 +15,10 @@ from quaestor_actors.core.metrics.exposition import Labels, MetricFamily, counte
 if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import DaemonEtcdSnapshot, DaemonSnapshot, EtcdHostSnapshot
 
-OWN_ETCD_LABEL = "own"
-"""The metric label for the etcd that the peers daemon itself runs for groups on one machine."""
+_OWN_ETCD = "own"
+"""The label of the etcd that the peers daemon itself runs for groups on one machine."""
 
-_COUNTER_DESCRIPTIONS: dict[Literal["messages", "messages_failed", "state_changes"], str] = {
+_COUNTERS: dict[Literal["messages", "messages_failed", "state_changes"], str] = {
     "messages": "Messages of members of this host to their group that have arrived.",
     "messages_failed": "Messages of members of this host to their group that have not arrived, or got no answer.",
     "state_changes": "Changes of a group's shared states by members of this host.",
@@ -26,10 +26,7 @@ _COUNTER_DESCRIPTIONS: dict[Literal["messages", "messages_failed", "state_change
 
 
 def build_group_metric_families(snapshot: DaemonSnapshot) -> Iterator[MetricFamily]:
-    """Yield all metric families of the groups that have members on this host.
-
-    A group without elections has no series of `quaestor_peer_leads`.
-    """
+    """Only groups that have members on this host count. One without elections has no `quaestor_peer_leads`."""
     stores = snapshot["stores"]
     # Members with different leases are in different stores of the daemon, and may be in the same group.
     groups = [group for store in stores for group in store["groups"] if any(peer["is_here"] for peer in group["peers"])]
@@ -54,7 +51,7 @@ def build_group_metric_families(snapshot: DaemonSnapshot) -> Iterator[MetricFami
         "Changes of a group's leader.",
         [((("group", group["group"]),), group["leader_changes"]) for group in groups],
     )
-    for field, text in _COUNTER_DESCRIPTIONS.items():
+    for field, text in _COUNTERS.items():
         yield counter(
             f"quaestor_peer_{field}_total",
             text,
@@ -64,30 +61,28 @@ def build_group_metric_families(snapshot: DaemonSnapshot) -> Iterator[MetricFami
     yield gauge(
         "quaestor_peer_lease_renewal_seconds",
         "Duration of the last renewal of this host's lease in an etcd.",
-        [(_build_store_labels(store), store["renewal_s"]) for store in stores],
+        [(_label_store(store), store["renewal_s"]) for store in stores],
     )
     yield gauge(
         "quaestor_peer_etcd_answers",
         "Whether an etcd of groups answers: 1 or 0.",
-        [(_build_store_labels(store), store["trouble"] is None) for store in stores],
+        [(_label_store(store), store["trouble"] is None) for store in stores],
     )
-    yield from _build_etcd_space_families(stores)
+    yield from _build_space(stores)
     yield gauge(
         "quaestor_peer_host_answers",
         "Whether another host that keeps an etcd together with this one answers: 1 or 0.",
         [
             ((("host", host["address"]),), host["state"] != EtcdHostState.LOST)
             for store in stores
-            for host in _list_etcd_hosts(store)
+            for host in _list_hosts(store)
             if not host["is_here"] and host["state"] is not None
         ],
     )
 
 
-def _build_etcd_space_families(stores: list[DaemonEtcdSnapshot]) -> Iterator[MetricFamily]:
-    spaces = [
-        (_build_store_labels(store), space) for store in stores if (space := parse_database_space(store.get("space")))
-    ]
+def _build_space(stores: list[DaemonEtcdSnapshot]) -> Iterator[MetricFamily]:
+    spaces = [(_label_store(store), space) for store in stores if (space := parse_database_space(store.get("space")))]
     for field, text in SPACE_METRIC_DESCRIPTIONS.items():
         yield gauge(f"quaestor_peer_etcd_{field}", text, [(labels, getattr(each, field)) for labels, each in spaces])
     yield gauge(
@@ -97,7 +92,7 @@ def _build_etcd_space_families(stores: list[DaemonEtcdSnapshot]) -> Iterator[Met
     )
 
 
-def _list_etcd_hosts(store: DaemonEtcdSnapshot) -> list[EtcdHostSnapshot]:
+def _list_hosts(store: DaemonEtcdSnapshot) -> list[EtcdHostSnapshot]:
     """Return the hosts that run this etcd together, from a peers daemon's snapshot, with this host first.
 
     The list is empty if the daemon is from an older quaestor version, whose snapshot has no hosts.
@@ -105,7 +100,7 @@ def _list_etcd_hosts(store: DaemonEtcdSnapshot) -> list[EtcdHostSnapshot]:
     return list(store.get("hosts", ()))
 
 
-def _build_store_labels(store: DaemonEtcdSnapshot) -> Labels:
-    if hosts := _list_etcd_hosts(store):
+def _label_store(store: DaemonEtcdSnapshot) -> Labels:
+    if hosts := _list_hosts(store):
         return (("etcd", hosts[0]["address"]),)
-    return (("etcd", OWN_ETCD_LABEL if store["is_own"] else store["etcd"]),)
+    return (("etcd", _OWN_ETCD if store["is_own"] else store["etcd"]),)

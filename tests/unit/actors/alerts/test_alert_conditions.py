@@ -12,10 +12,10 @@ from quaestor_actors.actors.alerts.alert_conditions import (
     RECOVERY_PERIOD_S,
     SAME_INCIDENT_WINDOW_S,
     LatestClusterViews,
-    compute_expected_hosts,
+    drop_duplicates,
     find_cluster_conditions,
-    find_lost_host_conditions,
-    suppress_duplicate_conditions,
+    find_lost_hosts,
+    update_expected,
 )
 from quaestor_actors.actors.messages.view import HostView, RegistryView, TreeView
 from quaestor_actors.core.alerts.incidents import AlertCondition
@@ -36,7 +36,7 @@ def hosts(*states: str, since: float = 0.0, reason: str = "") -> dict[str, HostV
 
 def found(*states: str, own: str, known: str = "a1 a2 a3", since: float = 0.0) -> list[str]:
     """Return what a host reports of others, and with a question mark what it leaves open."""
-    told = find_lost_host_conditions(hosts(*states, since=since), frozenset(known.split()), own=own, at=NOW)
+    told = find_lost_hosts(hosts(*states, since=since), frozenset(known.split()), own=own, at=NOW)
     return [f"{each}?" if isinstance(each, str) else each.subject + "?" * bool(each.reporters) for each in told]
 
 
@@ -51,7 +51,7 @@ def test__removed_agents_and_hosts__nothing_of_them_stays() -> None:
     views.set_tree(tree)
     views.set_tree(replace(tree, members=(), agents=(), actors=()))
     assert find_mentions(views, "Sleeper0") == []
-    assert compute_expected_hosts(hosts("here", "joined", "joined"), frozenset({"a2", "gone"})) == {"a2", "a3"}
+    assert update_expected(hosts("here", "joined", "joined"), frozenset({"a2", "gone"})) == {"a2", "a3"}
 
 
 def test__awaited_host__is_lost_only_if_it_should_be_there() -> None:
@@ -64,11 +64,11 @@ def test__host_that_is_back__is_not_well_at_once() -> None:
 
 
 def test__host_that_leaves_in_order__need_not_be_there() -> None:
-    there = compute_expected_hosts(hosts("here", "joined", "joined"), frozenset())
+    there = update_expected(hosts("here", "joined", "joined"), frozenset())
     assert there == {"a2", "a3"}
-    assert compute_expected_hosts(hosts("here", "lost", "joined"), there) == there
-    assert compute_expected_hosts(hosts("here", "lost", "joined", reason=HOST_LEFT_REASON), there) == {"a3"}
-    assert compute_expected_hosts(hosts("here", "awaited"), there) == {"a2"}
+    assert update_expected(hosts("here", "lost", "joined"), there) == there
+    assert update_expected(hosts("here", "lost", "joined", reason=HOST_LEFT_REASON), there) == {"a3"}
+    assert update_expected(hosts("here", "awaited"), there) == {"a2"}
 
 
 @pytest.mark.parametrize(
@@ -87,5 +87,5 @@ def test__etcd_without_an_answer__is_told_by_one_host(
     others = hosts("joined", "here")
     others["a1"] = replace(others["a1"], tree=tree, is_current=is_current)
     own = find_cluster_conditions(AWAY, None, None, at=NOW)
-    told, _ = suppress_duplicate_conditions(own, LatestClusterViews(hosts=others), own="a2", at=NOW)
+    told, _ = drop_duplicates(own, LatestClusterViews(hosts=others), own="a2", at=NOW)
     assert isinstance(told, AlertCondition) is is_told

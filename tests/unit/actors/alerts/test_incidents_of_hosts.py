@@ -84,16 +84,16 @@ class Hosts:
         views, at = self.views[own], self.now
         views.set_tree(self.trees[own])
         views.hosts = {name: self._see(name, own) for name in NAMES}
-        views.update_floating_members(own=own, at=at)
+        views.update_absences(own=own, at=at)
         of_cluster = alert_conditions.find_cluster_conditions(None, views.configuration, None, at=at)
         found = [
             *alert_conditions.find_host_alert_conditions(views, host=own, at=at),
-            *alert_conditions.suppress_duplicate_conditions(of_cluster, views, own=own, at=at),
-            *alert_conditions.find_lost_host_conditions(views.hosts, frozenset(NAMES), own=own, at=at),
+            *alert_conditions.drop_duplicates(of_cluster, views, own=own, at=at),
+            *alert_conditions.find_lost_hosts(views.hosts, frozenset(NAMES), own=own, at=at),
         ]
         return ConditionsObserved(
             conditions=tuple(each for each in found if isinstance(each, AlertCondition)),
-            subjects_with_unknown_health=frozenset(each for each in found if isinstance(each, str)),
+            uncertain_subjects=frozenset(each for each in found if isinstance(each, str)),
             own_host=own,
             live_hosts=frozenset(views.joined_hosts),
             observed_at=at,

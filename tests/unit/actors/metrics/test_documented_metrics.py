@@ -54,9 +54,9 @@ def list_cluster_families() -> list[MetricFamily]:
         queues=[("Greeter", 1, 1.0)],
         services=[{"service": "Greeter", "slots": (1, 2), "totals": ()}],
         hosts=[HostView(name="a2", address="", state="joined", since=0, reason="")],
-        member_usage_by_pid={each.pid: Usage(cpu_s=1, memory_bytes=1) for each in tree.members if each.pid},
+        usage_by_pid={each.pid: Usage(cpu_s=1, memory_bytes=1) for each in tree.members if each.pid},
         host_faults={"disk": ""},
-        host_resource_usage=HostUsage(cpu_s=1, cpu_count=1, memory_bytes=1, available_bytes=1),
+        host_usage=HostUsage(cpu_s=1, cpu_count=1, memory_bytes=1, available_bytes=1),
         certificates={"server.pem": (1.0, 2.0)},
     )
     build = BuildInfo(version="0.3.0", python="3.11.2")

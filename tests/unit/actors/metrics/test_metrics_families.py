@@ -151,7 +151,7 @@ def test__actors__their_restarts_and_the_start() -> None:
 def test__usage__of_members_and_their_host() -> None:
     usage = {4121: Usage(cpu_s=12.5, memory_bytes=1000), 1: Usage(cpu_s=1, memory_bytes=1)}
     machine = HostUsage(cpu_s=99.5, cpu_count=2, memory_bytes=4000, available_bytes=3000)
-    families = scraped(TROUBLED.tree, HostMeasurements(member_usage_by_pid=usage, host_resource_usage=machine))
+    families = scraped(TROUBLED.tree, HostMeasurements(usage_by_pid=usage, host_usage=machine))
     assert value(families["quaestor_member_cpu_seconds"], agent="Worker", member="Worker/1") == 12.5
     assert value(families["quaestor_member_memory_bytes"]) == 1000
     assert value(families["quaestor_host_cpu_seconds"]) == 99.5

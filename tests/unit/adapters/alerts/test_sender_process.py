@@ -19,9 +19,8 @@ from testbed.ports import free_port
 from testbed.waiting import PATIENCE_S
 
 from quaestor_actors.adapters.alerts import mail, sender_process
-from quaestor_actors.adapters.alerts.outcome import AlertNotSentError
 from quaestor_actors.adapters.alerts.sender_process import DeliveryAttempt
-from quaestor_actors.core.alerts.delivery import DeliveryOutcome, Refusal
+from quaestor_actors.core.alerts.delivery import DeliveryOutcome, NotSentError, Refusal
 from quaestor_actors.core.alerts.message import AlertMessage, build_test_message, to_receiver_json
 from quaestor_actors.core.spec import MailSpec, ReceiverSpec, WebhookSpec
 
@@ -305,17 +304,17 @@ def test__mail_to_another_machine__needs_tls_and_a_trusted_certificate(
     context.load_cert_chain(*authority.issue("localhost"))
     spec = MailSpec(host="localhost", port=free_port(), sender="a@b", to=("c@d",))
     # The server is on this machine.
-    monkeypatch.setattr(mail, "_is_local_server", lambda _server: False)
+    monkeypatch.setattr(mail, "_is_local", lambda _server: False)
     monkeypatch.setattr(mail, "SMTP_IMPLICIT_TLS_PORT", spec.port if is_tls_port else 465)
     attempt: Callable[[], None] = lambda: mail.send_mail(spec, MESSAGE, {})  # noqa: E731
     if not is_tls_port:
         with mailbox(spec.port) as relay:
-            with pytest.raises(AlertNotSentError, match="write `useTLS: false`"):
+            with pytest.raises(NotSentError, match="write `useTLS: false`"):
                 attempt()
             mail.send_mail(replace(spec, use_tls=False), MESSAGE, {})
         assert len(relay.mails) == 1
     with mailbox(spec.port, context=context, is_tls_port=is_tls_port) as server:
-        with pytest.raises(AlertNotSentError, match="CERTIFICATE_VERIFY_FAILED"):
+        with pytest.raises(NotSentError, match="CERTIFICATE_VERIFY_FAILED"):
             attempt()
         monkeypatch.setenv("SSL_CERT_FILE", str(authority.root_file))
         attempt()

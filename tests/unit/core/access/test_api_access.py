@@ -9,7 +9,7 @@ from quaestor_actors.core.access.api_access import (
     ApiToken,
     build_api_token,
     derive_api_token_from_cookie,
-    describe_unknown_token_agents,
+    describe_unknown_agents,
     find_matching_token,
     is_selector_allowed,
     limit_selectors_to_token,
@@ -97,7 +97,7 @@ def test__words_after_a_token__are_agents_until_a_comment(rest: str, agents: tup
 
 def test__agent_that_is_not_configured__is_named_with_a_remedy_but_no_token() -> None:
     content = f"\nteam read {SECRET} web Wrker all {SECRET}b # Gone".encode()
-    assert describe_unknown_token_agents(content, ["Web", "Worker"]) == [
+    assert describe_unknown_agents(content, ["Web", "Worker"]) == [
         "line 2: 'Wrker' is no agent of this cluster; did you mean Worker?",
         "line 2: 'all' is no agent of this cluster; for the whole cluster, name no agent",
         "line 2: a word of 21 characters is no agent of this cluster; remove the word, or begin a comment with #",

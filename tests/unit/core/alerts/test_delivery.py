@@ -16,7 +16,7 @@ from quaestor_actors.core.alerts.delivery import (
     MAX_MESSAGE_AGE_S,
     MAX_RETRY_DELAY_S,
     DeliveryOutcome,
-    NotificationOutbox,
+    Outbox,
     Refusal,
 )
 from quaestor_actors.core.alerts.incidents import AlertAction, Incident, SendAlert
@@ -32,17 +32,17 @@ REPEAT = replace(LONG, duration="1 h")
 NO, MAYBE, YES = Refusal
 
 
-def outbox(*clusters: str) -> NotificationOutbox:
+def outbox(*clusters: str) -> Outbox:
     """Return an outbox with a message about each of these clusters."""
-    found = NotificationOutbox()
+    found = Outbox()
     for cluster in clusters:
-        found = delivery.enqueue_message(found, build_test_message(cluster=cluster, host="a1", at=0.0), at=0.0)
+        found = delivery.enqueue(found, build_test_message(cluster=cluster, host="a1", at=0.0), at=0.0)
     return found
 
 
-def attempt(found: NotificationOutbox, now: float) -> tuple[NotificationOutbox, int]:
+def attempt(found: Outbox, now: float) -> tuple[Outbox, int]:
     """Begin to send the next message; return its number."""
-    letter = delivery.find_due_notification(found, now)
+    letter = delivery.find_due(found, now)
     assert letter is not None
     return delivery.mark_in_flight(found, letter), letter.sequence_number
 
@@ -50,25 +50,25 @@ def attempt(found: NotificationOutbox, now: float) -> tuple[NotificationOutbox, 
 def test__mail_that_others_have__goes_only_to_the_deferred__and_holds_up_the_next_for_a_quarter_hour() -> None:
     receiver = ReceiverSpec(name="r", mail=MailSpec(host="h", port=25, sender="a@b", to=("c@d", "e@f")))
     found, _ = attempt(outbox("shop", "shop"), now := 0.0)
-    found, is_kept = delivery.record_delivery_failure(found, replace(DOWN, deferred_recipients=("e@f",)), now, at=now)
+    found, is_kept = delivery.record_failure(found, replace(DOWN, deferred_recipients=("e@f",)), now, at=now)
     while is_kept and now < MAX_MESSAGE_AGE_S:
         assert delivery.select_recipients(receiver, found.notifications[0]).mail.to == ("e@f",)
-        found, _ = attempt(found, now := delivery.find_next_due_time(found))
-        found, is_kept = delivery.record_delivery_failure(found, DOWN, now, at=now)
+        found, _ = attempt(found, now := delivery.find_due_time(found))
+        found, is_kept = delivery.record_failure(found, DOWN, now, at=now)
     assert round(now / 60) == 15
-    assert delivery.select_recipients(receiver, delivery.find_due_notification(found, now)) == receiver
+    assert delivery.select_recipients(receiver, delivery.find_due(found, now)) == receiver
 
 
 def test__messages_about_one_incident__arrive_in_order_and_hold_up_no_other() -> None:
     found, number = attempt(outbox("shop", "shop", "bank"), 0.0)
     assert number == 1
-    assert delivery.find_due_notification(found, 0.0) is None, "one at a time"
-    found, is_kept = delivery.record_delivery_failure(found, DOWN, 0.0, at=0.0)
+    assert delivery.find_due(found, 0.0) is None, "one at a time"
+    found, is_kept = delivery.record_failure(found, DOWN, 0.0, at=0.0)
     assert is_kept
     found, number = attempt(found, 0.0)
     assert number == 3
     found = delivery.record_delivery(found)
-    assert delivery.find_due_notification(found, 0.0) is None
+    assert delivery.find_due(found, 0.0) is None
     found, number = attempt(found, FIRST_RETRY_DELAY_S)
     assert number == 1
     assert attempt(delivery.record_delivery(found), FIRST_RETRY_DELAY_S)[1] == 2
@@ -78,8 +78,8 @@ def test__pauses__grow_to_a_limit_and_respect_the_receiver() -> None:
     found, now, pauses = outbox("shop"), 0.0, []
     for _ in range(10):
         found, _ = attempt(found, now)
-        found, _ = delivery.record_delivery_failure(found, DOWN, now, at=now)
-        due_at = delivery.find_next_due_time(found)
+        found, _ = delivery.record_failure(found, DOWN, now, at=now)
+        due_at = delivery.find_due_time(found)
         assert due_at is not None
         pauses.append(due_at - now)
         now = due_at
@@ -87,29 +87,28 @@ def test__pauses__grow_to_a_limit_and_respect_the_receiver() -> None:
     assert pauses[-1] == MAX_RETRY_DELAY_S
     found, _ = attempt(found, now)
     assert (
-        delivery.find_next_due_time(delivery.record_delivery_failure(found, replace(DOWN, wait_s=900), now, at=now)[0])
-        == now + 900
+        delivery.find_due_time(delivery.record_failure(found, replace(DOWN, wait_s=900), now, at=now)[0]) == now + 900
     )
 
 
 def test__message_that_nobody_takes__is_dropped_after_a_day_only_if_a_later_one_tells_the_end() -> None:
     found, _ = attempt(outbox("shop"), 0.0)
-    assert delivery.record_delivery_failure(found, DOWN, 0.0, at=MAX_MESSAGE_AGE_S)[1]
-    found = delivery.enqueue_message(found, build_test_resolution(found.notifications[0].message), at=0.0)
-    assert delivery.record_delivery_failure(found, DOWN, 0.0, at=MAX_MESSAGE_AGE_S - 1)[1]
-    found, is_kept = delivery.record_delivery_failure(found, DOWN, 0.0, at=MAX_MESSAGE_AGE_S)
+    assert delivery.record_failure(found, DOWN, 0.0, at=MAX_MESSAGE_AGE_S)[1]
+    found = delivery.enqueue(found, build_test_resolution(found.notifications[0].message), at=0.0)
+    assert delivery.record_failure(found, DOWN, 0.0, at=MAX_MESSAGE_AGE_S - 1)[1]
+    found, is_kept = delivery.record_failure(found, DOWN, 0.0, at=MAX_MESSAGE_AGE_S)
     assert not is_kept
     found, number = attempt(found, 0.0)
-    assert (number, delivery.record_delivery_failure(found, DOWN, 0.0, at=MAX_MESSAGE_AGE_S)[1]) == (2, True)
+    assert (number, delivery.record_failure(found, DOWN, 0.0, at=MAX_MESSAGE_AGE_S)[1]) == (2, True)
 
 
 def fail(*refusals: Refusal, is_last_chance: bool = False) -> tuple[float, AlertMessage]:
     """Return when a long message is tried after these failures, and in which form."""
-    found, now = delivery.enqueue_message(outbox(), LONG, at=0.0), 0.0
+    found, now = delivery.enqueue(outbox(), LONG, at=0.0), 0.0
     for refusal in refusals:
         found, outcome = attempt(found, now)[0], replace(DOWN, refusal=refusal)
-        found, _ = delivery.record_delivery_failure(found, outcome, now, at=now, is_last_chance=is_last_chance)
-        now = delivery.find_next_due_time(found)
+        found, _ = delivery.record_failure(found, outcome, now, at=now, is_last_chance=is_last_chance)
+        now = delivery.find_due_time(found)
     return now, found.notifications[0].shorter_message or LONG
 
 
@@ -136,8 +135,8 @@ def test__message_that_is_refused_in_every_form__gives_way_to_a_later_one(refusa
     def is_kept(*messages: AlertMessage, at: float) -> bool:
         found = outbox()
         for message in messages:
-            found = delivery.enqueue_message(found, replace(message, summary="s", reason="", output=""), at=0.0)
-        return delivery.record_delivery_failure(attempt(found, 0.0)[0], replace(DOWN, refusal=refusal), 0.0, at=at)[1]
+            found = delivery.enqueue(found, replace(message, summary="s", reason="", output=""), at=0.0)
+        return delivery.record_failure(attempt(found, 0.0)[0], replace(DOWN, refusal=refusal), 0.0, at=at)[1]
 
     assert is_kept(LONG, at=age_s)
     assert is_kept(LONG, REPEAT, at=age_s - 1)
@@ -145,10 +144,10 @@ def test__message_that_is_refused_in_every_form__gives_way_to_a_later_one(refusa
 
 
 def test__repeat_that_fails__gives_way_to_the_next_message__which_keeps_its_delay() -> None:
-    found, _ = attempt(delivery.enqueue_message(outbox(), REPEAT, at=0.0), 0.0)
-    assert not delivery.record_delivery_failure(delivery.enqueue_message(found, REPEAT, at=0.0), DOWN, 0.0, at=0.0)[1]
-    found, _ = delivery.record_delivery_failure(found, replace(DOWN, wait_s=900), 0.0, at=0.0)
-    (end,) = delivery.enqueue_message(found, build_test_resolution(LONG), at=0.0).notifications
+    found, _ = attempt(delivery.enqueue(outbox(), REPEAT, at=0.0), 0.0)
+    assert not delivery.record_failure(delivery.enqueue(found, REPEAT, at=0.0), DOWN, 0.0, at=0.0)[1]
+    found, _ = delivery.record_failure(found, replace(DOWN, wait_s=900), 0.0, at=0.0)
+    (end,) = delivery.enqueue(found, build_test_resolution(LONG), at=0.0).notifications
     assert (end.message.action, end.due_at) == ("resolve", 900)
 
 

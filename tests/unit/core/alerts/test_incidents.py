@@ -36,7 +36,7 @@ class Story:
         """Return the messages about an observation, as `ACTION SUBJECTS`."""
         seen = ConditionsObserved(
             conditions=troubles,
-            subjects_with_unknown_health=frozenset(unsure),
+            uncertain_subjects=frozenset(unsure),
             observed_at=EPOCH + self.now,
             is_cluster_stopping=is_last,
         )
@@ -206,7 +206,7 @@ def test__restart__ends_no_incident_before_all_have_reported() -> None:
     story.see(trouble("W/1"))
     story.wait(GROUPING_WINDOW_S)
     story.see(trouble("W/1"))
-    successor = Story(state=IncidentState(incidents=story.state.incidents, loaded_from_file_at=0.0))
+    successor = Story(state=IncidentState(incidents=story.state.incidents, loaded_at=0.0))
     assert successor.see() == []
     successor.wait(RESTART_GRACE_S - 1)
     assert successor.see(trouble("W/1")) == []
@@ -217,7 +217,7 @@ def test__restart__ends_no_incident_before_all_have_reported() -> None:
 def test__restart__lets_a_subject_that_has_reported_recover_at_once() -> None:
     story = Story()
     story.see(trouble("J/1"), is_last=True)
-    state = IncidentState(incidents=story.state.incidents, loaded_from_file_at=0.0)
+    state = IncidentState(incidents=story.state.incidents, loaded_at=0.0)
     seen = ConditionsObserved(conditions=(), observed_subjects=frozenset({"J/1"}), observed_at=EPOCH)
     assert decide_alerts(state, seen, 0.0, story.receiver)[0].incidents == ()
 

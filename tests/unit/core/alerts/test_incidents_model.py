@@ -20,7 +20,7 @@ from quaestor_actors.actors.alerts.alert_conditions import LatestClusterViews, f
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.adapters.records import alert_file
 from quaestor_actors.core.alerts import delivery
-from quaestor_actors.core.alerts.delivery import NotificationOutbox, PendingNotification
+from quaestor_actors.core.alerts.delivery import Outbox, PendingNotification
 from quaestor_actors.core.alerts.incidents import AlertCondition, ConditionsObserved, IncidentState, decide_alerts
 from quaestor_actors.core.alerts.message import build_message
 from quaestor_actors.core.alerts.silences import SilenceView
@@ -58,7 +58,7 @@ class Member:
 class Receiver:
     spec: ReceiverSpec
     state: IncidentState = field(default_factory=IncidentState)
-    outbox: NotificationOutbox = field(default_factory=NotificationOutbox)
+    outbox: Outbox = field(default_factory=Outbox)
     is_refusing: bool = False
     heard: dict[Failure, set[str]] = field(default_factory=dict)
     """The kinds of the messages about each failure."""
@@ -167,9 +167,7 @@ class Hearing(RuleBasedStateMachine):
         saved = alert_file.load_alerts(self.directory)
         self.views, self.restarted_at = LatestClusterViews(crashes=dict(saved.crashes)), self.now
         for each in self.receivers:
-            each.state = IncidentState(
-                incidents=saved.receivers[each.spec.name].incidents, loaded_from_file_at=self.now
-            )
+            each.state = IncidentState(incidents=saved.receivers[each.spec.name].incidents, loaded_at=self.now)
             each.outbox = replace(each.outbox, notifications=saved.receivers[each.spec.name].notifications)
         self.wait(5.0)
 
@@ -227,7 +225,7 @@ class Hearing(RuleBasedStateMachine):
         found = list(find_host_alert_conditions(self.views, host="", at=self.now))
         seen = ConditionsObserved(
             conditions=tuple(each for each in found if isinstance(each, AlertCondition)),
-            subjects_with_unknown_health=frozenset(each for each in found if isinstance(each, str)),
+            uncertain_subjects=frozenset(each for each in found if isinstance(each, str)),
             silences=tuple(self.silences.values()),
             observed_at=self.now,
         )
@@ -238,7 +236,7 @@ class Hearing(RuleBasedStateMachine):
                 # The output, which the notifier adds, tells the receiver which failures there were at that time.
                 numbers = [self._find_latest_failure(each.subject) for each in alert.conditions]
                 message = build_message(alert, cluster="c", host="h", output=list(map(str, numbers)), at=self.now)
-                receiver.outbox = delivery.enqueue_message(receiver.outbox, message, at=self.now)
+                receiver.outbox = delivery.enqueue(receiver.outbox, message, at=self.now)
             self._deliver(receiver)
 
     def _find_latest_failure(self, name: str) -> int:
@@ -247,10 +245,10 @@ class Hearing(RuleBasedStateMachine):
         return self.failures.index(failure)
 
     def _deliver(self, receiver: Receiver) -> None:
-        while (notification := delivery.find_due_notification(receiver.outbox, self.now)) is not None:
+        while (notification := delivery.find_due(receiver.outbox, self.now)) is not None:
             outbox = delivery.mark_in_flight(receiver.outbox, notification)
             if receiver.is_refusing:
-                receiver.outbox, _ = delivery.record_delivery_failure(
+                receiver.outbox, _ = delivery.record_failure(
                     outbox, delivery.DeliveryOutcome(problem="down"), self.now, at=self.now
                 )
             else:

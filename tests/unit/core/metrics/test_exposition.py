@@ -11,7 +11,7 @@ from quaestor_actors.core.metrics.exposition import (
     MetricFamily,
     MetricSample,
     MetricType,
-    build_histogram_samples,
+    list_samples,
     render_metrics,
 )
 
@@ -48,7 +48,7 @@ def test__family__without_samples__is_left_out() -> None:
 
 
 def test__histogram__is_cumulated_with_sum_and_count() -> None:
-    samples = list(build_histogram_samples((("agent", "W"),), BUCKETS, kept(0.05, 0.1, 0.5, 7.0)))
+    samples = list(list_samples((("agent", "W"),), BUCKETS, kept(0.05, 0.1, 0.5, 7.0)))
     family = MetricFamily(name="x_seconds", type=MetricType.HISTOGRAM, help="X.", samples=samples)
     (read,) = text_string_to_metric_families(render_metrics([family]))
     buckets = {sample.labels["le"]: sample.value for sample in read.samples if sample.name == "x_seconds_bucket"}
@@ -59,4 +59,4 @@ def test__histogram__is_cumulated_with_sum_and_count() -> None:
 
 
 def test__histogram__without_durations__is_zero() -> None:
-    assert [sample.value for sample in build_histogram_samples((), BUCKETS, ())] == [0, 0, 0, 0, 0]
+    assert [sample.value for sample in list_samples((), BUCKETS, ())] == [0, 0, 0, 0, 0]
