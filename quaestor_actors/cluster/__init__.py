@@ -55,15 +55,12 @@ __all__ = [
 
 
 def __getattr__(name: str) -> Any:
-    found = globals()[name] = getattr(_import_defining_module(name), name)
+    found = globals()[name] = getattr(_import_module(name), name)
     return found
 
 
-def _import_defining_module(name: str) -> object:
-    """Import and return the module that defines a public name.
-
-    The import is lazy, so that each program loads only what it needs.
-    """
+def _import_module(name: str) -> object:
+    """Import the module that defines a public name only now, so that each program loads only what it needs."""
     # ruff: noqa: PLC0415
     match name:
         case "Cluster":

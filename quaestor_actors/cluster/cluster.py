@@ -9,15 +9,20 @@ from contextlib import nullcontext
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
-from quaestor_actors.cluster.events import EventIterator
 from quaestor_actors.cluster.log import get_logger
-from quaestor_actors.cluster.member import ANSWER_GRACE_PERIOD_S, ANSWER_TIMEOUT_S, LEAVE_TIMEOUT_S, ClusterWithHooks
+from quaestor_actors.cluster.member import (
+    ANSWER_GRACE_S,
+    ANSWER_TIMEOUT_S,
+    LEAVE_TIMEOUT_S,
+    ClusterWithHooks,
+    PendingEvents,
+)
 from quaestor_actors.cluster.peer import Event, LeaderChanged
 from quaestor_actors.cluster.term import Term, validate_value_key
-from quaestor_actors.cluster.terms import describe_work_failure
+from quaestor_actors.cluster.terms import describe_failure
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.inbox import MessageHandler, MessageHandlerPool
+    from quaestor_actors.cluster.inbox import HandlerPool, MessageHandler
     from quaestor_actors.cluster.state import State
 
 # Messages and states are imported where they are used, so that other members start sooner.
@@ -29,10 +34,18 @@ class Cluster(ClusterWithHooks):
     The members may be on any machines that share an etcd. Without one, they are on one machine.
 
     Wrong arguments raise `TypeError` or `ValueError`. The other errors are subclasses of `ClusterError`.
+
+    Example:
+        def send_bills(term: Term) -> None:
+            while term.wait(60):
+                send_next_bill(fencing_token=term.token)
+
+        with Cluster("billing") as cluster:
+            cluster.run_while_leading(send_bills)
     """
 
-    def _after_join_request(self) -> None:
-        self._handler_pool: MessageHandlerPool | None = None
+    def _finish_init(self) -> None:
+        self._handler_pool: HandlerPool | None = None
         self._hook_thread: threading.Thread | None = None
         try:
             self._membership.wait_until(lambda: self._membership.has_joined, self._join_timeout_s)
@@ -40,11 +53,11 @@ class Cluster(ClusterWithHooks):
         except BaseException:
             self._membership.start_leaving(0.0)
             raise
-        if self._first_message_handler is not None:
-            self.on_message(self._first_message_handler)
-        if any(self._user_hooks):
+        if self._first_handler is not None:
+            self.on_message(self._first_handler)
+        if any(self._hooks):
             self._hook_thread = threading.Thread(
-                target=self._run_user_callbacks, args=(self.events(),), name=f"hooks of {self.group}", daemon=True
+                target=self._run_hooks, args=(self.events(),), name=f"hooks of {self.group}", daemon=True
             )
             self._hook_thread.start()
 
@@ -53,7 +66,7 @@ class Cluster(ClusterWithHooks):
 
         The first events give the current members and the leader. Each change follows.
         """
-        return EventIterator(self._membership)
+        return _Events(self._membership)
 
     def run_while_leading(self, work: Callable[[Term], object], *, exits: bool = True) -> None:
         """Call a function whenever this process begins to lead, until it leaves the group.
@@ -68,15 +81,15 @@ class Cluster(ClusterWithHooks):
         membership = self._membership
         while not membership.is_leaving:
             membership.wait_until(lambda: membership.is_leaving or membership.current_term is not None, None)
-            if (begun := membership.register_leader_work(threading.get_ident(), exits=exits)) is None:
+            if (begun := membership.begin_work(threading.get_ident(), exits=exits)) is None:
                 continue
             term = Term(membership, begun[0])
             try:
                 work(term)
             except BaseException as error:
-                membership.unregister_leader_work(*begun, describe_work_failure(error))
+                membership.end_work(*begun, describe_failure(error))
                 raise
-            membership.unregister_leader_work(*begun)
+            membership.end_work(*begun)
             term.wait()
 
     @property
@@ -101,10 +114,10 @@ class Cluster(ClusterWithHooks):
 
         Messages may overtake each other, because several are handled at once. For an order, wait for each answer.
         """
-        from quaestor_actors.cluster.inbox import MessageHandlerPool  # noqa: PLC0415
+        from quaestor_actors.cluster.inbox import HandlerPool  # noqa: PLC0415
 
         if self._handler_pool is None:
-            self._handler_pool = MessageHandlerPool(self._membership, function)
+            self._handler_pool = HandlerPool(self._membership, function)
         self._handler_pool.handler = function
         return function
 
@@ -120,21 +133,21 @@ class Cluster(ClusterWithHooks):
             NoAnswerError: there was none in time; the member may have handled the message or not.
             MessageError: the member has failed, or there is none.
         """
-        return self._ask_and_wait(to, message, timeout_s)
+        return self._ask(to, message, timeout_s)
 
     def ask_leader(self, message: Any, *, timeout_s: float = ANSWER_TIMEOUT_S) -> Any:
         """Send the leader a message and return its answer, like `ask`.
 
         If the leader is lost, the next leader gets the message.
         """
-        return self._ask_and_wait(None, message, timeout_s)
+        return self._ask(None, message, timeout_s)
 
-    def _ask_and_wait(self, to: str | None, message: Any, timeout_s: float) -> Any:
+    def _ask(self, to: str | None, message: Any, timeout_s: float) -> Any:
         from quaestor_actors.cluster.message_content import decode_content  # noqa: PLC0415
 
-        question = self._build_ask_fields(to, message, timeout_s)
-        with nullcontext() if self._handler_pool is None else self._handler_pool.release_slot_while_waiting():
-            return decode_content(self._membership.ask("ask", question, timeout_s + ANSWER_GRACE_PERIOD_S)["answered"])
+        question = self._build_question(to, message, timeout_s)
+        with nullcontext() if self._handler_pool is None else self._handler_pool.waiting():
+            return decode_content(self._membership.ask("ask", question, timeout_s + ANSWER_GRACE_S)["answered"])
 
     def state(self, name: str, *, unsafe: bool = False) -> State:
         """Return a dictionary that all members share, once this process has received all of it.
@@ -147,9 +160,9 @@ class Cluster(ClusterWithHooks):
             StoreUnavailableError: etcd does not answer.
             ClusterError: etcd refuses, or may lose data.
         """
-        from quaestor_actors.cluster.state import open_shared_state  # noqa: PLC0415
+        from quaestor_actors.cluster.state import open_state  # noqa: PLC0415
 
-        return open_shared_state(self._membership, name, unsafe=unsafe)
+        return open_state(self._membership, name, unsafe=unsafe)
 
     def hand_over(self, to: str | None = None) -> None:
         """Ask the current leader to step down, and wait until another member leads.
@@ -186,20 +199,30 @@ class Cluster(ClusterWithHooks):
     ) -> None:
         self.leave()
 
-    def _run_user_callbacks(self, events: Iterator[Event]) -> None:
-        """Call the user's start, leader-change and stop hooks. This runs on a thread of its own."""
-        on_start, on_leader_changed, on_stop = self._user_hooks
+    def _run_hooks(self, events: Iterator[Event]) -> None:
+        on_start, on_leader_changed, on_stop = self._hooks
         if on_start is not None:
-            _call_hook_safely(on_start, self)
+            _call_hook(on_start, self)
         for event in events:
             if isinstance(event, LeaderChanged) and on_leader_changed is not None:
-                _call_hook_safely(on_leader_changed, event)
+                _call_hook(on_leader_changed, event)
         if on_stop is not None:
-            _call_hook_safely(on_stop)
+            _call_hook(on_stop)
 
 
-def _call_hook_safely(hook: Callable[..., object], *arguments: object) -> None:
-    """Call a user's hook and log any exception, so that the other hooks are still called."""
+class _Events(PendingEvents):
+    def __iter__(self) -> _Events:
+        return self
+
+    def __next__(self) -> Event:
+        self._membership.wait_until(self._has_next, None)
+        if (event := self._pop()) is None:
+            raise StopIteration
+        return event
+
+
+def _call_hook(hook: Callable[..., object], *arguments: object) -> None:
+    """An error is only logged, so that the other hooks are still called."""
     try:
         hook(*arguments)
     except BaseException:  # noqa: BLE001 - it is logged; `sys.exit` would silently end only this thread

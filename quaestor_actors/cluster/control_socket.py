@@ -32,7 +32,7 @@ __all__ = [
 ]
 
 MAX_LINE_BYTES = 4_000_000
-"""The maximum size of one message line on the control socket, in either direction."""
+"""It holds in either direction."""
 
 SUPERVISOR_ENV_VARIABLES = frozenset({"QUAESTOR_MEMBER", "NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"})
 """The environment variables that the peers daemon must not inherit from the service that starts it.
@@ -44,33 +44,25 @@ MAX_READ_BYTES = 262_144
 SEND_TIMEOUT_S = 2.0
 
 _MAX_SOCKET_PATH_BYTES = 107
-"""The maximum length of a Unix socket's path in bytes, according to unix(7)."""
+"""According to unix(7)."""
 
 
 def encode_line(message: Mapping[str, object]) -> bytes:
-    """Encode a message as one line of JSON."""
     return json.dumps(message, separators=(",", ":")).encode() + b"\n"
 
 
 class PeersDaemonConnection:
-    """A connection between a process and the peers daemon."""
-
-    def __init__(self, connected_socket: socket.socket, pid: int) -> None:
-        """Store the connected socket, and the pid to which SIGTERM is sent to stop the daemon.
-
-        The connection owns the socket from now on, and `close` closes it.
-        """
+    def __init__(self, connected: socket.socket, pid: int) -> None:
+        """The connection owns the socket from now on. SIGTERM to `pid` stops the daemon."""
         self.pid = pid
-        self._socket = connected_socket
+        self._socket = connected
         self._socket.settimeout(SEND_TIMEOUT_S)
-        self._receive_buffer = bytearray()
+        self._buffer = bytearray()
 
     def fileno(self) -> int:
-        """Return the descriptor, for select and poll."""
         return self._socket.fileno()
 
     def send(self, message: MessageToDaemon) -> None:
-        """Encode a message and send it to the daemon with `send_line`."""
         self.send_line(encode_line(message))
 
     def send_line(self, line: bytes) -> None:
@@ -90,18 +82,14 @@ class PeersDaemonConnection:
             OSError: the connection broke.
         """
         part = self._socket.recv(MAX_READ_BYTES)
-        self._receive_buffer += part
+        self._buffer += part
         return bool(part)
 
     def iter_messages(self) -> Iterator[MessageFromDaemon]:
-        """Yield the complete messages that are in the receive buffer.
-
-        Raises:
-            ValueError: the daemon has sent anything else.
-        """
-        while (end := self._receive_buffer.find(b"\n")) >= 0:
-            line = bytes(self._receive_buffer[:end])
-            del self._receive_buffer[: end + 1]
+        """Yield the complete messages in the buffer, and raise `ValueError` for anything else."""
+        while (end := self._buffer.find(b"\n")) >= 0:
+            line = bytes(self._buffer[:end])
+            del self._buffer[: end + 1]
             message = json.loads(line)
             if not isinstance(message, dict):
                 raise ValueError("the peers daemon has sent no object")  # noqa: TRY004 - like a line that is no JSON
@@ -126,7 +114,6 @@ class PeersDaemonConnection:
             self._socket.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
-        """Close the connection."""
         self._socket.close()
 
 
@@ -139,19 +126,19 @@ def connect(directory: str) -> PeersDaemonConnection:
         BlockingIOError: the daemon hangs, and many wait for it.
         PermissionError: the directory or the daemon belongs to another user.
     """
-    connected_socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
-    connected_socket.settimeout(SEND_TIMEOUT_S)
+    connected = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
+    connected.settimeout(SEND_TIMEOUT_S)
     try:
         with open_unix_socket_address(directory, CONTROL_SOCKET_NAME) as address:
-            connected_socket.connect(address)
+            connected.connect(address)
     except BaseException:
-        connected_socket.close()
+        connected.close()
         raise
-    pid, uid, _ = read_peer_credentials(connected_socket)
+    pid, uid, _ = read_peer_credentials(connected)
     if uid not in {0, os.geteuid()}:
-        connected_socket.close()
+        connected.close()
         raise PermissionError(f"the peers daemon in {directory} belongs to uid {uid}")
-    return PeersDaemonConnection(connected_socket, pid)
+    return PeersDaemonConnection(connected, pid)
 
 
 def ask_daemon(directory: str, question: MessageToDaemon, *, timeout_s: float = 5.0) -> MessageFromDaemon | None:
@@ -181,7 +168,6 @@ class open_unix_socket_address:  # noqa: N801 - a context manager that reads lik
     """
 
     def __init__(self, directory: str, name: str) -> None:
-        """Store the directory and the name of the socket."""
         self._directory = directory
         self._name = name
         self._descriptor: int | None = None

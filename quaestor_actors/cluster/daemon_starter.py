@@ -12,29 +12,24 @@ import time
 from quaestor_actors.cluster.control_socket import SUPERVISOR_ENV_VARIABLES
 from quaestor_actors.cluster.errors import JoinError
 
-DAEMON_START_INTERVAL_S = 0.3
-"""The minimum time between two attempts to start the daemon."""
-START_LOCK_TIMEOUT_S = 10.0
-"""The seconds that a member waits for the start lock while another member starts the daemon."""
-START_LOCK_FILE_NAME = "starting"
+START_INTERVAL_S = 0.3
+"""The minimum time between two attempts."""
+LOCK_TIMEOUT_S = 10.0
+"""How long a member waits while another one starts the daemon."""
+LOCK_FILE_NAME = "starting"
 
 
 class PeersDaemonStarter:
     """Starts the peers daemon, with a lock so that only one of many waiting members does it."""
 
     def __init__(self, directory: str, *, needs_etcd: bool) -> None:
-        """Prepare to start the daemon. Only `poll` attempts the start.
-
-        Args:
-            directory: the daemon's directory.
-            needs_etcd: whether the daemon is to keep an etcd for this machine.
-        """
+        """With `needs_etcd`, the daemon is to keep an etcd for this machine."""
         self._directory = directory
-        self._daemon_arguments = ["--etcd"] if needs_etcd else []
+        self._arguments = ["--etcd"] if needs_etcd else []
         self._process: subprocess.Popen[str] | None = None
         self._lock_fd: int | None = None
-        self._next_attempt_at = 0.0
-        self._lock_deadline = time.monotonic() + START_LOCK_TIMEOUT_S
+        self._start_at = 0.0
+        self._lock_deadline = time.monotonic() + LOCK_TIMEOUT_S
 
     def poll(self) -> None:
         """Start the daemon when an attempt is due, and check the result. Call this until connected.
@@ -45,12 +40,10 @@ class PeersDaemonStarter:
         if self._process is not None:
             if self._process.poll() is None:
                 return
-            self._raise_if_start_failed(self._process)
-        if time.monotonic() >= self._next_attempt_at and (
-            self._try_acquire_start_lock() or time.monotonic() >= self._lock_deadline
-        ):
-            self._process = self._spawn_daemon()
-            self._next_attempt_at = time.monotonic() + DAEMON_START_INTERVAL_S
+            self._reap(self._process)
+        if time.monotonic() >= self._start_at and (self._try_lock() or time.monotonic() >= self._lock_deadline):
+            self._process = self._spawn()
+            self._start_at = time.monotonic() + START_INTERVAL_S
 
     def close(self) -> None:
         """Release the start lock, and reap the child process that has launched the daemon.
@@ -63,7 +56,7 @@ class PeersDaemonStarter:
         if self._lock_fd is not None:
             os.close(self._lock_fd)
 
-    def _raise_if_start_failed(self, process: subprocess.Popen[str]) -> None:
+    def _reap(self, process: subprocess.Popen[str]) -> None:
         self._process = None
         code = process.wait()
         assert process.stderr is not None  # noqa: S101 - it is a pipe
@@ -73,13 +66,13 @@ class PeersDaemonStarter:
         if code:
             raise JoinError(reason or f"the peers daemon exited with code {code}")
 
-    def _try_acquire_start_lock(self) -> bool:
-        """Try to take the start lock, and return whether no other member is about to start the daemon."""
+    def _try_lock(self) -> bool:
+        """Return whether no other member is about to start the daemon."""
         if self._lock_fd is None:
             try:
                 os.makedirs(self._directory, mode=0o700, exist_ok=True)
                 self._lock_fd = os.open(
-                    f"{self._directory}/{START_LOCK_FILE_NAME}", os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600
+                    f"{self._directory}/{LOCK_FILE_NAME}", os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600
                 )
             except OSError:
                 # The daemon will say why.
@@ -91,11 +84,11 @@ class PeersDaemonStarter:
             return False
         return True
 
-    def _spawn_daemon(self) -> subprocess.Popen[str]:
+    def _spawn(self) -> subprocess.Popen[str]:
         environment = {name: value for name, value in os.environ.items() if name not in SUPERVISOR_ENV_VARIABLES}
         try:
             return subprocess.Popen(
-                [_find_python(), "-P", "-m", "quaestor_actors.peers", *self._daemon_arguments],
+                [_find_python(), "-P", "-m", "quaestor_actors.peers", *self._arguments],
                 env={**environment, "QUAESTOR_PEERS_DIR": self._directory},
                 cwd="/",
                 stdin=subprocess.DEVNULL,
@@ -108,10 +101,7 @@ class PeersDaemonStarter:
 
 
 def _find_python() -> str:
-    """Return the path of the Python interpreter.
-
-    In servers that embed Python, such as uWSGI, `sys.executable` is the server.
-    """
+    """In servers that embed Python, such as uWSGI, `sys.executable` is the server."""
     if os.path.basename(sys.executable or "").startswith("python"):
         return sys.executable
     return f"{sys.exec_prefix}/bin/python3"

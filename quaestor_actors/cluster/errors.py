@@ -32,10 +32,7 @@ class ChangesLostError(ClusterError):
 
 
 class MessageError(ClusterError):
-    """A message got no answer because its receiver has failed or does not exist.
-
-    The text says why.
-    """
+    """A message got no answer because its receiver has failed or does not exist. The text says why."""
 
 
 class NoAnswerError(MessageError):

@@ -23,22 +23,16 @@ from quaestor_actors.util.tracing import continue_trace
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import IncomingMessageFields, MemberAnswerOrFailure, RequestFailedFields
 
-MAX_BUSY_HANDLER_THREADS = 10
-"""The maximum number of messages that are handled at once. The others wait."""
-MAX_HANDLER_THREADS = 200
-"""The maximum number of handler threads, including those that wait for another member's answer."""
-DEDUPLICATION_RETENTION_S = 5.0
-"""The seconds for which a message's key is remembered after its deadline, to detect duplicates.
-
-The clocks of hosts differ a little.
-"""
-MAX_CACHED_ANSWER_BYTES = 16_000_000
-"""The size limit for the answers that are cached in case a request arrives again."""
-MAX_TOTAL_QUEUED_MESSAGE_BYTES = 64_000_000
-"""The maximum total size of the messages that wait for the program's handler.
-
-Further messages fail.
-"""
+MAX_BUSY_THREADS = 10
+"""This many messages are handled at once. The others wait."""
+MAX_THREADS = 200
+"""This includes the threads that wait for another member's answer."""
+KEY_KEPT_S = 5.0
+"""How long a message's key is remembered after its deadline, because the clocks of hosts differ a little."""
+MAX_CACHED_BYTES = 16_000_000
+"""Answers are cached in case a request arrives again."""
+MAX_QUEUED_BYTES = 64_000_000
+"""If more waits for the program's handler, further messages fail."""
 
 MessageHandler = Callable[[Any, Sender], object]
 """A function that gets a message and its sender, and returns the answer."""
@@ -49,106 +43,91 @@ _EVICTED_ANSWER: RequestFailedFields = {
 }
 
 
-class MemberInbox:
+class Inbox:
     """Receives the messages of one member, drops duplicates, and caches the answers."""
 
     def __init__(self, membership: GroupMembership, dispatch: Callable[[IncomingMessageFields], None]) -> None:
-        """Create the inbox, which receives no message before `start_receiving`.
-
-        Args:
-            membership: the membership of this process.
-            dispatch: has the program handle a message, without waiting for it: with `accept_for_handling`, and then
-                `send_handler_result`.
-        """
+        """`dispatch` has the program handle a message, with `accept` and then `answer`, and must not wait for it."""
         self._membership = membership
-        self._pass_message_to_handler = dispatch
+        self._dispatch = dispatch
         self._created_at = read_boot_clock()
         self._lock = Lock()
-        self._answers_by_key: dict[str, MemberAnswerOrFailure | None] = {}
+        self._answers: dict[str, MemberAnswerOrFailure | None] = {}
         """The cached answer to each request by its key, or None while the program handles the request."""
-        self._message_key_expiry_heap: list[tuple[float, str]] = []
-        """A heap of the message keys with the times at which they expire."""
-        self._cached_answer_sizes: dict[str, int] = {}
+        self._expiries: list[tuple[float, str]] = []
+        """A heap of the keys with the times at which they expire."""
+        self._sizes: dict[str, int] = {}
         """The sizes of the cached answers by key, the oldest first."""
-        self._cached_answer_bytes = 0
-        self._queued_message_bytes = 0
-        self._is_queue_full = False
+        self._cached_bytes = 0
+        self._queued_bytes = 0
+        self._is_full = False
 
-    def start_receiving(self) -> None:
+    def open(self) -> None:
         """Start receiving messages, beginning with those that have already arrived."""
-        self._membership.set_message_handler(self._on_message_received)
+        self._membership.set_handler(self._receive)
 
-    def _on_message_received(self, envelope: IncomingMessageFields) -> None:
-        """Dispatch a new message to the program, or answer a duplicate from the cache.
-
-        This runs on the membership's thread.
-        """
+    def _receive(self, envelope: IncomingMessageFields) -> None:
+        """Dispatch a new message, or answer a duplicate from the cache. This runs on the membership's thread."""
         key, now = envelope["key"], read_boot_clock()
         with self._lock:
-            self._forget_expired_keys(now)
-            answer = None if key is None else self._answers_by_key.get(key)
-            is_new = key not in self._answers_by_key and now < envelope["until"]
+            self._expire(now)
+            answer = None if key is None else self._answers.get(key)
+            is_new = key not in self._answers and now < envelope["until"]
             if is_new and key is not None:
-                self._answers_by_key[key] = None
-                heappush(self._message_key_expiry_heap, (envelope["until"] + DEDUPLICATION_RETENTION_S, key))
+                self._answers[key] = None
+                heappush(self._expiries, (envelope["until"] + KEY_KEPT_S, key))
         if key is not None and answer is not None:
-            self._post_answer(key, answer)
-        elif is_new and self._was_sent_to_previous_process(envelope):
+            self._post(key, answer)
+        elif is_new and self._was_for_predecessor(envelope):
             reason = f"the member that was {self._membership.identifier} has ended, and may have handled the message"
-            self._cache_and_post_answer(envelope, {"kind": "lost", "reason": reason})
-        elif is_new and self._try_reserve_memory(envelope):
-            self._pass_message_to_handler(envelope)
+            self._finish(envelope, {"kind": "lost", "reason": reason})
+        elif is_new and self._reserve(envelope):
+            self._dispatch(envelope)
 
-    def _try_reserve_memory(self, envelope: IncomingMessageFields) -> bool:
-        """Count a message against the queue's size limit, and return whether it fits.
-
-        If it does not fit, its sender gets a failure.
-        """
+    def _reserve(self, envelope: IncomingMessageFields) -> bool:
+        """Return whether a message fits into the queue. If not, its sender gets a failure."""
         with self._lock:
-            was_full, self._is_queue_full = (
-                self._is_queue_full,
-                self._queued_message_bytes > MAX_TOTAL_QUEUED_MESSAGE_BYTES,
-            )
-            if not self._is_queue_full:
-                self._queued_message_bytes += _estimate_message_size(envelope)
-        if self._is_queue_full:
+            was_full, self._is_full = self._is_full, self._queued_bytes > MAX_QUEUED_BYTES
+            if not self._is_full:
+                self._queued_bytes += _estimate_bytes(envelope)
+        if self._is_full:
             reason = f"too many messages wait for {self._membership.identifier}, and the next ones fail"
             if not was_full:
                 get_logger().error("%s", reason)
-            self._cache_and_post_answer(envelope, {"kind": "failed", "reason": reason})
-        return not self._is_queue_full
+            self._finish(envelope, {"kind": "failed", "reason": reason})
+        return not self._is_full
 
-    def _was_sent_to_previous_process(self, envelope: IncomingMessageFields) -> bool:
+    def _was_for_predecessor(self, envelope: IncomingMessageFields) -> bool:
         """Return whether an earlier member with the same identifier may have handled a message."""
         asked_at = envelope["until"] - envelope["timeout_s"]
         return envelope["is_repeat"] and not envelope["to_leader"] and asked_at < self._created_at
 
-    def _forget_expired_keys(self, now: float) -> None:
-        while self._message_key_expiry_heap and self._message_key_expiry_heap[0][0] < now:
-            key = heappop(self._message_key_expiry_heap)[1]
-            self._answers_by_key.pop(key, None)
-            self._cached_answer_bytes -= self._cached_answer_sizes.pop(key, 0)
+    def _expire(self, now: float) -> None:
+        while self._expiries and self._expiries[0][0] < now:
+            key = heappop(self._expiries)[1]
+            self._answers.pop(key, None)
+            self._cached_bytes -= self._sizes.pop(key, 0)
 
-    def accept_for_handling(self, envelope: IncomingMessageFields) -> Sender | None:
+    def accept(self, envelope: IncomingMessageFields) -> Sender | None:
         """Return the sender of a message, or None if the message must not be handled.
 
         That is so if it has expired, or if it is for the leader and this process does not lead.
         """
         if read_boot_clock() >= envelope["until"]:
-            self._release_memory(envelope)
+            self._release(envelope)
             return None
         key = envelope["key"]
         if key is not None and envelope["to_leader"] and self._membership.current_term is None:
             with self._lock:
                 # If this process leads later, the message may come again.
-                self._answers_by_key.pop(key, None)
-            self._release_memory(envelope)
-            self._post_answer(key, {"kind": "not_leader", "reason": f"{self._membership.identifier} does not lead"})
+                self._answers.pop(key, None)
+            self._release(envelope)
+            self._post(key, {"kind": "not_leader", "reason": f"{self._membership.identifier} does not lead"})
             return None
         peer = self._membership.view.peers.get(envelope["sender"]) or Peer("", 0, envelope["sender"], {})
         return Sender(peer, message_id=key or "", is_repeat=envelope["is_repeat"])
 
-    def send_handler_result(self, envelope: IncomingMessageFields, answer: object) -> None:
+    def answer(self, envelope: IncomingMessageFields, answer: object) -> None:
         """Send the handler's answer or exception back to the sender of a message."""
         try:
             if isinstance(answer, BaseException):
@@ -158,70 +137,67 @@ class MemberInbox:
             get_logger().error("a message of %s has failed", envelope["sender"], exc_info=error)
             why = f"{self._membership.identifier} has failed: {type(error).__name__}: {error}"
             content = {"kind": "failed", "reason": why[:1000]}
-        self._release_memory(envelope)
-        self._cache_and_post_answer(envelope, content)
+        self._release(envelope)
+        self._finish(envelope, content)
 
-    def _release_memory(self, envelope: IncomingMessageFields) -> None:
+    def _release(self, envelope: IncomingMessageFields) -> None:
         with self._lock:
-            self._queued_message_bytes -= _estimate_message_size(envelope)
+            self._queued_bytes -= _estimate_bytes(envelope)
 
-    def _cache_and_post_answer(self, envelope: IncomingMessageFields, answer: MemberAnswerOrFailure) -> None:
+    def _finish(self, envelope: IncomingMessageFields, answer: MemberAnswerOrFailure) -> None:
         """Cache and send the answer to a message, unless the message needs no answer."""
         if (key := envelope["key"]) is None:
             return
         size = sum(len(str(text)) for text in answer.values())
         with self._lock:
-            if key in self._answers_by_key:
-                self._answers_by_key[key] = answer
-                self._cached_answer_sizes[key] = size
-                self._cached_answer_bytes += size
-            while self._cached_answer_bytes > MAX_CACHED_ANSWER_BYTES:
-                oldest = next(iter(self._cached_answer_sizes))
-                self._cached_answer_bytes -= self._cached_answer_sizes.pop(oldest)
-                self._answers_by_key[oldest] = _EVICTED_ANSWER
-        self._post_answer(key, answer)
+            if key in self._answers:
+                self._answers[key] = answer
+                self._sizes[key] = size
+                self._cached_bytes += size
+            while self._cached_bytes > MAX_CACHED_BYTES:
+                oldest = next(iter(self._sizes))
+                self._cached_bytes -= self._sizes.pop(oldest)
+                self._answers[oldest] = _EVICTED_ANSWER
+        self._post(key, answer)
 
-    def _post_answer(self, key: str, answer: MemberAnswerOrFailure) -> None:
-        self._membership.post_to_daemon({"answer": {**answer, "key": key}})
+    def _post(self, key: str, answer: MemberAnswerOrFailure) -> None:
+        self._membership.post({"answer": {**answer, "key": key}})
 
 
-def _estimate_message_size(envelope: IncomingMessageFields) -> int:
-    """Return an estimate of the bytes of memory that a message takes."""
+def _estimate_bytes(envelope: IncomingMessageFields) -> int:
     return 1000 + len(envelope.get("body") or envelope.get("bytes") or "")
 
 
-class MessageHandlerPool:
-    """A pool of threads that run the program's message handler concurrently."""
+class HandlerPool:
+    """The threads that run the program's message handler. They start on demand."""
 
     def __init__(self, membership: GroupMembership, handler: MessageHandler) -> None:
-        """Create the inbox and start receiving. Threads start on demand."""
         self.handler = handler
-        self._message_queue: SimpleQueue[IncomingMessageFields] = SimpleQueue()
-        self._idle_thread_semaphore = Semaphore(0)
-        """A semaphore that counts the threads that wait for a message."""
+        self._queue: SimpleQueue[IncomingMessageFields] = SimpleQueue()
+        self._idle = Semaphore(0)
+        """It counts the threads that wait for a message."""
         self._lock = Lock()
         self._thread_ids: set[int] = set()
-        self._busy_thread_count = 0
+        self._busy = 0
         """The number of handler threads that are not waiting for another member's answer."""
-        self._inbox = MemberInbox(membership, self._enqueue_message)
-        self._inbox.start_receiving()
+        self._inbox = Inbox(membership, self._enqueue)
+        self._inbox.open()
 
-    def _enqueue_message(self, envelope: IncomingMessageFields) -> None:
-        self._message_queue.put(envelope)
-        if not self._idle_thread_semaphore.acquire(blocking=False):
+    def _enqueue(self, envelope: IncomingMessageFields) -> None:
+        self._queue.put(envelope)
+        if not self._idle.acquire(blocking=False):
             self._start_thread()
 
     def _start_thread(self) -> None:
-        """Start another handler thread, unless a thread limit is reached."""
         with self._lock:
-            if self._busy_thread_count < MAX_BUSY_HANDLER_THREADS and len(self._thread_ids) < MAX_HANDLER_THREADS:
+            if self._busy < MAX_BUSY_THREADS and len(self._thread_ids) < MAX_THREADS:
                 # If the process may have no further thread, the message waits for the others.
                 with suppress(RuntimeError):
-                    Thread(target=self._handle_messages, name="messages", daemon=True).start()
-                    self._busy_thread_count += 1
+                    Thread(target=self._serve, name="messages", daemon=True).start()
+                    self._busy += 1
 
     @contextmanager
-    def release_slot_while_waiting(self) -> Iterator[None]:
+    def waiting(self) -> Iterator[None]:
         """Let another message be handled while the calling handler waits for another member's answer.
 
         Otherwise two members whose handlers ask each other could deadlock, with all of their handler threads waiting.
@@ -230,44 +206,41 @@ class MessageHandlerPool:
             yield
             return
         with self._lock:
-            self._busy_thread_count -= 1
-        if not self._message_queue.empty():
+            self._busy -= 1
+        if not self._queue.empty():
             self._start_thread()
         try:
             yield
         finally:
             with self._lock:
-                self._busy_thread_count += 1
+                self._busy += 1
 
-    def _handle_messages(self) -> None:
+    def _serve(self) -> None:
         self._thread_ids.add(get_ident())
-        while not self._retire_thread_if_over_limit():
+        while not self._retire_if_surplus():
             try:
-                envelope = self._message_queue.get_nowait()
+                envelope = self._queue.get_nowait()
             except Empty:
-                self._idle_thread_semaphore.release()
-                envelope = self._message_queue.get()
-            self._handle_message(envelope)
+                self._idle.release()
+                envelope = self._queue.get()
+            self._handle(envelope)
             del envelope
 
-    def _retire_thread_if_over_limit(self) -> bool:
-        """Remove the calling thread from the pool if too many are busy, and return whether it was removed.
-
-        The limit can be exceeded when threads that waited for other members get their answers.
-        """
+    def _retire_if_surplus(self) -> bool:
+        """Too many threads can be busy when those that waited for other members get their answers."""
         with self._lock:
-            if self._busy_thread_count <= MAX_BUSY_HANDLER_THREADS:
+            if self._busy <= MAX_BUSY_THREADS:
                 return False
-            self._busy_thread_count -= 1
+            self._busy -= 1
             self._thread_ids.remove(get_ident())
             return True
 
-    def _handle_message(self, envelope: IncomingMessageFields) -> None:
-        if (sender := self._inbox.accept_for_handling(envelope)) is None:
+    def _handle(self, envelope: IncomingMessageFields) -> None:
+        if (sender := self._inbox.accept(envelope)) is None:
             return
         try:
             with continue_trace(envelope.get("trace", {})):
                 answer = self.handler(decode_content(envelope), sender)
         except BaseException as error:  # noqa: BLE001 - of the user's code, `sys.exit` among them
             answer = error
-        self._inbox.send_handler_result(envelope, answer)
+        self._inbox.answer(envelope, answer)

@@ -18,19 +18,13 @@ if TYPE_CHECKING:
 
 ETCD_VARIABLE = "QUAESTOR_ETCD"
 """The environment variable with etcd's comma-separated endpoints, for services that name no etcd."""
-_ENVIRONMENT_TAG_VARIABLE = "QUAESTOR_MEMBER"
+_TAG_VARIABLE = "QUAESTOR_MEMBER"
 
 MAX_METADATA_BYTES = 65_536
-"""The maximum size of a member's metadata that the peers daemon accepts.
+"""The peers daemon accepts no more, because every host keeps the metadata of all members in memory."""
 
-Every host keeps the metadata of all members in memory.
-"""
-
-ServiceAddressArgument = int | str | Mapping[str, Any]
-"""The address of a service, given as a port, as `host:port`, or as a mapping.
-
-The mapping has `port`, and optionally `host`, `tls` and `scope`.
-"""
+ServiceAddress = int | str | Mapping[str, Any]
+"""A port, `host:port`, or a mapping with `port`, and optionally `host`, `tls` and `scope`."""
 
 
 class Etcd(NamedTuple):
@@ -55,20 +49,15 @@ def build_join_request(  # noqa: PLR0913 - the arguments of `Cluster`
     port: int,
     standby: bool,
     leader: bool,
-    serves: Mapping[str, ServiceAddressArgument] | None,
+    serves: Mapping[str, ServiceAddress] | None,
     etcd: Etcd | str | Sequence[str] | None,
     lease_s: float,
     hosts: Sequence[str] | None = None,
     this_host: str | None = None,
     cookie_file: str | None = None,
 ) -> JoinFields:
-    """Return the fields of the message `join`. The daemon checks their values.
-
-    Raises:
-        TypeError: an argument cannot be sent.
-        ValueError: an argument cannot be sent.
-    """
-    join_request: JoinFields = {
+    """Raise `TypeError` or `ValueError` if an argument cannot be sent. The daemon checks the values."""
+    fields: JoinFields = {
         "group": group,
         "identifier": identifier,
         "host": host,
@@ -82,21 +71,16 @@ def build_join_request(  # noqa: PLR0913 - the arguments of `Cluster`
         "etcd": _encode_etcd(etcd or (None if hosts else os.environ.get(ETCD_VARIABLE))),
         "hosts": None if hosts is None else _encode_hosts(hosts, this_host),
         "cookie_file": None if cookie_file is None else os.path.abspath(cookie_file),
-        "member": os.environ.get(_ENVIRONMENT_TAG_VARIABLE),
+        "member": os.environ.get(_TAG_VARIABLE),
     }
     for name, kind in (("group", str), ("identifier", str | None), ("host", str | None), ("lease_s", int | float)):
-        if not isinstance(value := join_request.get(name), kind):
+        if not isinstance(value := fields.get(name), kind):
             raise TypeError(f"{name} is {value!r}, which has the wrong type")
-    return join_request
+    return fields
 
 
 def to_json_object(name: str, value: Mapping[str, object]) -> JsonObject:
-    """Check that a user's mapping is valid JSON and not too large, and return a deep copy of it.
-
-    Raises:
-        TypeError: it is no JSON object.
-        ValueError: it is too large, or has numbers that JSON does not have.
-    """
+    """Return a deep copy of a user's mapping. Raise `TypeError` or `ValueError` if it is no JSON, or too large."""
     if not isinstance(value, Mapping):
         raise TypeError(f"{name} is {value!r}; it must be a mapping, such as {{'http': 'localhost:8000'}}")
     try:
@@ -112,8 +96,7 @@ def to_json_object(name: str, value: Mapping[str, object]) -> JsonObject:
     return found
 
 
-def _encode_service(name: str, address: ServiceAddressArgument) -> ServiceEntryFields | JsonObject:
-    """Return the entry for one service and its address in the `serves` list of a `join` message."""
+def _encode_service(name: str, address: ServiceAddress) -> ServiceEntryFields | JsonObject:
     if isinstance(address, int):
         return {"service": name, "port": address}
     if isinstance(address, Mapping):

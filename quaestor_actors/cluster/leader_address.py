@@ -8,37 +8,31 @@ from collections.abc import Sequence
 from quaestor_actors.cluster.member import BaseCluster
 from quaestor_actors.cluster.peer import Peer
 
-_PATH_PARAMETER_PATTERN = re.compile(r"[{<]|^:")
-"""The pattern of a path parameter: `{id}` of FastAPI, `<int:id>` of Flask and Django, and `:id`."""
-_CATCH_ALL_PARAMETER_PATTERN = re.compile(r"<path:|:path[}>]|\*")
-"""The pattern of a path parameter that may contain slashes."""
+_PARAMETER = re.compile(r"[{<]|^:")
+"""`{id}` of FastAPI, `<int:id>` of Flask and Django, and `:id`."""
+_CATCH_ALL = re.compile(r"<path:|:path[}>]|\*")
+"""A parameter that may contain slashes."""
 
 
 class PathPrefixes:
     """A set of paths, each of which also matches all paths below it."""
 
     def __init__(self, paths: Sequence[str] | str) -> None:
-        """Compile the path prefixes, which may have a slash at either end.
-
-        A single string counts as one path.
-        """
+        """A path may have a slash at either end. A single string counts as one path."""
         given = (paths,) if isinstance(paths, str) else paths
-        self._patterns = tuple(_compile_path_prefix_pattern(f"/{path.strip('/')}".rstrip("/")) for path in given)
+        self._patterns = tuple(_compile(f"/{path.strip('/')}".rstrip("/")) for path in given)
 
     def __contains__(self, path: str) -> bool:
         return any(pattern.match(path) for pattern in self._patterns)
 
 
-def _compile_path_prefix_pattern(root: str) -> re.Pattern[str]:
-    """Return a regular expression that matches a path and all paths below it.
-
-    A segment with a parameter matches any segment.
-    """
+def _compile(root: str) -> re.Pattern[str]:
+    """A segment with a parameter matches any segment."""
     pattern = ""
     for segment in root.split("/")[1:]:
-        if _CATCH_ALL_PARAMETER_PATTERN.search(segment):
+        if _CATCH_ALL.search(segment):
             return re.compile(f"{pattern}/")
-        pattern += "/[^/]*" if _PATH_PARAMETER_PATTERN.search(segment) else re.escape(f"/{segment}")
+        pattern += "/[^/]*" if _PARAMETER.search(segment) else re.escape(f"/{segment}")
     return re.compile(rf"{pattern}(?:/|\Z)" if pattern else "")
 
 

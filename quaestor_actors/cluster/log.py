@@ -9,10 +9,7 @@ if TYPE_CHECKING:
 
 
 def get_logger() -> logging.Logger:
-    """Return the SDK's logger, importing `logging` only now.
-
-    Most members never need it, and that module takes a fifth of the SDK's time to load.
-    """
+    """Most members never need `logging`, which takes a fifth of the SDK's time to load."""
     import logging  # noqa: PLC0415
 
     return logging.getLogger("quaestor_actors.cluster")

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import os
 from abc import abstractmethod
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from itertools import count
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from quaestor_actors.cluster.control_socket import find_peers_directory
 from quaestor_actors.cluster.errors import MessageError
-from quaestor_actors.cluster.join_request import Etcd, ServiceAddressArgument, build_join_request, to_json_object
+from quaestor_actors.cluster.join_request import Etcd, ServiceAddress, build_join_request, to_json_object
 from quaestor_actors.cluster.membership import GroupMembership
-from quaestor_actors.cluster.peer import LeaderChanged, Peer
+from quaestor_actors.cluster.peer import Event, LeaderChanged, Peer
 from quaestor_actors.cluster.terms import read_boot_clock
 from quaestor_actors.cluster.view import with_leader_flag
 from quaestor_actors.util.tracing import build_trace_headers
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 JOIN_TIMEOUT_S = 30.0
 LEAVE_TIMEOUT_S = 30.0
 ANSWER_TIMEOUT_S = 10.0
-ANSWER_GRACE_PERIOD_S = 1.0
+ANSWER_GRACE_S = 1.0
 """The extra seconds that `ask` waits after its timeout, so that the daemon can report why it failed."""
 
 
@@ -45,12 +46,10 @@ class BaseCluster:
     """The base class with the non-blocking methods of `Cluster`."""
 
     def __init__(self, group: str, membership: GroupMembership) -> None:
-        """Store the group's name and this process's membership in it."""
         self.group = group
         self._membership = membership
-        self._request_key_prefix = os.urandom(6).hex()
-        """The random prefix of the keys that identify this member's requests."""
-        self._request_counter = count(1)
+        self._key_prefix = os.urandom(6).hex()
+        self._counter = count(1)
 
     @property
     def identifier(self) -> str:
@@ -95,7 +94,7 @@ class BaseCluster:
             fields["metadata"] = to_json_object("metadata", metadata)
         if standby is not None:
             fields["standby"] = bool(standby)
-        self._membership.update_join_request(fields)
+        self._membership.update(fields)
 
     def tell(self, to: str, message: Any) -> None:
         """Send a member a one-way message, which arrives at most once.
@@ -111,27 +110,27 @@ class BaseCluster:
         self._membership.raise_if_not_member()
         if to not in self._membership.view.peers:
             raise MessageError(f"{self.group} has no member {to}")
-        self._post_message(to, message)
+        self._tell(to, message)
 
     def tell_all(self, message: Any) -> None:
         """Send all other members a message, like `tell`."""
         self._membership.raise_if_not_member()
-        self._post_message(None, message)
+        self._tell(None, message)
 
-    def _post_message(self, to: str | None, message: object) -> None:
-        if missing_feature := self._membership.outbox.explain_missing_feature("messages"):
+    def _tell(self, to: str | None, message: object) -> None:
+        if missing_feature := self._membership.outbox.explain_missing("messages"):
             raise MessageError(missing_feature)
-        if self._membership.outbox.is_send_queue_full:
+        if self._membership.outbox.is_full:
             raise MessageError("too many messages wait for the peers daemon: send fewer, or use `ask`, which waits")
-        self._membership.post_to_daemon({"tell": _build_tell_fields(to, message)})
+        self._membership.post({"tell": _build_message(to, message)})
 
-    def _build_ask_fields(self, to: str | None, message: object, timeout_s: float) -> AskMemberFields:
-        """Return the fields of an `ask` message to a member, or to the leader if `to` is None."""
+    def _build_question(self, to: str | None, message: object, timeout_s: float) -> AskMemberFields:
+        """`to` is None for the leader."""
         return {
-            "key": f"{self._request_key_prefix}-{next(self._request_counter)}",
+            "key": f"{self._key_prefix}-{next(self._counter)}",
             "timeout_s": timeout_s,
             "until": read_boot_clock() + timeout_s,
-            **_build_tell_fields(to, message),
+            **_build_message(to, message),
         }
 
     def stats(self) -> Stats:
@@ -158,7 +157,7 @@ class ClusterWithHooks(BaseCluster):
         port: int = 0,
         standby: bool = False,
         leader: bool = True,
-        serves: Mapping[str, ServiceAddressArgument] | None = None,
+        serves: Mapping[str, ServiceAddress] | None = None,
         etcd: Etcd | str | Sequence[str] | None = None,
         lease_s: float = 5.0,
         on_start: Callable[[Self], object] | None = None,
@@ -216,17 +215,37 @@ class ClusterWithHooks(BaseCluster):
         )
         super().__init__(group, GroupMembership(join_request, directory=find_peers_directory(os.environ)))
         self._join_timeout_s = timeout_s
-        self._user_hooks = (on_start, on_leader_changed, on_stop)
-        self._first_message_handler = on_message
-        self._after_join_request()
+        self._hooks = (on_start, on_leader_changed, on_stop)
+        self._first_handler = on_message
+        self._finish_init()
 
     @abstractmethod
-    def _after_join_request(self) -> None:
+    def _finish_init(self) -> None:
         """Do the rest of the constructor."""
 
 
-def _build_tell_fields(to: str | None, message: object) -> OneWayMessageFields:
-    """Return the receiver, the content and the trace headers of a message."""
+class PendingEvents:
+    """A queue of a group's events, which begins with the current state. It collects them for as long as it exists."""
+
+    def __init__(self, membership: GroupMembership) -> None:
+        self._membership = membership
+        self._queue: deque[Event | None] = deque()
+        # Not a method of this object, which would then live as long as the membership.
+        self._listener = self._queue.append
+        membership.add_listener(self._listener)
+
+    def __del__(self) -> None:
+        self._membership.remove_listener(self._listener)
+
+    def _has_next(self) -> bool:
+        return bool(self._queue) and not self._membership.is_forked
+
+    def _pop(self) -> Event | None:
+        """Return None if there will be no more."""
+        return self._queue.popleft() if self._queue[0] is not None else None
+
+
+def _build_message(to: str | None, message: object) -> OneWayMessageFields:
     from quaestor_actors.cluster.message_content import encode_content  # noqa: PLC0415 - only few members send messages
 
     trace = build_trace_headers()

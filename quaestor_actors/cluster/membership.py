@@ -1,9 +1,8 @@
 """One process's membership in a group, kept up by a thread that talks to the peers daemon.
 
-The thread also maintains the process's view of the group.
-
-The thread runs no user code, and no other thread sends anything, so user code cannot delay the heartbeats. It starts
-the daemon if none runs, and joins again whenever the connection breaks.
+The thread also maintains the process's view of the group. It runs no user code, and no other thread sends anything, so
+user code cannot delay the heartbeats. It starts the daemon if none runs, and joins again whenever the connection
+breaks.
 """
 
 from __future__ import annotations
@@ -21,16 +20,11 @@ from math import ceil, inf
 from typing import TYPE_CHECKING, cast
 
 from quaestor_actors.cluster.control_socket import PeersDaemonConnection, connect, encode_line
-from quaestor_actors.cluster.errors import (
-    ClusterError,
-    IdentifierTakenError,
-    JoinError,
-)
+from quaestor_actors.cluster.errors import ClusterError, IdentifierTakenError, JoinError
 from quaestor_actors.cluster.log import get_logger
-from quaestor_actors.cluster.outbox import MemberOutbox
+from quaestor_actors.cluster.outbox import DaemonRequest, Outbox
 from quaestor_actors.cluster.peer import Event, LeaderChanged, Peer
-from quaestor_actors.cluster.request import DaemonRequest
-from quaestor_actors.cluster.terms import RunningLeaderFunction, TermState, TermTracker, read_boot_clock
+from quaestor_actors.cluster.terms import TermState, TermTracker, Work, read_boot_clock
 from quaestor_actors.cluster.view import EMPTY_VIEW, build_view, diff_views, parse_peer
 
 if TYPE_CHECKING:
@@ -49,51 +43,34 @@ if TYPE_CHECKING:
     )
 
 DAEMON_START_TIMEOUT_S = 20.0
-FIRST_CONNECT_RETRY_DELAY_S = 0.01
-MAX_CONNECT_RETRY_DELAY_S = 0.1
-"""The longest delay in seconds between two attempts to connect to the peers daemon.
-
-Hundreds of members may wait for it on one CPU.
-"""
+FIRST_CONNECT_DELAY_S = 0.01
+MAX_CONNECT_DELAY_S = 0.1
+"""The delay between attempts to connect grows, because hundreds of members may wait for the daemon on one CPU."""
 REJOIN_DELAY_S = 1.0
-"""The seconds before a member tries to join again after a failed attempt.
-
-An attempt has failed after a refusal, or after a connection on which the member never joined.
-"""
+"""The delay after a refusal, or after a connection on which the member never joined."""
 LEAVE_ANSWER_TIMEOUT_S = 2.0
-"""The seconds that a leaving member waits for the daemon's confirmation."""
+"""How long a leaving member waits for the daemon's confirmation."""
 MAX_SINGLE_WAIT_S = 1.0
-"""The maximum seconds of one blocking wait, so that signals are handled in time.
+"""Python may miss a signal that comes just before a wait, and handle it only afterwards. So no wait is longer."""
 
-Python may miss a signal that comes just before a wait, and handle it only afterwards.
-"""
+QUIET_MESSAGES = frozenset({"answered", "handed", "message", "value", "written"})
+"""These change nothing that callers of `wait_until` wait for, so each wakes only the thread or task that it is for."""
 
-MESSAGES_WITHOUT_GROUP_CHANGE = frozenset({"answered", "handed", "message", "value", "written"})
-"""The names of the daemon's messages that change nothing that callers of `wait_until` wait for.
-
-Such a message wakes only the thread or task that it is meant for, instead of all waiting ones.
-"""
-
-GroupEventListener = Callable[[Event | None], object]
+Listener = Callable[[Event | None], object]
 """A callback that gets each group event, and None when the membership ends. It must not block."""
 
-MAX_MESSAGES_AWAITING_HANDLER = 1000
-"""The maximum number of messages that are kept until the program sets a handler."""
+MAX_UNHANDLED = 1000
+"""This many messages are kept until the program sets a handler."""
 MAX_SEND_BURST_S = 0.05
-"""The maximum seconds that the connection thread sends before it reads its input again."""
+"""How long the thread sends before it reads its input again."""
 
 
 class GroupMembership:
     """This process's membership in a group. All methods may be called from any thread, and from signal handlers."""
 
     def __init__(self, join_request: JoinFields, *, directory: str) -> None:
-        """Start the thread that joins the group.
-
-        Args:
-            join_request: the fields of `join`: docs/internals/peers-protocol.md.
-            directory: the directory of the peers daemon.
-        """
-        self._join_request_fields = {name: value for name, value in join_request.items() if value is not None}
+        """Start the thread that joins the group, through the peers daemon in the directory."""
+        self._join = {name: value for name, value in join_request.items() if value is not None}
         """The fields for the next `join` message, including all changes made since the first join."""
         self._directory = directory
         self._pid = os.getpid()
@@ -103,54 +80,51 @@ class GroupMembership:
         self.etcd = ""
         self.leader_change_count = 0
         self._peers: dict[str, Peer] = {}
-        self._leader_identifier = ""
+        self._leader = ""
         """The identifier of the leader as reported by the daemon, or "" if no member leads."""
-        self._group_view_expires_at = 0.0
+        self._view_until = 0.0
         """The time until which the view of the group is known to be valid."""
-        self._is_awaiting_leadership_status = False
+        self._awaits_leads = False
         """Whether the daemon's message `leads`, which says if this process is the leader, is expected next.
 
         Until it arrives, the view of the group is not updated, so that the view cannot contradict `is_leader`.
         """
-        self._term_messages_awaiting_reload: list[tuple[str, MessageFromDaemon]] = []
+        self._held: list[tuple[str, MessageFromDaemon]] = []
         """The daemon's messages about a new leader term that wait until the shared states are reloaded.
 
         Otherwise this process could lead with local copies of the states from before etcd was restored.
         """
-        self._has_unpublished_updates = False
+        self._is_view_stale = False
         """Whether the daemon has reported changes of the group that `view` does not show yet."""
         self._leave_reasons: dict[str, str] = {}
-        self._leader_change_reason = ""
+        self._why = ""
+        """The reason for the next change of leader in `view`."""
         self._daemon_error = self._etcd_error = ""
-        self._first_join_error: ClusterError | None = None
-        self._has_joined = False
+        self._join_error: ClusterError | None = None
+        self.has_joined = False
+        """Whether the member has joined at least once."""
         self._is_connected = False
         """Whether the member has joined over the current connection."""
         self._has_begun_leaving = self._has_ended = False
-        self._stop_heartbeats_at = inf
-        """The time at which a leaving member stops its heartbeats, or infinity if it is not leaving.
-
-        Without heartbeats, its term as leader ends even if its work is still running.
-        """
+        self._silent_at = inf
+        """When a leaving member stops its heartbeats, so that its term ends even if its work still runs."""
         self._leave_deadline = inf
-        self._last_received_at = self._next_heartbeat_at = self._next_poll_at = 0.0
-        self.outbox = MemberOutbox()
-        self._unsent_member_changes: MemberUpdateFields = {}
-        """The changes to this member's metadata or standby flag that the daemon has not been sent yet."""
+        self._heard_at = self._heartbeat_at = self._wake_at = 0.0
+        self.outbox = Outbox()
+        self._unsent_changes: MemberUpdateFields = {}
         # Both change without the lock: a finalizer must not wait for it, because this thread may have ended with it.
-        self._listeners: dict[int, GroupEventListener] = {}
-        self._wakeup_callbacks: dict[int, Callable[[], None]] = {}
+        self._listeners: dict[int, Listener] = {}
+        self._wakers: dict[int, Callable[[], None]] = {}
         self._connection: PeersDaemonConnection | None = None
         self._wakeup_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         """The eventfd that wakes the connection thread, or -1 after that thread has ended."""
         self.lock = threading.RLock()
         """The lock under which all state of the membership changes."""
-        self._change_condition = threading.Condition(self.lock)
-        self._messages_awaiting_handler: deque[IncomingMessageFields] = deque(maxlen=MAX_MESSAGES_AWAITING_HANDLER)
-        """The messages that arrived before the program set a message handler."""
-        self._message_handler: Callable[[IncomingMessageFields], object] = self._messages_awaiting_handler.append
-        self._term_tracker = TermTracker(
-            join_request["group"], margin_s=max(0.5, self._lease_s / 10), confirm=self._confirm_term_stopped
+        self._changed = threading.Condition(self.lock)
+        self._unhandled: deque[IncomingMessageFields] = deque(maxlen=MAX_UNHANDLED)
+        self._handler: Callable[[IncomingMessageFields], object] = self._unhandled.append
+        self._terms = TermTracker(
+            join_request["group"], margin_s=max(0.5, self._lease_s / 10), confirm=self._confirm_stop
         )
         _memberships.add(self)
         threading.Thread(target=self._run, name=f"member of {join_request['group']}", daemon=True).start()
@@ -159,21 +133,19 @@ class GroupMembership:
 
     @property
     def current_term(self) -> TermState | None:
-        """This process's current term as leader, or None if it does not lead."""
-        term = self._term_tracker.current_term
+        term = self._terms.current_term
         return None if term is None or self.has_ended else term
 
     def get_leader(self) -> Peer | None:
         """Return the leader, or None if no member leads or this host has lost its connection to etcd."""
         leader = self.view.leader
-        if leader is None or read_boot_clock() >= self._group_view_expires_at:
+        if leader is None or read_boot_clock() >= self._view_until:
             return None
         return None if leader.identifier == self.identifier and self.current_term is None else leader
 
     @property
     def term_count(self) -> int:
-        """The number of times that this process has become leader."""
-        return self._term_tracker.term_count
+        return self._terms.term_count
 
     @property
     def last_error(self) -> str:
@@ -181,65 +153,43 @@ class GroupMembership:
         return self._daemon_error or self._etcd_error
 
     @property
-    def has_joined(self) -> bool:
-        """Whether the member has joined the group at least once."""
-        return self._has_joined
-
-    @property
     def has_ended(self) -> bool:
         """Whether the member has left the group, or this process is a forked child of the member."""
-        return self._has_ended or self.is_in_forked_child
+        return self._has_ended or self.is_forked
 
     @property
-    def is_in_forked_child(self) -> bool:
-        """Whether this process is a forked child of the process that joined."""
+    def is_forked(self) -> bool:
         return os.getpid() != self._pid
 
     @property
     def is_leaving(self) -> bool:
         """Whether the member is about to leave, or has left."""
-        return self._has_begun_leaving and not self.is_in_forked_child
+        return self._has_begun_leaving and not self.is_forked
 
     def raise_if_not_joined(self, timeout_s: float) -> None:
-        """Raise an error if the member has not joined after waiting for `timeout_s`.
-
-        Raises:
-            JoinError: it has not.
-        """
-        if not self._has_joined:
+        if not self.has_joined:
             silent = "the peers daemon does not answer" if self._connection is None else "etcd does not answer"
-            raise JoinError(
-                f"cannot join {self._join_request_fields['group']} within {timeout_s:g} s: {self.last_error or silent}"
-            )
+            raise JoinError(f"cannot join {self._join['group']} within {timeout_s:g} s: {self.last_error or silent}")
 
-    def is_wait_condition_met(self, condition: Callable[[], bool]) -> bool:
-        """Call `condition` and return its result. If it is false and the membership is over, raise an error.
-
-        Raises:
-            ClusterError: the condition is false, and the member cannot join, or has left.
-        """
-        with self._change_condition:
+    def check(self, condition: Callable[[], bool]) -> bool:
+        """Return the condition's result. If it is false and the member cannot join or has left, raise the error."""
+        with self._changed:
             if condition():
                 return True
-            if self._first_join_error is not None:
-                raise self._first_join_error
+            if self._join_error is not None:
+                raise self._join_error
             self.raise_if_not_member()
             return False
 
     @property
-    def membership_end_reason(self) -> str:
+    def end_reason(self) -> str:
         """The reason why this process is no longer a member, or "" if it is a member or is joining."""
-        if self.is_in_forked_child:
+        if self.is_forked:
             return "this process was forked from a member, and has not joined the group: create a new Cluster in it"
         return "this process has left the group" if self._has_ended else ""
 
     def raise_if_not_member(self) -> None:
-        """Raise an error if this process is no longer a member.
-
-        Raises:
-            ClusterError: it has left, or was forked from a member.
-        """
-        if why := self.membership_end_reason:
+        if why := self.end_reason:
             raise ClusterError(why)
 
     # Waiting
@@ -251,163 +201,134 @@ class GroupMembership:
             ClusterError: the member cannot join, or has left.
         """
         end = inf if timeout_s is None else time.monotonic() + timeout_s
-        with self._change_condition:
-            while not self.is_wait_condition_met(condition):
+        with self._changed:
+            while not self.check(condition):
                 left_s = end - time.monotonic()
                 if left_s <= 0:
                     return False
-                self._change_condition.wait(min(left_s, MAX_SINGLE_WAIT_S))
+                self._changed.wait(min(left_s, MAX_SINGLE_WAIT_S))
             return True
 
     @contextmanager
-    def register_wakeup_callback(self, waker: Callable[[], None]) -> Iterator[None]:
-        """Register a callback for each change of the membership while the `with` block runs.
-
-        The callback may be called on any thread, and must not block.
-        """
-        self._wakeup_callbacks[id(waker)] = waker
+    def waking(self, waker: Callable[[], None]) -> Iterator[None]:
+        """Call `waker` at each change during the block. It may run on any thread, and must not block."""
+        self._wakers[id(waker)] = waker
         try:
             yield
         finally:
-            del self._wakeup_callbacks[id(waker)]
+            del self._wakers[id(waker)]
 
-    def _wake_all_waiters(self) -> None:
-        """Wake all threads and tasks that wait for a change. The caller must hold the lock."""
-        self._change_condition.notify_all()
-        for waker in tuple(self._wakeup_callbacks.values()):
+    def _wake_all(self) -> None:
+        """The caller must hold the lock."""
+        self._changed.notify_all()
+        for waker in tuple(self._wakers.values()):
             waker()
 
-    def _wake_connection_thread(self) -> None:
-        """Wake the thread that talks to the daemon. The caller must hold the lock."""
+    def _wake_thread(self) -> None:
+        """The caller must hold the lock."""
         if self._wakeup_fd >= 0:
             os.eventfd_write(self._wakeup_fd, 1)
 
     # Events
 
-    def add_listener(self, listener: GroupEventListener) -> None:
+    def add_listener(self, listener: Listener) -> None:
         """Send a listener the current state as events, and then each change, until `remove_listener`."""
-        with self._change_condition:
+        with self._changed:
             for event in diff_views(EMPTY_VIEW, self.view, {}, "it was already leading"):
                 listener(event)
             if self.has_ended:
                 listener(None)
             self._listeners[id(listener)] = listener
 
-    def remove_listener(self, listener: GroupEventListener) -> None:
-        """Stop sending group events to a listener."""
+    def remove_listener(self, listener: Listener) -> None:
         self._listeners.pop(id(listener), None)
 
     # Work in a term
 
-    def register_leader_work(self, worker: int, *, exits: bool) -> tuple[TermState, RunningLeaderFunction] | None:
+    def begin_work(self, worker: int, *, exits: bool) -> tuple[TermState, Work] | None:
         """Record that a user function starts in the current term, so that the next leader waits for it.
 
-        Args:
-            worker: the thread or task that runs the function.
-            exits: whether the process ends if the function outlives the term.
-
-        Returns:
-            The arguments of `unregister_leader_work`; None: this process does not lead, so the function must not begin.
+        `worker` is its thread or task. With `exits`, the process ends if the function outlives the term. Return the
+        arguments of `end_work`, or None if this process does not lead, so that the function must not begin.
         """
-        with self._change_condition:
+        with self._changed:
             if (lead := self.current_term) is None:
                 return None
-            work = RunningLeaderFunction(worker, exits)
-            lead.running_functions.append(work)
+            work = Work(worker, exits)
+            lead.work.append(work)
             return lead, work
 
-    def unregister_leader_work(self, lead: TermState, work: RunningLeaderFunction, failure: str = "") -> None:
-        """Record that a user function has ended its work in a term.
-
-        If it has failed, another member is to lead.
-        """
+    def end_work(self, lead: TermState, work: Work, failure: str = "") -> None:
+        """After a failure, another member is to lead."""
         if sys.is_finalizing():
             # A coroutine that was never finished. The thread may have ended while it held the lock.
             return
-        with self._change_condition:
-            self._term_tracker.record_leader_work_end(lead, work, failure)
-            self._wake_all_waiters()
-            self._wake_connection_thread()
+        with self._changed:
+            self._terms.end_work(lead, work, failure)
+            self._wake_all()
+            self._wake_thread()
 
-    def _confirm_term_stopped(self, token: int, why: str) -> None:
+    def _confirm_stop(self, token: int, why: str) -> None:
         if not self._has_begun_leaving:
             # Otherwise `leave` says it.
-            self.post_to_daemon({"stopped": {"token": token, "why": why}})
+            self.post({"stopped": {"token": token, "why": why}})
 
     # Requests
 
-    def update_join_request(self, fields: MemberUpdateFields) -> None:
-        """Change this member's metadata or standby flag, and queue the change for the daemon.
-
-        Raises:
-            ClusterError: this process is no member.
-        """
-        with self._change_condition:
+    def update(self, fields: MemberUpdateFields) -> None:
+        with self._changed:
             self.raise_if_not_member()
-            self._join_request_fields.update(fields)
-            self._unsent_member_changes |= fields
-            self._wake_connection_thread()
+            self._join.update(fields)
+            self._unsent_changes |= fields
+            self._wake_thread()
 
-    def submit_request(self, request: DaemonRequest) -> None:
-        """Queue a request for the daemon. The caller waits for its `answer`, then calls `outbox.forget`.
-
-        Raises:
-            ClusterError: this process is no member.
-        """
-        with self._change_condition:
+    def submit(self, request: DaemonRequest) -> None:
+        """Queue a request for the daemon. The caller waits for its `answer`, then calls `outbox.forget`."""
+        with self._changed:
             self.raise_if_not_member()
-            self.outbox.add_request(request, self._term_tracker.find_term_of_thread_or_task(request.thread_or_task_id))
-            self._wake_connection_thread()
+            self.outbox.add(request, self._terms.find_term(request.worker))
+            self._wake_thread()
 
     def ask(self, name: RequestName, fields: RequestFields, timeout_s: float | None = None) -> MessageFromDaemon:
-        """Send a request to the peers daemon, wait for its answer, and return that.
-
-        This raises the errors of `DaemonRequest.unwrap_answer`.
-        """
+        """Send the daemon a request, and wait for its answer. This raises the errors of `DaemonRequest.unwrap`."""
         # Like `wait_until`, this gives up the lock, which a signal handler may have from what it has interrupted.
         answered = threading.Condition(self.lock)
         request = DaemonRequest(name, fields, threading.get_ident(), answered.notify, timeout_s)
-        self.submit_request(request)
+        self.submit(request)
         end = time.monotonic() + request.timeout_s
         try:
             with answered:
-                while request.final_answer is None and (left_s := end - time.monotonic()) > 0:
+                while request.answer is None and (left_s := end - time.monotonic()) > 0:
                     answered.wait(min(left_s, MAX_SINGLE_WAIT_S))
         finally:
             self.outbox.forget(request)
-        return request.unwrap_answer()
+        return request.unwrap()
 
     # Messages
 
-    def post_to_daemon(self, message: MessageToDaemon) -> None:
-        """Queue a message for the daemon that needs no answer.
+    def post(self, message: MessageToDaemon) -> None:
+        """Queue a message for the daemon that needs no answer. It stays queued while there is no connection."""
+        with self._changed:
+            self.outbox.post(message)
+            self._wake_thread()
 
-        The message stays queued while there is no connection.
-        """
-        with self._change_condition:
-            self.outbox.queue_one_way_message(message)
-            self._wake_connection_thread()
-
-    def set_message_handler(self, handler: Callable[[IncomingMessageFields], object]) -> None:
+    def set_handler(self, handler: Callable[[IncomingMessageFields], object]) -> None:
         """Set the callback for messages from other members. It must neither block nor raise."""
-        with self._change_condition:
-            self._message_handler = handler
-            while self._messages_awaiting_handler:
-                handler(self._messages_awaiting_handler.popleft())
+        with self._changed:
+            self._handler = handler
+            while self._unhandled:
+                handler(self._unhandled.popleft())
 
     # Leaving
 
     def start_leaving(self, timeout_s: float) -> None:
-        """Begin to leave the group, which completes once the leader's work has ended.
-
-        After the timeout, the term ends by itself.
-        """
-        with self._change_condition:
+        """The member leaves once the leader's work has ended. After the timeout, the term ends by itself."""
+        with self._changed:
             self._has_begun_leaving = True
-            self._stop_heartbeats_at = min(self._stop_heartbeats_at, read_boot_clock() + timeout_s)
-            self._term_tracker.stop("it leaves the group")
-            self._wake_all_waiters()
-            self._wake_connection_thread()
+            self._silent_at = min(self._silent_at, read_boot_clock() + timeout_s)
+            self._terms.stop("it leaves the group")
+            self._wake_all()
+            self._wake_thread()
 
     def has_left(self, worker: int) -> bool:
         """Return whether a thread or task that has called `leave` can stop waiting.
@@ -415,7 +336,7 @@ class GroupMembership:
         It can if the member has left. It also can if it runs leader work itself, because the member leaves only after
         that work.
         """
-        return self.has_ended or self._term_tracker.is_running_leader_work(worker)
+        return self.has_ended or self._terms.is_working(worker)
 
     def leave(self, timeout_s: float, worker: int) -> None:
         """Leave the group, after waiting up to the timeout for leader work on other threads or tasks."""
@@ -429,46 +350,46 @@ class GroupMembership:
     def _run(self) -> None:
         try:
             while not self._has_ended:
-                self._run_connection()
-            while (at := self._term_tracker.enforce_deadlines(read_boot_clock())) < inf:
+                self._converse()
+            while (at := self._terms.enforce_deadlines(read_boot_clock())) < inf:
                 time.sleep(max(0.0, at - read_boot_clock()))
         finally:
-            self._end_membership()
-            with self._change_condition:
+            self._end()
+            with self._changed:
                 wakeup_fd, self._wakeup_fd = self._wakeup_fd, -1
                 os.close(wakeup_fd)
 
-    def _run_connection(self) -> None:
+    def _converse(self) -> None:
         """Connect, join, and exchange messages for as long as the connection lasts."""
         try:
-            self._connection = self._connect_or_start_daemon()
+            self._connection = self._connect()
             if self._connection is not None:
-                with self._change_condition:
-                    join_request, self._unsent_member_changes = dict(self._join_request_fields), {}
+                with self._changed:
+                    join_request, self._unsent_changes = dict(self._join), {}
                 self._connection.send_line(encode_line({"join": join_request}))
-                while not self._has_ended and self._exchange_messages(self._connection):
+                while not self._has_ended and self._exchange(self._connection):
                     pass
         except JoinError as error:
-            if not self._has_joined:
-                self._first_join_error = error
-                self._end_membership()
+            if not self.has_joined:
+                self._join_error = error
+                self._end()
                 return
-            self._record_daemon_error(str(error))
+            self._on_daemon_error(str(error))
             self._is_connected = False
         except OSError as error:
-            self._record_connection_loss(f"the connection to the peers daemon broke: {error.strerror or error}")
+            self._on_connection_lost(f"the connection to the peers daemon broke: {error.strerror or error}")
         except (ValueError, KeyError, TypeError) as error:
-            self._record_daemon_error(f"the peers daemon has sent an unusable message: {error!r}")
+            self._on_daemon_error(f"the peers daemon has sent an unusable message: {error!r}")
             self._is_connected = False
         finally:
             was_connected = self._disconnect()
         if not was_connected:
-            self._sleep_and_process_deadlines(REJOIN_DELAY_S)
+            self._sleep(REJOIN_DELAY_S)
 
-    def _connect_or_start_daemon(self) -> PeersDaemonConnection | None:
+    def _connect(self) -> PeersDaemonConnection | None:
         """Connect to the peers daemon, starting one if needed, or return None if the member leaves first."""
         starter: PeersDaemonStarter | None = None
-        delay_s = FIRST_CONNECT_RETRY_DELAY_S
+        delay_s = FIRST_CONNECT_DELAY_S
         end = time.monotonic() + DAEMON_START_TIMEOUT_S
         try:
             while not self._has_ended:
@@ -484,11 +405,11 @@ class GroupMembership:
                 if starter is None:
                     from quaestor_actors.cluster.daemon_starter import PeersDaemonStarter  # noqa: PLC0415 - most members find a daemon
 
-                    needs_etcd = not {"etcd", "member", "hosts"} & self._join_request_fields.keys()
+                    needs_etcd = not {"etcd", "member", "hosts"} & self._join.keys()
                     starter = PeersDaemonStarter(self._directory, needs_etcd=needs_etcd)
                 starter.poll()
-                self._sleep_and_process_deadlines(delay_s)
-                delay_s = min(MAX_CONNECT_RETRY_DELAY_S, 1.5 * delay_s)
+                self._sleep(delay_s)
+                delay_s = min(MAX_CONNECT_DELAY_S, 1.5 * delay_s)
         finally:
             if starter is not None:
                 starter.close()
@@ -496,54 +417,52 @@ class GroupMembership:
 
     def _disconnect(self) -> bool:
         """Close the connection, and return whether the member had joined over it."""
-        with self._change_condition:
+        with self._changed:
             connection, self._connection = self._connection, None
             was_connected, self._is_connected = self._is_connected, False
-            self._term_messages_awaiting_reload.clear()
+            self._held.clear()
             self.outbox.on_disconnected()
-            self._wake_all_waiters()
+            self._wake_all()
         if connection is not None:
             # A child that was forked at the wrong moment may still have the connection open.
             connection.shutdown()
             connection.close()
         return was_connected
 
-    def _sleep_and_process_deadlines(self, duration_s: float) -> None:
-        """Sleep for a duration, but wake up to handle deadlines that pass meanwhile, such as a term's end."""
+    def _sleep(self, duration_s: float) -> None:
+        """Sleep, but wake up to handle deadlines that pass meanwhile, such as a term's end."""
         end = read_boot_clock() + duration_s
         while not self._has_ended and (now := read_boot_clock()) < end:
-            self._wait_for_message(min(self._process_deadlines(), end) - now)
+            self._poll(min(self._keep_deadlines(), end) - now)
 
-    def _exchange_messages(self, connection: PeersDaemonConnection) -> bool:
+    def _exchange(self, connection: PeersDaemonConnection) -> bool:
         """Send pending messages, handle incoming ones, and return whether the connection is still open."""
-        at = self._process_deadlines()
+        at = self._keep_deadlines()
         if self._is_connected:
-            self._send_heartbeat_and_queued(connection)
-            at = 0.0 if self.outbox else min(at, self._next_heartbeat_at)
-        if self._has_ended or not self._wait_for_message(at - read_boot_clock(), connection):
+            self._send(connection)
+            at = 0.0 if self.outbox else min(at, self._heartbeat_at)
+        if self._has_ended or not self._poll(at - read_boot_clock(), connection):
             return True
         is_open = connection.read()
-        with self._change_condition:
+        with self._changed:
             has_updates = not is_open
             for message in connection.iter_messages():
                 for name, fields in message.items():
-                    self._handle_or_delay_message(name, cast("MessageFromDaemon", {name: fields}))
-                    has_updates = has_updates or name not in MESSAGES_WITHOUT_GROUP_CHANGE
-            while (
-                self._term_messages_awaiting_reload and not self._has_ended and not self.outbox.is_awaiting_state_reload
-            ):
-                self._handle_message(*self._term_messages_awaiting_reload.pop(0))
+                    self._handle_or_hold(name, cast("MessageFromDaemon", {name: fields}))
+                    has_updates = has_updates or name not in QUIET_MESSAGES
+            while self._held and not self._has_ended and not self.outbox.awaits_reload:
+                self._handle(*self._held.pop(0))
             if self._is_connected:
-                self._last_received_at, self._daemon_error = read_boot_clock(), ""
-            if self._has_joined and not self._is_awaiting_leadership_status and not self._has_ended:
+                self._heard_at, self._daemon_error = read_boot_clock(), ""
+            if self.has_joined and not self._awaits_leads and not self._has_ended:
                 self._publish_view()
             if has_updates:
-                self._wake_all_waiters()
+                self._wake_all()
         if not is_open and not self._has_ended:
-            self._record_connection_loss("the peers daemon has ended, and starts again")
+            self._on_connection_lost("the peers daemon has ended, and starts again")
         return is_open
 
-    def _wait_for_message(self, duration_s: float, connection: PeersDaemonConnection | None = None) -> bool:
+    def _poll(self, duration_s: float, connection: PeersDaemonConnection | None = None) -> bool:
         """Wait for a message from the daemon, a wakeup or a timeout, and return whether a message came."""
         poller = select.poll()
         poller.register(self._wakeup_fd, select.POLLIN)
@@ -554,29 +473,29 @@ class GroupMembership:
             os.eventfd_read(self._wakeup_fd)
         return connection is not None and connection.fileno() in found
 
-    def _send_heartbeat_and_queued(self, connection: PeersDaemonConnection) -> None:
+    def _send(self, connection: PeersDaemonConnection) -> None:
         now = read_boot_clock()
-        if now >= self._next_heartbeat_at:
+        if now >= self._heartbeat_at:
             # If this process was paused, the daemon's answers may wait unread.
-            was_on_time = now < self._next_heartbeat_at + 1.0
-            self._next_heartbeat_at = now + min(1.0, self._lease_s / 5)
-            if now < self._stop_heartbeats_at:
+            was_on_time = now < self._heartbeat_at + 1.0
+            self._heartbeat_at = now + min(1.0, self._lease_s / 5)
+            if now < self._silent_at:
                 connection.send({"alive": {}})
-            if was_on_time and now > self._last_received_at + self._lease_s:
-                self._record_daemon_error("the peers daemon does not answer")
-        with self._change_condition:
-            changes, self._unsent_member_changes = self._unsent_member_changes, {}
+            if was_on_time and now > self._heard_at + self._lease_s:
+                self._on_daemon_error("the peers daemon does not answer")
+        with self._changed:
+            changes, self._unsent_changes = self._unsent_changes, {}
         if changes:
             connection.send({"change": changes})
         self.outbox.send_queued(connection, now + MAX_SEND_BURST_S)
 
-    def _process_deadlines(self) -> float:
+    def _keep_deadlines(self) -> float:
         """Handle all deadlines that have passed, and return the time of the next one."""
-        with self._change_condition:
+        with self._changed:
             now = read_boot_clock()
-            at = self._term_tracker.enforce_deadlines(now)
-            for request in self.outbox.pending_requests:
-                due = inf if request.lead is None else self._term_tracker.find_answer_deadline(request.lead)
+            at = self._terms.enforce_deadlines(now)
+            for request in self.outbox.requests:
+                due = inf if request.lead is None else self._terms.answer_deadline(request.lead)
                 if now < due:
                     at = min(at, due)
                 else:
@@ -586,31 +505,29 @@ class GroupMembership:
                 if self.get_leader() is None:
                     self._publish_view()
                 else:
-                    at = min(at, self._group_view_expires_at)
-            if self._has_begun_leaving and not self._has_ended and not self._term_tracker.has_running_work:
+                    at = min(at, self._view_until)
+            if self._has_begun_leaving and not self._has_ended and not self._terms.has_work:
                 if self._leave_deadline == inf:
                     self._leave_deadline = now + LEAVE_ANSWER_TIMEOUT_S
-                    self.post_to_daemon({"leave": {}})
-                if not self._has_joined or now >= self._leave_deadline:
-                    self._end_membership()
+                    self.post({"leave": {}})
+                if not self.has_joined or now >= self._leave_deadline:
+                    self._end()
                 at = min(at, self._leave_deadline)
-            if now >= self._next_poll_at:
+            if now >= self._wake_at:
                 # A term may have ended.
-                self._wake_all_waiters()
-            self._next_poll_at = at
+                self._wake_all()
+            self._wake_at = at
             return at
 
-    def _handle_or_delay_message(self, name: str, message: MessageFromDaemon) -> None:
-        begins_term = name == "leads" and message["leads"]["token"] not in {None, self._term_tracker.token}
-        if (begins_term and self.outbox.is_awaiting_state_reload) or (
-            self._term_messages_awaiting_reload and name in {"leads", "stop"}
-        ):
-            self._term_messages_awaiting_reload.append((name, message))
+    def _handle_or_hold(self, name: str, message: MessageFromDaemon) -> None:
+        begins_term = name == "leads" and message["leads"]["token"] not in {None, self._terms.token}
+        if (begins_term and self.outbox.awaits_reload) or (self._held and name in {"leads", "stop"}):
+            self._held.append((name, message))
         else:
-            self._handle_message(name, message)
+            self._handle(name, message)
 
-    def _handle_message(self, name: str, message: MessageFromDaemon) -> None:
-        """Handle one message from the peers daemon. `name` is the message's only key."""
+    def _handle(self, name: str, message: MessageFromDaemon) -> None:
+        """`name` is the message's only key."""
         match name:
             case "joined":
                 self._on_joined(message[name])
@@ -618,84 +535,80 @@ class GroupMembership:
                 error = IdentifierTakenError if message[name]["kind"] == "taken" else JoinError
                 raise error(message[name]["reason"])
             case "group":
-                self._on_group_changed(message[name])
+                self._on_group(message[name])
             case "leads":
-                self._on_leadership_status(message[name]["token"], message[name]["until"])
+                self._on_leads(message[name]["token"], message[name]["until"])
             case "stop":
-                self._on_stop_request(message[name])
+                self._on_stop(message[name])
             case "trouble":
                 self._on_etcd_error(message[name]["reason"] or "")
             case "left":
-                self._end_membership()
+                self._end()
             case "written" | "value" | "failed" | "handed" | "answered" | "state" | "stale":
-                self.outbox.dispatch_answer(message[name]["id"], message)
+                self.outbox.dispatch(message[name]["id"], message)
             case "message":
-                self._message_handler(message[name])
+                self._handler(message[name])
             case _:
                 """A later version of the daemon may send other messages, which are ignored."""
 
-    def _on_leadership_status(self, token: int | None, until: float) -> None:
-        if self._has_begun_leaving and token != self._term_tracker.token:
+    def _on_leads(self, token: int | None, until: float) -> None:
+        if self._has_begun_leaving and token != self._terms.token:
             # A new term may have crossed `leave`, after which the next leader waits for no work.
             token = None
-        self._term_tracker.apply_leadership_status(token, until)
-        self._group_view_expires_at = until
-        self._is_awaiting_leadership_status = False
-        self._has_joined = True
+        self._terms.update(token, until)
+        self._view_until = until
+        self._awaits_leads = False
+        self.has_joined = True
 
-    def _on_stop_request(self, fields: StopLeadingFields) -> None:
-        self._term_tracker.stop(fields["why"], token=fields["token"])
-        self._leader_change_reason = fields["why"]
-        for request in self.outbox.pending_requests:
-            if request.name == "hand_over" and self._term_tracker.is_running_leader_work(request.thread_or_task_id):
+    def _on_stop(self, fields: StopLeadingFields) -> None:
+        self._terms.stop(fields["why"], token=fields["token"])
+        self._why = fields["why"]
+        for request in self.outbox.requests:
+            if request.name == "hand_over" and self._terms.is_working(request.worker):
                 # The work itself has asked, and must end first.
                 request.finish({"handed": {}})
 
     def _on_etcd_error(self, reason: str) -> None:
-        if reason and reason != self._etcd_error and not self._has_joined:
+        if reason and reason != self._etcd_error and not self.has_joined:
             # The program waits for it, and cannot say so itself.
-            get_logger().warning("cannot join %s yet: %s", self._join_request_fields["group"], reason)
+            get_logger().warning("cannot join %s yet: %s", self._join["group"], reason)
         self._etcd_error = reason
 
     def _on_joined(self, fields: JoinConfirmedFields) -> None:
         self.identifier, self.etcd = fields["identifier"], fields["etcd"]
         # A daemon that starts again must not give this process another name.
-        self._join_request_fields["identifier"] = self.identifier
+        self._join["identifier"] = self.identifier
         self._peers = {each["identifier"]: parse_peer(each) for each in fields["peers"]}
-        self._leader_identifier = "" if fields["leader"] is None else fields["leader"]["identifier"]
+        self._leader = "" if fields["leader"] is None else fields["leader"]["identifier"]
         assert self._connection is not None  # noqa: S101 - it has brought this
         self.outbox.on_connected(self._connection.pid, fields.get("knows", ()))
-        self._is_connected = self._is_awaiting_leadership_status = self._has_unpublished_updates = True
+        self._is_connected = self._awaits_leads = self._is_view_stale = True
         self._etcd_error = ""
 
-    def _on_group_changed(self, fields: GroupUpdateFields) -> None:
-        self._has_unpublished_updates = True
+    def _on_group(self, fields: GroupUpdateFields) -> None:
+        self._is_view_stale = True
         for gone in fields["gone"]:
             self._peers.pop(gone["identifier"], None)
             self._leave_reasons[gone["identifier"]] = gone["why"]
         self._peers |= {each["identifier"]: parse_peer(each) for each in fields["changed"]}
-        leader, previous = fields["leader"], self._leader_identifier
-        self._leader_identifier = "" if leader is None else leader["identifier"]
-        if (previous and self._leader_identifier != previous) or not self._leader_change_reason:
+        leader, previous = fields["leader"], self._leader
+        self._leader = "" if leader is None else leader["identifier"]
+        if (previous and self._leader != previous) or not self._why:
             # The program may see both steps as one: a leader ends, and another one begins. The first has the reason.
-            self._leader_change_reason = fields["why"]
+            self._why = fields["why"]
         # `leads` follows. Until then, `is_leader` would contradict the event.
-        self._is_awaiting_leadership_status = (
-            leader is not None
-            and self._leader_identifier == self.identifier
-            and leader["token"] != self._term_tracker.token
+        self._awaits_leads = (
+            leader is not None and self._leader == self.identifier and leader["token"] != self._terms.token
         )
 
     def _publish_view(self) -> None:
         """Update `view` to the current members and leader, and send each difference to the event listeners."""
-        before, leader, why = self.view, self._leader_identifier, self._leader_change_reason
-        if leader == self.identifier and self._term_tracker.stop_reason and self.current_term is None:
-            leader, why = "", why or self._term_tracker.stop_reason
-        elif read_boot_clock() >= self._group_view_expires_at or (
-            leader == self.identifier and self.current_term is None
-        ):
+        before, leader, why = self.view, self._leader, self._why
+        if leader == self.identifier and self._terms.stop_reason and self.current_term is None:
+            leader, why = "", why or self._terms.stop_reason
+        elif read_boot_clock() >= self._view_until or (leader == self.identifier and self.current_term is None):
             leader, why = "", why or "this host has lost its connection to etcd"
-        if not self._has_unpublished_updates and leader == ("" if before.leader is None else before.leader.identifier):
+        if not self._is_view_stale and leader == ("" if before.leader is None else before.leader.identifier):
             # In large groups, comparing all members at each heartbeat would take too long.
             return
         self.view = build_view(self._peers, leader or None)
@@ -703,39 +616,36 @@ class GroupMembership:
             self.leader_change_count += isinstance(event, LeaderChanged) and before is not EMPTY_VIEW
             for listener in tuple(self._listeners.values()):
                 listener(event)
-        self._leave_reasons, self._leader_change_reason, self._has_unpublished_updates = {}, "", False
-        self._wake_all_waiters()
+        self._leave_reasons, self._why, self._is_view_stale = {}, "", False
+        self._wake_all()
 
-    def _record_connection_loss(self, reason: str) -> None:
-        """Record that the connection to the daemon broke.
-
-        Usually a new connection follows in a moment, and nothing else changes.
-        """
-        get_logger().info("%s: %s", self._join_request_fields["group"], reason)
+    def _on_connection_lost(self, reason: str) -> None:
+        """Usually a new connection follows in a moment, and nothing else changes."""
+        get_logger().info("%s: %s", self._join["group"], reason)
         self._daemon_error = reason
 
-    def _record_daemon_error(self, reason: str) -> None:
+    def _on_daemon_error(self, reason: str) -> None:
         if reason != self._daemon_error:
-            get_logger().warning("%s: %s", self._join_request_fields["group"], reason)
+            get_logger().warning("%s: %s", self._join["group"], reason)
         self._daemon_error = reason
 
-    def _end_membership(self) -> None:
-        with self._change_condition:
+    def _end(self) -> None:
+        with self._changed:
             if self._has_ended:
                 return
             self._has_ended = True
-            self._term_tracker.apply_leadership_status(None, 0.0)
+            self._terms.update(None, 0.0)
             self.view = EMPTY_VIEW
-            for each in self.outbox.pending_requests:
+            for each in self.outbox.requests:
                 each.fail("left", "this process has left the group")
             for listener in tuple(self._listeners.values()):
                 listener(None)
-            self._wake_all_waiters()
+            self._wake_all()
 
     def reset_after_fork(self) -> None:
         """Drop the connection and the view in a forked child, because they belong to the parent."""
         self.lock = threading.RLock()
-        self._change_condition = threading.Condition(self.lock)
+        self._changed = threading.Condition(self.lock)
         self.view = EMPTY_VIEW
         if self._connection is not None:
             self._connection.close()

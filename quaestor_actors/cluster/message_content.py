@@ -10,44 +10,32 @@ if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import MessageContentFields
 
 MAX_MESSAGE_BYTES = 1_000_000
-"""The maximum size of a message. Larger messages would delay the others."""
+"""Larger messages would delay the others."""
 
 
 def encode_content(message: object) -> MessageContentFields:
-    """Encode a message's content as the protocol field `body` for JSON, or `bytes` for binary data.
-
-    Raises:
-        TypeError: it is no JSON.
-        ValueError: it is too large, or has numbers that JSON does not have.
-    """
+    """Raise `TypeError` or `ValueError` if the message is neither bytes nor JSON, or too large."""
     if isinstance(message, bytes | bytearray | memoryview):
-        _check_message_size(len(message))
+        _check_size(len(message))
         return {"bytes": b64encode(message).decode()}
     text = encode_json(message, what="a message")
-    _check_message_size(len(text))
+    _check_size(len(text))
     # As a text, because only the receiver needs to read it.
     return {"body": text}
 
 
 def decode_content(fields: MessageContentFields) -> Any:
-    """Decode a message's content from its protocol fields."""
     return b64decode(fields["bytes"]) if "bytes" in fields else json.loads(fields.get("body", "null"))
 
 
 def encode_json(value: object, *, what: str) -> str:
-    """Encode a value as compact JSON text.
-
-    Raises:
-        TypeError: it is no JSON.
-        ValueError: it has numbers that JSON does not have.
-    """
     try:
         return json.dumps(value, allow_nan=False, separators=(",", ":"))
     except (TypeError, ValueError, RecursionError) as error:
         raise type(error)(f"{what} must be JSON: {error}") from None
 
 
-def _check_message_size(size: int) -> None:
+def _check_size(size: int) -> None:
     if size > MAX_MESSAGE_BYTES:
         raise ValueError(
             f"the message has {size:,} bytes, and at most {MAX_MESSAGE_BYTES:,} are possible: send larger things in "

@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from typing import Any
 
 
-class _EqualByFieldsBase:
-    """A base class that compares instances by their class and their fields, as a dataclass does."""
+class _Record:
+    """Compares instances by their class and their fields, as a dataclass does."""
 
     __slots__ = ()
     __match_args__: tuple[str, ...] = ()
@@ -28,7 +28,7 @@ class _EqualByFieldsBase:
         return f"{type(self).__name__}({fields})"
 
 
-class Peer(_EqualByFieldsBase):
+class Peer(_Record):
     """A member of a group."""
 
     __slots__ = ("host", "identifier", "is_leader", "machine", "metadata", "pid", "port", "since", "standby")
@@ -102,7 +102,7 @@ class Sender(Peer):
         self.is_repeat = is_repeat
 
 
-class Change(_EqualByFieldsBase):
+class Change(_Record):
     """A change of a shared state."""
 
     __slots__ = __match_args__ = ("key", "value", "is_deleted", "revision")
@@ -115,7 +115,7 @@ class Change(_EqualByFieldsBase):
         self.revision = revision
 
 
-class Joined(_EqualByFieldsBase):
+class Joined(_Record):
     """The event that a member has joined, or was already in the group when the events began."""
 
     __slots__ = __match_args__ = ("peer",)
@@ -125,7 +125,7 @@ class Joined(_EqualByFieldsBase):
         self.peer = peer
 
 
-class Left(_EqualByFieldsBase):
+class Left(_Record):
     """The event that a member has left the group or was lost."""
 
     __slots__ = __match_args__ = ("peer", "why")
@@ -136,7 +136,7 @@ class Left(_EqualByFieldsBase):
         self.why = why
 
 
-class Changed(_EqualByFieldsBase):
+class Changed(_Record):
     """The event that a member has changed its metadata or its standby flag."""
 
     __slots__ = __match_args__ = ("peer",)
@@ -146,7 +146,7 @@ class Changed(_EqualByFieldsBase):
         self.peer = peer
 
 
-class LeaderChanged(_EqualByFieldsBase):
+class LeaderChanged(_Record):
     """The event that the group has a new leader, or no leader any more."""
 
     __slots__ = __match_args__ = ("old", "new", "why")

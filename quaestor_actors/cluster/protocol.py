@@ -1,6 +1,6 @@
 """The types of the messages between services and the peers daemon.
 
-docs/internals/peers-protocol.md says what they mean.
+docs/internals/peers-protocol.md says what they mean. `MessageToDaemon` and `MessageFromDaemon` have their names.
 
 Only type checkers need this module: import it under `TYPE_CHECKING`. The daemon treats what a service sends as a
 `JsonObject` until it has validated it.
@@ -16,10 +16,7 @@ RefusalKind: TypeAlias = Literal["taken", "input", "etcd"]
 FailureKind: TypeAlias = Literal[
     "not_leader", "input", "etcd", "timeout", "no_member", "failed", "lost", "changed", "gone", "absent", "cut", "left"
 ]
-"""The kinds of failure that a request can end with.
-
-`absent` and `cut` are only used between daemons, and `left` only within the SDK.
-"""
+"""`absent` and `cut` are only used between daemons, and `left` only within the SDK."""
 
 
 class EmptyFields(TypedDict):
@@ -46,22 +43,17 @@ class MessageContentFields(_MessageContent):
 
 @final
 class RequestFailedFields(RequestIdField):
-    """The fields of the message `failed`, which reports why a request has failed."""
-
     kind: FailureKind
     reason: str
 
 
 MemberAnswerOrFailure: TypeAlias = MessageContentFields | RequestFailedFields
-"""The answer of another member to a message, or the failure to get one."""
 
 
 # Messages of the service
 
 
 class ServiceEntryFields(TypedDict, total=False):
-    """One service that a joining member provides, as listed in `serves` of the message `join`."""
-
     service: Required[str]
     port: Required[int]
     host: str
@@ -70,8 +62,6 @@ class ServiceEntryFields(TypedDict, total=False):
 
 
 class JoinRequestEtcdFields(TypedDict, total=False):
-    """The endpoints and credentials of the etcd that a member names in the message `join`."""
-
     endpoints: Required[list[str]]
     user: str | None
     ca: str
@@ -81,21 +71,19 @@ class JoinRequestEtcdFields(TypedDict, total=False):
 
 
 class JoinRequestHostsFields(TypedDict):
-    """The hosts of a multi-host etcd, as a member names them in the message `join`."""
+    """The hosts of a multi-host etcd."""
 
     addresses: list[str]
     this: str | None
 
 
 class MemberUpdateFields(TypedDict, total=False):
-    """The fields of the message `change`, which updates a member's metadata or standby flag."""
-
     metadata: JsonObject
     standby: bool
 
 
 class JoinFields(MemberUpdateFields, total=False):
-    """The fields of the message `join`, with which a process joins a group. None means the default."""
+    """None means the default."""
 
     group: Required[str]
     identifier: str | None
@@ -103,7 +91,7 @@ class JoinFields(MemberUpdateFields, total=False):
     port: int
     leader: bool
     serves: list[ServiceEntryFields | JsonObject]
-    """The services that the member provides. A mapping given by the user is passed on unchecked."""
+    """A mapping given by the user is passed on unchecked."""
     lease_s: float
     etcd: JoinRequestEtcdFields | None
     hosts: JoinRequestHostsFields | None
@@ -112,10 +100,7 @@ class JoinFields(MemberUpdateFields, total=False):
 
 
 class HandOverRequestFields(RequestIdField):
-    """The fields of the message `hand_over`, which asks the leader to step down.
-
-    A CLI command is not a member of the group, so it also sends the group's name in `group`, and who is asking in `by`.
-    """
+    """A command is no member, so it also sends the group's name in `group`, and who is asking in `by`."""
 
     to: str | None
     group: NotRequired[str]
@@ -123,48 +108,36 @@ class HandOverRequestFields(RequestIdField):
 
 
 class StopLeadingFields(TypedDict):
-    """The fields of two messages: `stop`, which tells a leader to end its term, and its reply `stopped`."""
+    """Both of `stop`, which tells a leader to end its term, and of its reply `stopped`."""
 
     token: int
     why: str
 
 
 class ReadValueRequestFields(RequestIdField):
-    """The fields of the message `read`, which reads a value that a leader has written."""
-
     key: str
 
 
 class WriteValueRequestFields(ReadValueRequestFields):
-    """The fields of the message `write`, with which a leader stores a value."""
-
     token: int
     value: str | None
 
 
 class OneWayMessageFields(_MessageContent, RequestIdField):
-    """The fields of the message `tell`, which sends other members a message that needs no answer.
-
-    The `id` is optional. The daemon replies with that id only if the request fails.
-    """
+    """The `id` is optional. The daemon replies with it only if the request fails."""
 
     to: str | None
     trace: NotRequired[Mapping[str, str]]
 
 
 class AskMemberFields(OneWayMessageFields):
-    """The fields of `ask`, which sends another member a message that needs an answer."""
-
     key: str
     timeout_s: float
     until: float
 
 
 class HandlerAnswerFields(_MessageContent, RequestIdField):
-    """The fields of `answer`, with which a member answers a message that it has received.
-
-    It has either content, or the `kind` and `reason` of a failure.
-    """
+    """It has either content, or the `kind` and `reason` of a failure."""
 
     key: str
     kind: NotRequired[FailureKind]
@@ -172,22 +145,16 @@ class HandlerAnswerFields(_MessageContent, RequestIdField):
 
 
 class SubscribeStateFields(RequestIdField):
-    """The fields of the message `follow`, which subscribes to a shared state."""
-
     state: str
     since: int | None
     unsafe: bool
 
 
 class GetStateFields(ReadValueRequestFields):
-    """The fields of the message `get`, which reads one key of a shared state."""
-
     state: str
 
 
 class SetStateFields(RequestIdField):
-    """The fields of the message `set`, which changes keys of a shared state."""
-
     state: str
     values: Mapping[str, str | None]
     revisions: Mapping[str, int]
@@ -234,8 +201,6 @@ class MessageToDaemon(TypedDict, total=False):
 
 
 class JoinConfirmedFields(TypedDict):
-    """The fields of the message `joined`, which confirms a join and lists the group's members."""
-
     group: str
     identifier: str
     peers: list[GroupMemberJson]
@@ -246,22 +211,16 @@ class JoinConfirmedFields(TypedDict):
 
 
 class JoinRefusedFields(TypedDict):
-    """The fields of the message `refused`, with which the daemon rejects a join or a message."""
-
     kind: RefusalKind
     reason: str
 
 
 class DepartedMemberFields(TypedDict):
-    """A member that has left, as listed in `gone` of the message `group`."""
-
     identifier: str
     why: str
 
 
 class GroupUpdateFields(TypedDict):
-    """The fields of the message `group`, which reports changes of the members and the leader."""
-
     changed: list[GroupMemberJson]
     gone: list[DepartedMemberFields]
     leader: GroupLeaderJson | None
@@ -269,22 +228,16 @@ class GroupUpdateFields(TypedDict):
 
 
 class LeaderTermFields(TypedDict):
-    """The fields of the message `leads`, which tells a member whether it leads, and until when."""
-
     token: int | None
     until: float
 
 
 @final
 class WriteSucceededFields(RequestIdField):
-    """The fields of the message `written`, which confirms a write."""
-
     revision: int
 
 
 class ValueReplyFields(RequestIdField):
-    """The fields of the message `value`, which answers a read."""
-
     value: NotRequired[str | None]
     revision: int
 
@@ -294,8 +247,6 @@ class AskReplyFields(_MessageContent, RequestIdField):
 
 
 class IncomingMessageFields(_MessageContent):
-    """The fields of `message`, which delivers another member's message to this member."""
-
     key: str | None
     """The key that identifies a request across retries, or None if the message needs no answer."""
     sender: str
@@ -307,7 +258,7 @@ class IncomingMessageFields(_MessageContent):
 
 
 class StateEntryFields(TypedDict):
-    """One key of a shared state in the message `state`. An entry without `value` was deleted."""
+    """An entry without `value` was deleted."""
 
     key: str
     revision: int
@@ -315,8 +266,6 @@ class StateEntryFields(TypedDict):
 
 
 class StateUpdateFields(RequestIdField):
-    """The fields of the message `state`, which brings the entries or changes of a shared state."""
-
     revision: int
     entries: list[StateEntryFields]
     is_whole: bool
@@ -324,11 +273,7 @@ class StateUpdateFields(RequestIdField):
 
 
 class HandOverDoneFields(RequestIdField, total=False):
-    """The fields of the message `handed`, which confirms that the leader has stepped down.
-
-    `to` is missing if the leader's own work has asked for the handover: the library then creates this reply itself,
-    without waiting for the next leader.
-    """
+    """`to` is missing if the leader's own work has asked: the SDK then creates this reply, and does not wait."""
 
     to: str
 

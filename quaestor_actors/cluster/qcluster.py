@@ -19,12 +19,13 @@ from quaestor_actors.cluster.log import get_logger
 from quaestor_actors.cluster.member import BaseCluster
 from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Peer
-from quaestor_actors.cluster.qcluster_peers import read_other_peers, read_own_peer
 
 JOIN_TIMEOUT_S = 10.0
-LEADER_ELECTION_TIMEOUT_S = 2.0
+ELECTION_TIMEOUT_S = 2.0
 _STANDALONE_ETCD_NAME = "the peers daemon's own"
 """The name that the peers daemon reports for the etcd that it runs for one machine."""
+_HIGHEST_PORT = 65535
+_EXAMPLE_PEER = '{"host": "localhost", "port": 7002, "identifier": "server_b"}'
 
 
 class QCluster(BaseCluster):
@@ -63,16 +64,21 @@ class QCluster(BaseCluster):
             IdentifierTakenError: another process has this identifier.
             JoinError: the configuration is wrong, or this process cannot join.
         """
-        own = read_own_peer(identifier, listen_host, listen_port)
+        own = Peer(
+            _parse_text("listen_host", listen_host),
+            _parse_port("listen_port", listen_port),
+            _parse_text("identifier", identifier),
+            {},
+        )
         self.listen_host, self.listen_port = own.host, own.port
-        self._peers = read_other_peers(own, peers)
+        self._peers = _parse_peers(own, peers)
         has_etcd = bool(etcd or os.environ.get(ETCD_VARIABLE))
         hosts = None
         if cookieFile and not has_etcd:
-            _reject_wildcard_host(own.host)
-            hosts = [format_host_and_port(each.host, each.port) for each in (own, *self._peers.values())]
+            _reject_wildcard(own.host)
+            hosts = [_format_address(each.host, each.port) for each in (own, *self._peers.values())]
         if not (hosts or has_etcd or os.environ.get("QUAESTOR_MEMBER")):
-            _check_peers_are_local(self._peers.values())
+            _require_local(self._peers.values())
         name = group or f"qcluster {min((own.identifier, *self._peers))}"
         join_request = build_join_request(
             name,
@@ -85,7 +91,7 @@ class QCluster(BaseCluster):
             serves=None,
             etcd=etcd,
             hosts=hosts,
-            this_host=format_host_and_port(own.host, own.port) if hosts else None,
+            this_host=_format_address(own.host, own.port) if hosts else None,
             cookie_file=cookieFile,
             lease_s=5.0,
         )
@@ -96,12 +102,12 @@ class QCluster(BaseCluster):
         try:
             if self._membership.etcd == _STANDALONE_ETCD_NAME:
                 # This process belongs to a cluster that has no etcd.
-                _check_peers_are_local(self._peers.values())
-            self._check_peer_ports_match()
+                _require_local(self._peers.values())
+            self._check_ports()
         except JoinError:
             self._membership.leave(0.0, threading.get_ident())
             raise
-        self._membership.wait_until(lambda: self._membership.get_leader() is not None, LEADER_ELECTION_TIMEOUT_S)
+        self._membership.wait_until(lambda: self._membership.get_leader() is not None, ELECTION_TIMEOUT_S)
 
     def get_leader_info(self) -> Peer | None:
         """Return the leader, which may be this peer, or None if no member leads."""
@@ -113,8 +119,7 @@ class QCluster(BaseCluster):
         found.metadata = {**configured.metadata, **leader.metadata}
         return found
 
-    def _check_peer_ports_match(self) -> None:
-        """Raise `JoinError` if a member has joined with a port other than the configured one."""
+    def _check_ports(self) -> None:
         for peer in self.members():
             configured = self._peers.get(peer.identifier)
             if configured is not None and configured.port != peer.port:
@@ -125,13 +130,64 @@ class QCluster(BaseCluster):
                 )
 
 
-def format_host_and_port(host: str, port: int) -> str:
-    """Return a host and a port as `HOST:PORT`."""
+def _parse_peers(own: Peer, peers: object) -> dict[str, Peer]:
+    if not isinstance(peers, list | tuple):
+        raise JoinError(f"peers is {peers!r}; write a list of objects such as {_EXAMPLE_PEER}")
+    found: dict[str, Peer] = {}
+    for number, document in enumerate(peers):
+        place = f"peers[{number}]"
+        peer = _parse_peer(place, document)
+        if peer.identifier == own.identifier:
+            raise JoinError(f"{place} is {own.identifier}, this peer itself: list only the others")
+        if peer.identifier in found:
+            raise JoinError(f"{place}.identifier is {peer.identifier}, as that of a peer before it: each needs its own")
+        for other in (own, *found.values()):
+            if (other.host, other.port) == (peer.host, peer.port):
+                raise JoinError(
+                    f"{place} is at {peer.host}:{peer.port}, like {other.identifier}: each needs its own port"
+                )
+        found[peer.identifier] = peer
+    return found
+
+
+def _parse_peer(place: str, document: object) -> Peer:
+    if not isinstance(document, Mapping):
+        raise JoinError(f"{place} is {document!r}; write an object such as {_EXAMPLE_PEER}")
+    metadata = document.get("metadata") or {}
+    if not isinstance(metadata, Mapping):
+        raise JoinError(f'{place}.metadata is {metadata!r}; write an object such as {{"server_port": 8002}}')
+    return Peer(
+        _parse_text(f"{place}.host", document.get("host")),
+        _parse_port(f"{place}.port", document.get("port")),
+        _parse_text(f"{place}.identifier", document.get("identifier")),
+        metadata,
+    )
+
+
+def _parse_text(name: str, value: object) -> str:
+    if not isinstance(value, str) or not value:
+        raise JoinError(f"{name} is {_describe_value(value)}; write a text, as in {_EXAMPLE_PEER}")
+    return value
+
+
+def _parse_port(name: str, value: object) -> int:
+    # QCluster takes the digits of a text, too.
+    number = int(value) if isinstance(value, str) and value.isdecimal() else value
+    if not isinstance(number, int) or isinstance(number, bool) or not 0 < number <= _HIGHEST_PORT:
+        raise JoinError(f"{name} is {_describe_value(value)}; write a number from 1 to {_HIGHEST_PORT}")
+    return number
+
+
+def _describe_value(value: object) -> str:
+    return "missing" if value is None or value == "" else repr(value)
+
+
+def _format_address(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def _reject_wildcard_host(host: str) -> None:
-    """Raise `JoinError` for an address such as 0.0.0.0, by which other peers cannot refer to this one."""
+def _reject_wildcard(host: str) -> None:
+    """Other peers cannot refer to this one by an address such as 0.0.0.0."""
     if host in {"0.0.0.0", "::"}:  # noqa: S104 - nothing listens there
         raise JoinError(
             f"listen_host is {host}, which names no machine: with cookieFile, write the address that the other files "
@@ -139,8 +195,7 @@ def _reject_wildcard_host(host: str) -> None:
         )
 
 
-def _check_peers_are_local(peers: Iterable[Peer]) -> None:
-    """Raise `JoinError` if a peer is on another machine, which would elect a leader of its own."""
+def _require_local(peers: Iterable[Peer]) -> None:
     for peer in peers:
         if not _is_this_machine(peer.host):
             raise JoinError(
@@ -151,7 +206,6 @@ def _check_peers_are_local(peers: Iterable[Peer]) -> None:
 
 
 def _is_this_machine(host: str) -> bool:
-    """Return whether a host is this machine, by trying to bind a socket to its addresses."""
     try:
         found = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)
     except OSError:

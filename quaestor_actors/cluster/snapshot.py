@@ -25,8 +25,6 @@ class GroupMemberJson(TypedDict):
 
 
 class GroupLeaderJson(TypedDict):
-    """The identifier and fencing token of a group's leader."""
-
     identifier: str
     token: int
 
@@ -44,8 +42,6 @@ class MemberServiceJson(TypedDict):
 
 
 class PeerSnapshot(GroupMemberJson):
-    """A group member and its role, in the peers daemon's snapshot."""
-
     role: str
     """The member's role, as a value of `PeerRole`. A later version may have more values."""
     boot: NotRequired[str]
@@ -53,14 +49,10 @@ class PeerSnapshot(GroupMemberJson):
 
 
 class LeaderSnapshot(GroupLeaderJson):
-    """A group's leader and the start of its term, in the peers daemon's snapshot."""
-
     since: NotRequired[float | None]
 
 
 class GroupSnapshot(TypedDict):
-    """A group with its leader, members and counters, in the peers daemon's snapshot."""
-
     group: str
     leader: LeaderSnapshot | None
     why: str
@@ -80,8 +72,6 @@ class WaitingPeerSnapshot(TypedDict):
 
 
 class EtcdHostSnapshot(TypedDict):
-    """One host of a multi-host etcd and its state, in the peers daemon's snapshot."""
-
     address: str
     is_here: bool
     state: str | None
@@ -98,8 +88,6 @@ class EtcdTlsSnapshot(TypedDict):
 
 
 class EtcdSpaceSnapshot(TypedDict):
-    """The database size and quota of an etcd that the peers daemon runs."""
-
     size_bytes: int
     used_bytes: int
     quota_bytes: int

@@ -7,13 +7,11 @@ from enum import StrEnum
 
 
 class PeerRole(StrEnum):
-    """The role of a member in its group."""
-
     LEADS = "leads"
     FOLLOWS = "follows"
     STANDBY = "standby"
     MEMBER = "member"
-    """The role of a member that takes no part in elections."""
+    """It takes no part in elections."""
     UNKNOWN = "unknown"
     """The role of the last known leader while etcd does not answer. Only commands show it."""
 
@@ -23,8 +21,5 @@ class EtcdHostState(StrEnum):
 
     SERVES = "serves"
     WAITS = "waits"
-    """The state of a host whose peers daemon answers, but whose etcd does not.
-
-    Either etcd has no quorum, or its process does not run.
-    """
+    """The host's peers daemon answers, but its etcd has no quorum or does not run."""
     LOST = "lost"

@@ -10,48 +10,27 @@ from quaestor_actors.cluster.errors import ClusterError
 from quaestor_actors.cluster.message_content import encode_json
 
 MAX_CHANGE_BYTES = 1_000_000
-"""The maximum total size of the values in one change. etcd accepts requests of up to 1.5 MB."""
+"""etcd accepts requests of up to 1.5 MB."""
 MAX_KEY_BYTES = 512
 MAX_KEYS_PER_CHANGE = 100
-"""The maximum number of keys in one change. etcd takes 128, and the peers daemon needs some itself."""
+"""etcd takes 128, and the peers daemon needs some itself."""
 
 
-def validate_state_name(name: str, *, what: str = "the name") -> str:
-    """Check that a shared state's name or key is a non-empty string within the size limit, and return it.
-
-    Raises:
-        ValueError: it is invalid.
-    """
+def validate_name(name: str, *, what: str = "the name") -> str:
     if not isinstance(name, str) or not name or len(name.encode()) > MAX_KEY_BYTES:
         raise ValueError(f"{what} of a state is a text of 1 to {MAX_KEY_BYTES} bytes, not {name!r:.100}")
     return name
 
 
-def validate_state_key(key: str) -> str:
-    """Return a key of a state after validating it.
-
-    Raises:
-        ValueError: it is invalid.
-    """
-    return validate_state_name(key, what="a key")
+def validate_key(key: str) -> str:
+    return validate_name(key, what="a key")
 
 
 def encode_values(values: Mapping[str, object]) -> dict[str, str | None]:
-    """Encode each value of a mapping as JSON text.
-
-    Raises:
-        TypeError: a value is no JSON.
-        ValueError: it has numbers that JSON does not have.
-    """
     return {key: encode_json(value, what="a value of a state") for key, value in values.items()}
 
 
 def decode_value(text: str, key: str) -> Any:
-    """Decode the JSON text that is stored under a key of a shared state.
-
-    Raises:
-        ClusterError: it is no JSON.
-    """
     try:
         return json.loads(text)
     except (ValueError, RecursionError) as error:
@@ -60,19 +39,11 @@ def decode_value(text: str, key: str) -> Any:
         ) from None
 
 
-def check_state_change_limits(texts: Mapping[str, str | None], revisions: Mapping[str, int]) -> None:
-    """Raise an error for a change that etcd would refuse.
-
-    Args:
-        texts: the new values as JSON; None: delete the key.
-        revisions: the revisions of the keys on which the change depends.
-
-    Raises:
-        ValueError: it has too many keys or bytes, or a key is invalid.
-    """
+def check_limits(texts: Mapping[str, str | None], revisions: Mapping[str, int]) -> None:
+    """Raise `ValueError` for a change that etcd would refuse."""
     keys = texts.keys() | revisions.keys()
     for key in keys:
-        validate_state_key(key)
+        validate_key(key)
     if len(keys) > MAX_KEYS_PER_CHANGE:
         raise ValueError(
             f"one change can read and write at most {MAX_KEYS_PER_CHANGE} keys, not {len(keys):,}: use several changes"

@@ -18,9 +18,8 @@ class BaseTerm:
     """The base class with the non-blocking methods of `Term`."""
 
     def __init__(self, membership: GroupMembership, lead: TermState) -> None:
-        """Wrap the membership's internal state of a term."""
         self._membership = membership
-        self._term_state = lead
+        self._lead = lead
         self._pid = os.getpid()
 
     @property
@@ -29,21 +28,21 @@ class BaseTerm:
 
         Other systems can refuse requests with a smaller one.
         """
-        return self._term_state.token
+        return self._lead.token
 
     @property
     def why_over(self) -> str:
         """The reason why the term has ended, or "" while it lasts."""
-        return "" if self.holds() else self._term_state.stop_reason or "its time is over"
+        return "" if self.holds() else self._lead.stop_reason or "its time is over"
 
     def holds(self) -> bool:
         """Return whether this process still leads in this term.
 
         Call this again before each step of the work.
         """
-        return self._term_state.holds() and os.getpid() == self._pid
+        return self._lead.holds() and os.getpid() == self._pid
 
-    def _raise_if_membership_ended(self) -> None:
+    def _require_member(self) -> None:
         if self._membership.has_ended:
             raise NotLeaderError(f"the term {self.token} is over: this process has left the group, or was forked")
 
@@ -63,38 +62,28 @@ class Term(BaseTerm):
             NotLeaderError: the term is over; nothing was written.
             StoreUnavailableError: etcd does not answer; the value may have been written or not.
         """
-        self._raise_if_membership_ended()
+        self._require_member()
         self._membership.ask("write", build_write_fields(self.token, key, value))
 
     def delete(self, key: str) -> None:
         """Delete a stored value of the group. This raises the same errors as `write`."""
-        self._raise_if_membership_ended()
+        self._require_member()
         self._membership.ask("write", build_write_fields(self.token, key, None))
 
     def state(self, name: str, *, unsafe: bool = False) -> State:
         """Return a shared state that can only be changed while this term lasts. See `Cluster.state`."""
-        from quaestor_actors.cluster.state import open_shared_state  # noqa: PLC0415 - only few members have states
+        from quaestor_actors.cluster.state import open_state  # noqa: PLC0415 - only few members have states
 
-        return open_shared_state(self._membership, name, unsafe=unsafe, token=self.token)
+        return open_state(self._membership, name, unsafe=unsafe, token=self.token)
 
 
 def build_write_fields(token: int, key: str, value: str | None) -> WriteValueRequestFields:
-    """Return the fields of the message `write`.
-
-    Raises:
-        TypeError: the value is no text.
-    """
     if not isinstance(value, str | None):
         raise TypeError(f"a value of a group is a text, not {type(value).__name__}: json.dumps makes one")
     return {"token": token, "key": validate_value_key(key), "value": value}
 
 
 def validate_value_key(key: str) -> str:
-    """Check that the key for `Term.write` or `Cluster.read` is a non-empty string, and return it.
-
-    Raises:
-        ValueError: it is invalid.
-    """
     if not isinstance(key, str) or not key:
         raise ValueError(f"the key of a value is a text that is not empty, not {key!r}")
     return key

@@ -11,11 +11,11 @@ from quaestor_actors.cluster.peer import Changed, Event, Joined, LeaderChanged, 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import GroupMemberJson
 
-_DEFAULT_CHANGE_REASON = "this process had lost its connection meanwhile"
-"""The reason that is given for changes for which the daemon has sent none."""
+_UNKNOWN_REASON = "this process had lost its connection meanwhile"
+"""For changes for which the daemon has sent none."""
 
 
-class MembershipView(NamedTuple):
+class GroupView(NamedTuple):
     """The members and the leader of the group, as far as this process knows them."""
 
     peers: Mapping[str, Peer]
@@ -23,20 +23,18 @@ class MembershipView(NamedTuple):
     leader: Peer | None = None
 
 
-EMPTY_VIEW = MembershipView({})
+EMPTY_VIEW = GroupView({})
 
 
-def build_view(peers: Mapping[str, Peer], leader: str | None) -> MembershipView:
-    """Build a view of the group from its members and the leader's identifier."""
+def build_view(peers: Mapping[str, Peer], leader: str | None) -> GroupView:
     found = {name: with_leader_flag(peer, is_leader=name == leader) for name, peer in peers.items()}
     if leader is None:
-        return MembershipView(found)
+        return GroupView(found)
     # A program that takes part in etcd's own election is no member.
-    return MembershipView(found, found.get(leader) or Peer("", 0, leader, {}, is_leader=True))
+    return GroupView(found, found.get(leader) or Peer("", 0, leader, {}, is_leader=True))
 
 
 def with_leader_flag(peer: Peer, *, is_leader: bool) -> Peer:
-    """Return a member with `is_leader` set as given."""
     if peer.is_leader == is_leader:
         return peer
     found = copy(peer)
@@ -45,7 +43,6 @@ def with_leader_flag(peer: Peer, *, is_leader: bool) -> Peer:
 
 
 def parse_peer(document: GroupMemberJson) -> Peer:
-    """Return the member that a document of the daemon describes."""
     return Peer(
         document["host"],
         document["port"],
@@ -58,15 +55,8 @@ def parse_peer(document: GroupMemberJson) -> Peer:
     )
 
 
-def diff_views(before: MembershipView, after: MembershipView, reasons: Mapping[str, str], why: str) -> list[Event]:
-    """Return the events that lead from one view to another.
-
-    Args:
-        before: the first view.
-        after: the second one.
-        reasons: for the members that are gone.
-        why: the reason for the change of leader.
-    """
+def diff_views(before: GroupView, after: GroupView, reasons: Mapping[str, str], why: str) -> list[Event]:
+    """`reasons` are for the members that are gone, and `why` is for a change of leader."""
     events: list[Event] = []
     for name, peer in after.peers.items():
         previous = before.peers.get(name)
@@ -74,12 +64,9 @@ def diff_views(before: MembershipView, after: MembershipView, reasons: Mapping[s
             events.append(Joined(peer))
         elif previous is not peer and with_leader_flag(previous, is_leader=peer.is_leader) != peer:
             events.append(Changed(peer))
-    events += (
-        Left(peer, reasons.get(name, _DEFAULT_CHANGE_REASON))
-        for name, peer in before.peers.items()
-        if name not in after.peers
-    )
+    gone = (peer for name, peer in before.peers.items() if name not in after.peers)
+    events += (Left(peer, reasons.get(peer.identifier, _UNKNOWN_REASON)) for peer in gone)
     old, new = before.leader, after.leader
     if (None if old is None else old.identifier) != (None if new is None else new.identifier):
-        events.append(LeaderChanged(old, new, why or _DEFAULT_CHANGE_REASON))
+        events.append(LeaderChanged(old, new, why or _UNKNOWN_REASON))
     return events

@@ -16,25 +16,19 @@ from quaestor_actors.cluster.peer import Peer
 
 RETRY_AFTER_S = 1
 
-RedirectUrlBuilder = Callable[[Peer, str], str | None]
-"""A function that builds the redirect URL from the leader and the request's path and query.
-
-It returns None if the leader has no such URL.
-"""
+Redirect = Callable[[Peer, str], str | None]
+"""Builds the URL from the leader and the request's path and query, or returns None if the leader has no such URL."""
 
 AsgiScope = Mapping[str, Any]
 AsgiSend = Callable[[dict[str, Any]], Awaitable[None]]
 
-_WEBSOCKET_DENIAL_EXTENSION = "websocket.http.response"
+_DENIAL = "websocket.http.response"
 """The name of the ASGI extension for refusing a websocket with a full HTTP response."""
-_PATH_SAFE_CHARACTERS = "/!$&'()*+,;=:@"
+_PATH_SAFE = "/!$&'()*+,;=:@"
 """The characters besides letters and digits that a path may have unquoted, by RFC 3986."""
-_URL_SAFE_CHARACTERS = "".join(map(chr, range(0x21, 0x7F)))
-_URL_ORIGIN_PATTERN = re.compile(r"\A[a-zA-Z][a-zA-Z0-9+.-]*://[^/]*")
-"""The pattern of a scheme and host at the start of a path.
-
-Some servers leave them there if a request names a whole URL (RFC 9112, 3.2.2).
-"""
+_URL_SAFE = "".join(map(chr, range(0x21, 0x7F)))
+_ORIGIN = re.compile(r"\A[a-zA-Z][a-zA-Z0-9+.-]*://[^/]*")
+"""Some servers leave the scheme and host before the path if a request names a whole URL (RFC 9112, 3.2.2)."""
 _BODY_CHUNK_BYTES = 65_536
 
 
@@ -44,7 +38,7 @@ def LeaderOnly(  # noqa: N802 - it stands for one of two classes, as `app` needs
     *,
     paths: Sequence[str] = ("/",),
     address: str = "http",
-    redirect: RedirectUrlBuilder | None = None,
+    redirect: Redirect | None = None,
 ) -> Any:
     """Wrap a web application so that it serves the given paths only while this process leads.
 
@@ -63,30 +57,22 @@ def LeaderOnly(  # noqa: N802 - it stands for one of two classes, as `app` needs
         address: the key in the leader's metadata that has its address: `HOST:PORT`, a URL, or a port of its host.
         redirect: makes the URL instead.
     """
-    rule = _LeaderOnlyRule(cluster, paths, address, redirect)
+    rule = _Rule(cluster, paths, address, redirect)
     return _AsgiMiddleware(app, rule) if _is_asgi(app) else _WsgiMiddleware(app, rule)
 
 
 def _is_asgi(app: Any) -> bool:
-    """Return whether an application is ASGI rather than WSGI.
-
-    It is if it is asynchronous, or needs the three arguments of ASGI. WSGI has two.
-    """
+    """An application is ASGI if it is asynchronous, or needs three arguments. WSGI has two."""
     is_object = not (inspect.isroutine(app) or inspect.isclass(app) or isinstance(app, partial))
     # Ask the object, not its class: Sentry's middleware chooses its method when it is made.
     call = app.__call__ if is_object and callable(app) else app
     if inspect.iscoroutinefunction(call):
         return True
-    return _accepts_arguments(call, 3) and (
-        not _accepts_arguments(call, 2) or inspect.iscoroutinefunction(inspect.unwrap(call))
-    )
+    return _accepts(call, 3) and (not _accepts(call, 2) or inspect.iscoroutinefunction(inspect.unwrap(call)))
 
 
-def _accepts_arguments(call: Callable[..., Any], count: int) -> bool:
-    """Return whether a callable is known to accept `count` arguments.
-
-    Compiled code may have no signature.
-    """
+def _accepts(call: Callable[..., Any], count: int) -> bool:
+    """Return whether a callable is known to accept `count` arguments. Compiled code may have no signature."""
     try:
         inspect.signature(call, follow_wrapped=False).bind(*range(count))
     except (TypeError, ValueError):
@@ -94,31 +80,27 @@ def _accepts_arguments(call: Callable[..., Any], count: int) -> bool:
     return True
 
 
-class _HttpResponse:
-    """An HTTP response that the middleware sends instead of calling the application."""
+class _Response:
+    """What the middleware sends instead of calling the application."""
 
     def __init__(self, status: int, reason: str, headers: Mapping[str, str], text: str) -> None:
         self.status = status
         self.reason = reason
-        self.message_text = text
+        self.text = text
         self.body = f"{text}\n".encode()
         self.headers = {**headers, "Content-Type": "text/plain; charset=utf-8", "Content-Length": str(len(self.body))}
 
 
-class _LeaderOnlyRule:
+class _Rule:
     """Decides for each request whether the application answers it, or it is redirected or refused."""
 
-    def __init__(
-        self, cluster: BaseCluster, paths: Sequence[str], address: str, redirect: RedirectUrlBuilder | None
-    ) -> None:
+    def __init__(self, cluster: BaseCluster, paths: Sequence[str], address: str, redirect: Redirect | None) -> None:
         self._cluster = cluster
         self._paths = PathPrefixes(paths)
-        self._address_metadata_key = address
+        self._address_key = address
         self._redirect = redirect
 
-    def decide_response(
-        self, path: str, roots: Sequence[str], target: Callable[[], str], scheme: str
-    ) -> _HttpResponse | None:
+    def decide(self, path: str, roots: Sequence[str], target: Callable[[], str], scheme: str) -> _Response | None:
         """Return a redirect or refusal for a request, or None if the application may handle it.
 
         Args:
@@ -127,43 +109,43 @@ class _LeaderOnlyRule:
             target: returns the whole path and the query as the URL has them.
             scheme: `http`, `https`, `ws` or `wss`.
         """
-        if not self._is_leader_only_path(path, roots) or self._cluster.is_leader():
+        if not self._is_leader_only(path, roots) or self._cluster.is_leader():
             return None
         leader = find_other_leader(self._cluster)
         if leader is None:
-            return _build_unavailable_response("no leader at the moment; try again soon")
-        url = self._build_redirect_url(leader, target(), scheme)
+            return _unavailable("no leader at the moment; try again soon")
+        url = self._build_url(leader, target(), scheme)
         if url is None:
             missing_part = (
-                "URL for this request" if self._redirect else f"address {self._address_metadata_key!r} in its metadata"
+                "URL for this request" if self._redirect else f"address {self._address_key!r} in its metadata"
             )
-            return _build_unavailable_response(f"the leader {leader.identifier} has no {missing_part}")
+            return _unavailable(f"the leader {leader.identifier} has no {missing_part}")
         # A URL is ASCII, and must not end the header.
-        url = quote(url, safe=_URL_SAFE_CHARACTERS)
-        return _HttpResponse(307, "Temporary Redirect", {"Location": url}, f"the leader is at {url}")
+        url = quote(url, safe=_URL_SAFE)
+        return _Response(307, "Temporary Redirect", {"Location": url}, f"the leader is at {url}")
 
-    def _is_leader_only_path(self, path: str, roots: Sequence[str]) -> bool:
+    def _is_leader_only(self, path: str, roots: Sequence[str]) -> bool:
         """Return whether any web framework could route a request's path to a leader-only path.
 
         Frameworks normalise paths differently, and this middleware does not know which one it wraps. So it errs towards
         True: redirecting an ordinary request to the leader is harmless, but a follower must never answer a leader-only
         request.
         """
-        for whole in (path, _extract_url_path(path)):
+        for whole in (path, _extract_path(path)):
             mounts = [root.rstrip("/") for root in roots if root.strip("/") and whole.startswith(root.rstrip("/"))]
             routes = [whole.removeprefix(mount) for mount in mounts]
             # Falcon routes by the whole path, and Starlette does if the mount ends within a segment.
             if not any(mount in self._paths and f"{whole}/".startswith(f"{mount}/") for mount in mounts):
                 routes.append(whole)
-            if any(each in self._paths for route in routes for each in _iter_route_variants(route)):
+            if any(each in self._paths for route in routes for each in _variants(route)):
                 return True
         return False
 
-    def _build_redirect_url(self, leader: Peer, target: str, scheme: str) -> str | None:
+    def _build_url(self, leader: Peer, target: str, scheme: str) -> str | None:
         if self._redirect is not None:
             # To `urljoin`, a path that starts with two slashes names another host.
             return self._redirect(leader, f"/{target.lstrip('/')}")
-        address = find_leader_address(leader, self._address_metadata_key)
+        address = find_leader_address(leader, self._address_key)
         if address is None:
             return None
         if "://" not in address:
@@ -173,7 +155,7 @@ class _LeaderOnlyRule:
         return f"{address.replace('http', 'ws', 1) if is_http else address}".rstrip("/") + target
 
 
-def _extract_url_path(path: str) -> str:
+def _extract_path(path: str) -> str:
     """Return the path part of a request target that may be a whole URL, as the Quart framework does."""
     try:
         return path if path.startswith("/") else urlparse(path).path
@@ -181,7 +163,7 @@ def _extract_url_path(path: str) -> str:
         return path
 
 
-def _iter_route_variants(route: str) -> Iterator[str]:
+def _variants(route: str) -> Iterator[str]:
     """Yield three forms of a URL path: as given, with repeated slashes merged, and with `..` resolved."""
     yield route
     # In a router's regular expression, `$` also matches before a last line feed.
@@ -190,30 +172,25 @@ def _iter_route_variants(route: str) -> Iterator[str]:
     yield posixpath.normpath(merged)
 
 
-def _build_unavailable_response(text: str) -> _HttpResponse:
-    return _HttpResponse(503, "Service Unavailable", {"Retry-After": str(RETRY_AFTER_S)}, text)
+def _unavailable(text: str) -> _Response:
+    return _Response(503, "Service Unavailable", {"Retry-After": str(RETRY_AFTER_S)}, text)
 
 
-def _quote_path_and_query(path: str, query: str) -> str:
-    """Return a path and a query, percent-encoded for a URL.
-
-    Characters beyond ASCII stand for bytes, as servers read them.
-    """
-    whole = _URL_ORIGIN_PATTERN.sub("", path) + (f"?{query}" if query else "")
-    return quote(f"{'' if whole.startswith('/') else '/'}{whole}".encode("latin-1"), safe=_URL_SAFE_CHARACTERS)
+def _quote_target(path: str, query: str) -> str:
+    """Characters beyond ASCII stand for bytes, as servers read them."""
+    whole = _ORIGIN.sub("", path) + (f"?{query}" if query else "")
+    return quote(f"{'' if whole.startswith('/') else '/'}{whole}".encode("latin-1"), safe=_URL_SAFE)
 
 
 class _WsgiMiddleware:
-    def __init__(self, app: Any, rule: _LeaderOnlyRule) -> None:
+    def __init__(self, app: Any, rule: _Rule) -> None:
         self._app = app
-        self._leader_only_rule = rule
+        self._rule = rule
 
     def __call__(self, environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
         # PEP 3333: each character stands for one byte of the decoded path. Bottle drops bytes that are no UTF-8.
         path = environ.get("PATH_INFO", "").encode("latin-1").decode(errors="ignore")
-        answer = self._leader_only_rule.decide_response(
-            path, (), lambda: _build_wsgi_path_and_query(environ), environ["wsgi.url_scheme"]
-        )
+        answer = self._rule.decide(path, (), lambda: _wsgi_target(environ), environ["wsgi.url_scheme"])
         if answer is None:
             found: Iterable[bytes] = self._app(environ, start_response)
             return found
@@ -222,20 +199,16 @@ class _WsgiMiddleware:
         return [] if environ["REQUEST_METHOD"] == "HEAD" else [answer.body]
 
 
-def _build_wsgi_path_and_query(environ: Mapping[str, Any]) -> str:
-    """Return the path and the query of a request's URL."""
+def _wsgi_target(environ: Mapping[str, Any]) -> str:
     decoded = f"{environ.get('SCRIPT_NAME', '')}{environ.get('PATH_INFO', '')}".encode("latin-1")
     # Most servers have the path as it came, too. The decoded one no longer distinguishes %2F from a slash.
     raw = str(environ.get("REQUEST_URI") or environ.get("RAW_URI") or "").partition("?")[0]
-    path = raw if unquote_to_bytes(raw.encode("latin-1")) == decoded else quote(decoded, safe=_PATH_SAFE_CHARACTERS)
-    return _quote_path_and_query(path, environ.get("QUERY_STRING", ""))
+    path = raw if unquote_to_bytes(raw.encode("latin-1")) == decoded else quote(decoded, safe=_PATH_SAFE)
+    return _quote_target(path, environ.get("QUERY_STRING", ""))
 
 
 def _drain_body(environ: Mapping[str, Any]) -> None:
-    """Read and discard the body of a request.
-
-    If the server closed the connection before that, the client could miss the response.
-    """
+    """If the server closed the connection before it has read the body, the client could miss the response."""
     body, is_whole = environ["wsgi.input"], environ.get("wsgi.input_terminated", False)
     length = str(environ.get("CONTENT_LENGTH", ""))
     left = int(length) if length.isdecimal() else 0
@@ -246,9 +219,9 @@ def _drain_body(environ: Mapping[str, Any]) -> None:
 
 
 class _AsgiMiddleware:
-    def __init__(self, app: Any, rule: _LeaderOnlyRule) -> None:
+    def __init__(self, app: Any, rule: _Rule) -> None:
         self._app = app
-        self._leader_only_rule = rule
+        self._rule = rule
         self._root_path = getattr(app, "root_path", None)
 
     async def __call__(self, scope: AsgiScope, receive: Any, send: AsgiSend) -> None:
@@ -257,23 +230,20 @@ class _AsgiMiddleware:
             scheme = scope.get("scheme") or ("http" if kind == "http" else "ws")
             # FastAPI replaces the server's mount with its own.
             roots = [root for root in (scope.get("root_path"), self._root_path) if isinstance(root, str)]
-            answer = self._leader_only_rule.decide_response(
-                scope["path"], roots, lambda: _build_asgi_path_and_query(scope), scheme
-            )
+            answer = self._rule.decide(scope["path"], roots, lambda: _asgi_target(scope), scheme)
         if answer is None:
             await self._app(scope, receive, send)
-        elif kind == "websocket" and _WEBSOCKET_DENIAL_EXTENSION not in (scope.get("extensions") or {}):
+        elif kind == "websocket" and _DENIAL not in (scope.get("extensions") or {}):
             # Before the connection is accepted, this becomes an answer with status 403.
-            await send({"type": "websocket.close", "code": 1013, "reason": answer.message_text})
+            await send({"type": "websocket.close", "code": 1013, "reason": answer.text})
         else:
-            kind = "http.response" if kind == "http" else _WEBSOCKET_DENIAL_EXTENSION
+            kind = "http.response" if kind == "http" else _DENIAL
             headers = [(name.lower().encode(), value.encode()) for name, value in answer.headers.items()]
             await send({"type": f"{kind}.start", "status": answer.status, "headers": headers})
             await send({"type": f"{kind}.body", "body": answer.body})
 
 
-def _build_asgi_path_and_query(scope: AsgiScope) -> str:
-    """Return the path and the query of a request's URL."""
+def _asgi_target(scope: AsgiScope) -> str:
     raw = scope.get("raw_path")
-    path = quote(scope["path"], safe=_PATH_SAFE_CHARACTERS) if raw is None else raw.decode("latin-1")
-    return _quote_path_and_query(path, scope.get("query_string", b"").decode("latin-1"))
+    path = quote(scope["path"], safe=_PATH_SAFE) if raw is None else raw.decode("latin-1")
+    return _quote_target(path, scope.get("query_string", b"").decode("latin-1"))

@@ -6,23 +6,27 @@ import asyncio
 import inspect
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
-from quaestor_actors.cluster.aio.events import EventIterator
-from quaestor_actors.cluster.aio.leading import CancelOnTermEnd
 from quaestor_actors.cluster.aio.term import Term
 from quaestor_actors.cluster.aio.waiting import ask_daemon, wait_until
 from quaestor_actors.cluster.errors import ClusterError
 from quaestor_actors.cluster.log import get_logger
-from quaestor_actors.cluster.member import ANSWER_GRACE_PERIOD_S, ANSWER_TIMEOUT_S, LEAVE_TIMEOUT_S, ClusterWithHooks
+from quaestor_actors.cluster.member import (
+    ANSWER_GRACE_S,
+    ANSWER_TIMEOUT_S,
+    LEAVE_TIMEOUT_S,
+    ClusterWithHooks,
+    PendingEvents,
+)
 from quaestor_actors.cluster.peer import Event, LeaderChanged
 from quaestor_actors.cluster.term import validate_value_key
-from quaestor_actors.cluster.terms import RunningLeaderFunction, TermState, describe_work_failure
+from quaestor_actors.cluster.terms import TermState, Work, describe_failure
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.aio.replies import AsyncMessageHandler, MessageHandlerTasks
+    from quaestor_actors.cluster.aio.replies import AsyncMessageHandler, HandlerTasks
     from quaestor_actors.cluster.aio.state import State
 
 # Messages and states are imported where they are used, so that other members start sooner.
@@ -33,11 +37,15 @@ class Cluster(ClusterWithHooks):
 
     The constructor only starts to join, and `join` or `async with` waits for it. The hooks may be coroutine functions.
     A thread of its own keeps the membership alive, so a blocked event loop does not end it.
+
+    Example:
+        async with Cluster("shop") as cluster, cluster.leading() as term:
+            await send_bills(fencing_token=term.token)
     """
 
-    def _after_join_request(self) -> None:
+    def _finish_init(self) -> None:
         self._hooks_task: asyncio.Task[None] | None = None
-        self._handler_tasks: MessageHandlerTasks | None = None
+        self._handler_tasks: HandlerTasks | None = None
 
     async def join(self) -> Self:
         """Wait until this process is a member, and return this object.
@@ -53,10 +61,10 @@ class Cluster(ClusterWithHooks):
         except BaseException:
             membership.start_leaving(0.0)
             raise
-        if self._first_message_handler is not None:
-            self.on_message(self._first_message_handler)
-        if any(self._user_hooks) and self._hooks_task is None:
-            self._hooks_task = asyncio.create_task(self._run_user_callbacks(self.events()))
+        if self._first_handler is not None:
+            self.on_message(self._first_handler)
+        if any(self._hooks) and self._hooks_task is None:
+            self._hooks_task = asyncio.create_task(self._run_hooks(self.events()))
         return self
 
     def events(self) -> AsyncIterator[Event]:
@@ -64,7 +72,7 @@ class Cluster(ClusterWithHooks):
 
         The first events give the current members and the leader. Each change follows.
         """
-        return EventIterator(self._membership)
+        return _Events(self._membership)
 
     @asynccontextmanager
     async def leading(self, *, exits: bool = True) -> AsyncIterator[Term]:
@@ -78,29 +86,28 @@ class Cluster(ClusterWithHooks):
         Raises:
             ClusterError: this process leaves the group, or is no member.
         """
-        begun = await self._wait_and_begin_leader_work(exits=exits)
+        begun = await self._await_term(exits=exits)
         if begun is None:
             raise ClusterError("this process leaves the group")
-        async with self._run_as_leader_work(*begun) as term:
+        async with self._work_in(*begun) as term:
             yield term
 
     @asynccontextmanager
-    async def _run_as_leader_work(self, lead: TermState, work: RunningLeaderFunction) -> AsyncIterator[Term]:
-        """Run an `async with` block during a leader term, and cancel the block when the term ends."""
-        cancellation, failure = CancelOnTermEnd(lead), ""
+    async def _work_in(self, lead: TermState, work: Work) -> AsyncIterator[Term]:
+        cancellation, failure = _Cancellation(lead), ""
         try:
-            with self._membership.register_wakeup_callback(cancellation.schedule_term_check):
+            with self._membership.waking(cancellation.check_soon):
                 # The term may have ended before.
-                cancellation.schedule_term_check()
+                cancellation.check_soon()
                 yield Term(self._membership, lead)
         except BaseException as error:
             if not cancellation.stop_watching() or not isinstance(error, asyncio.CancelledError):
-                failure = describe_work_failure(error)
+                failure = describe_failure(error)
                 raise
         else:
             cancellation.stop_watching()
         finally:
-            self._membership.unregister_leader_work(lead, work, failure)
+            self._membership.end_work(lead, work, failure)
 
     async def run_while_leading(self, work: Callable[[Term], Awaitable[object]], *, exits: bool = True) -> None:
         """Call a coroutine function whenever this process begins to lead, until it leaves the group.
@@ -112,8 +119,8 @@ class Cluster(ClusterWithHooks):
             work: the function.
             exits: whether the process ends if the function outlives its term, when another member may lead.
         """
-        while (begun := await self._wait_and_begin_leader_work(exits=exits)) is not None:
-            async with self._run_as_leader_work(*begun) as term:
+        while (begun := await self._await_term(exits=exits)) is not None:
+            async with self._work_in(*begun) as term:
                 await work(term)
             await term.wait()
 
@@ -139,10 +146,10 @@ class Cluster(ClusterWithHooks):
 
         Messages may overtake each other, because several are handled at once. For an order, wait for each answer.
         """
-        from quaestor_actors.cluster.aio.replies import MessageHandlerTasks  # noqa: PLC0415
+        from quaestor_actors.cluster.aio.replies import HandlerTasks  # noqa: PLC0415
 
         if self._handler_tasks is None:
-            self._handler_tasks = MessageHandlerTasks(self._membership, function)
+            self._handler_tasks = HandlerTasks(self._membership, function)
         self._handler_tasks.handler = function
         return function
 
@@ -158,21 +165,21 @@ class Cluster(ClusterWithHooks):
             NoAnswerError: there was none in time; the member may have handled the message or not.
             MessageError: the member has failed, or there is none.
         """
-        return await self._ask_and_wait(to, message, timeout_s)
+        return await self._ask(to, message, timeout_s)
 
     async def ask_leader(self, message: Any, *, timeout_s: float = ANSWER_TIMEOUT_S) -> Any:
         """Send the leader a message and return its answer, like `ask`.
 
         If the leader is lost, the next leader gets the message.
         """
-        return await self._ask_and_wait(None, message, timeout_s)
+        return await self._ask(None, message, timeout_s)
 
-    async def _ask_and_wait(self, to: str | None, message: Any, timeout_s: float) -> Any:
+    async def _ask(self, to: str | None, message: Any, timeout_s: float) -> Any:
         from quaestor_actors.cluster.message_content import decode_content  # noqa: PLC0415
 
-        question = self._build_ask_fields(to, message, timeout_s)
+        question = self._build_question(to, message, timeout_s)
         return decode_content(
-            (await ask_daemon(self._membership, "ask", question, timeout_s + ANSWER_GRACE_PERIOD_S))["answered"]
+            (await ask_daemon(self._membership, "ask", question, timeout_s + ANSWER_GRACE_S))["answered"]
         )
 
     async def state(self, name: str, *, unsafe: bool = False) -> State:
@@ -186,9 +193,9 @@ class Cluster(ClusterWithHooks):
             StoreUnavailableError: etcd does not answer.
             ClusterError: etcd refuses, or may lose data.
         """
-        from quaestor_actors.cluster.aio.state import open_shared_state  # noqa: PLC0415
+        from quaestor_actors.cluster.aio.state import open_state  # noqa: PLC0415
 
-        return await open_shared_state(self._membership, name, unsafe=unsafe)
+        return await open_state(self._membership, name, unsafe=unsafe)
 
     async def hand_over(self, to: str | None = None) -> None:
         """Ask the current leader to step down, and wait until another member leads.
@@ -229,31 +236,69 @@ class Cluster(ClusterWithHooks):
     ) -> None:
         await self.leave()
 
-    async def _wait_and_begin_leader_work(self, *, exits: bool) -> tuple[TermState, RunningLeaderFunction] | None:
-        """Wait until this process is the leader, and record that the current task works in this term.
-
-        Return the term and that record, or None if the process leaves the group instead.
-        """
+    async def _await_term(self, *, exits: bool) -> tuple[TermState, Work] | None:
+        """Wait until this process leads, and begin the current task's work. Return None if it leaves instead."""
         membership = self._membership
         while not membership.is_leaving:
             await wait_until(membership, lambda: membership.is_leaving or membership.current_term is not None)
-            if (begun := membership.register_leader_work(id(asyncio.current_task()), exits=exits)) is not None:
+            if (begun := membership.begin_work(id(asyncio.current_task()), exits=exits)) is not None:
                 return begun
         return None
 
-    async def _run_user_callbacks(self, events: AsyncIterator[Event]) -> None:
-        on_start, on_leader_changed, on_stop = self._user_hooks
+    async def _run_hooks(self, events: AsyncIterator[Event]) -> None:
+        on_start, on_leader_changed, on_stop = self._hooks
         if on_start is not None:
-            await _call_hook_safely(on_start, self)
+            await _call_hook(on_start, self)
         async for event in events:
             if isinstance(event, LeaderChanged) and on_leader_changed is not None:
-                await _call_hook_safely(on_leader_changed, event)
+                await _call_hook(on_leader_changed, event)
         if on_stop is not None:
-            await _call_hook_safely(on_stop)
+            await _call_hook(on_stop)
 
 
-async def _call_hook_safely(hook: Callable[..., Awaitable[object] | object], *arguments: object) -> None:
-    """Call a user's hook and log any exception, so that the other hooks are still called."""
+class _Events(PendingEvents):
+    def __aiter__(self) -> _Events:
+        return self
+
+    async def __anext__(self) -> Event:
+        await wait_until(self._membership, self._has_next)
+        if (event := self._pop()) is None:
+            raise StopAsyncIteration
+        return event
+
+
+class _Cancellation:
+    """Cancels the current task when a term ends, as `asyncio.timeout` does at a deadline."""
+
+    def __init__(self, lead: TermState) -> None:
+        task = asyncio.current_task()
+        assert task is not None  # noqa: S101 - asyncio runs coroutines in tasks alone
+        self._task = task
+        self._lead = lead
+        self._loop = task.get_loop()
+        self._earlier_cancels = task.cancelling()
+        self._has_cancelled = False
+        self._is_watching = True
+
+    def check_soon(self) -> None:
+        """Call this after each change of the membership, from any thread."""
+        # The loop may have been closed meanwhile.
+        with suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(self._check)
+
+    def _check(self) -> None:
+        if self._is_watching and not self._has_cancelled and not self._lead.holds():
+            self._has_cancelled = True
+            self._task.cancel()
+
+    def stop_watching(self) -> bool:
+        """Return whether only the term's end has cancelled the task."""
+        self._is_watching = False
+        return self._has_cancelled and self._task.uncancel() <= self._earlier_cancels
+
+
+async def _call_hook(hook: Callable[..., Awaitable[object] | object], *arguments: object) -> None:
+    """An error is only logged, so that the other hooks are still called."""
     try:
         answer = hook(*arguments)
         if inspect.isawaitable(answer):

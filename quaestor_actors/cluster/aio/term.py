@@ -26,16 +26,16 @@ class Term(BaseTerm):
             NotLeaderError: the term is over; nothing was written.
             StoreUnavailableError: etcd does not answer; the value may have been written or not.
         """
-        self._raise_if_membership_ended()
+        self._require_member()
         await ask_daemon(self._membership, "write", build_write_fields(self.token, key, value))
 
     async def state(self, name: str, *, unsafe: bool = False) -> State:
         """Return a shared state that can only be changed while this term lasts. See `Cluster.state`."""
-        from quaestor_actors.cluster.aio.state import open_shared_state  # noqa: PLC0415 - only few members have states
+        from quaestor_actors.cluster.aio.state import open_state  # noqa: PLC0415 - only few members have states
 
-        return await open_shared_state(self._membership, name, unsafe=unsafe, token=self.token)
+        return await open_state(self._membership, name, unsafe=unsafe, token=self.token)
 
     async def delete(self, key: str) -> None:
         """Delete a stored value of the group. This raises the same errors as `write`."""
-        self._raise_if_membership_ended()
+        self._require_member()
         await ask_daemon(self._membership, "write", build_write_fields(self.token, key, None))

@@ -10,14 +10,14 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from quaestor_actors.cluster.membership import GroupMembership
-from quaestor_actors.cluster.request import DaemonRequest
+from quaestor_actors.cluster.outbox import DaemonRequest
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import MessageFromDaemon, RequestFields, RequestName
 
 
-def _make_threadsafe_event() -> tuple[Callable[[], None], asyncio.Event]:
-    """Return a thread-safe function that sets a new asyncio event, together with that event."""
+def _make_event() -> tuple[Callable[[], None], asyncio.Event]:
+    """Return a new event, and before it a function with which any thread can set it."""
     loop, event = asyncio.get_running_loop(), asyncio.Event()
 
     def wake() -> None:
@@ -31,15 +31,11 @@ def _make_threadsafe_event() -> tuple[Callable[[], None], asyncio.Event]:
 async def wait_until(
     membership: GroupMembership, condition: Callable[[], bool], timeout_s: float | None = None
 ) -> bool:
-    """Wait until a condition holds or the timeout passes, and return whether the condition holds.
-
-    Raises:
-        ClusterError: the member cannot join, or has left.
-    """
-    wake, changed = _make_threadsafe_event()
+    """Like `GroupMembership.wait_until`."""
+    wake, changed = _make_event()
     end = inf if timeout_s is None else time.monotonic() + timeout_s
-    with membership.register_wakeup_callback(wake):
-        while not membership.is_wait_condition_met(condition):
+    with membership.waking(wake):
+        while not membership.check(condition):
             left_s = end - time.monotonic()
             if left_s <= 0:
                 return False
@@ -53,17 +49,14 @@ async def wait_until(
 async def ask_daemon(
     membership: GroupMembership, name: RequestName, fields: RequestFields, timeout_s: float | None = None
 ) -> MessageFromDaemon:
-    """Send a request to the peers daemon, wait for its answer, and return that.
-
-    This raises the errors of `DaemonRequest.unwrap_answer`.
-    """
-    wake, answered = _make_threadsafe_event()
+    """Like `GroupMembership.ask`."""
+    wake, answered = _make_event()
     request = DaemonRequest(name, fields, id(asyncio.current_task()), wake, timeout_s)
-    membership.submit_request(request)
+    membership.submit(request)
     try:
         with suppress(TimeoutError):
             async with asyncio.timeout(request.timeout_s):
                 await answered.wait()
     finally:
         membership.outbox.forget(request)
-    return request.unwrap_answer()
+    return request.unwrap()

@@ -214,7 +214,7 @@ def test__every_wait_can_be_cancelled() -> None:
                 with pytest.raises(TimeoutError):
                     async with asyncio.timeout(0.02):
                         await waiting
-            assert not cluster._membership._wakeup_callbacks
+            assert not cluster._membership._wakers
 
     asyncio.run(main())
 

@@ -202,7 +202,7 @@ def test__restore__the_first_term_begins_with_a_copy_that_has_all_of_it(groups: 
     write_backup(tmp_path / "file", Backup(taken_at=0, groups=frozenset({"shop"}), values=values), is_forced=False)
     with Cluster("shop", "a", lease_s=60), Cluster("shop", "b", lease_s=60) as member:
         stock, counts = member.state("stock"), []
-        with member._membership.register_wakeup_callback(lambda: member.term and counts.append(len(stock))):
+        with member._membership.waking(lambda: member.term and counts.append(len(stock))):
             # The member reads nothing meanwhile, so the daemon cannot send it all values.
             with member._membership.lock:
                 succeed("restore", tmp_path / "file", "--yes")

@@ -108,10 +108,10 @@ def test__the_cluster_gets_hosts_and_then_another_cookie__messages_work(groups: 
             members.append(GroupMembership(wish, directory=str(daemon.folder)))
         sender, receiver = members
         received: list[object] = []
-        receiver.set_message_handler(received.append)
+        receiver.set_handler(received.append)
 
         def is_delivered() -> bool:
-            sender.post_to_daemon({"tell": {"to": "a2", "body": "1"}})
+            sender.post({"tell": {"to": "a2", "body": "1"}})
             return bool(received)
 
         try:

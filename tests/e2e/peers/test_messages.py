@@ -260,7 +260,7 @@ def test__a_program_ends_although_messages_are_handled() -> None:
 
 
 def test__too_many_messages_for_a_slow_member_fail_until_it_has_handled_some(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(inbox, "MAX_TOTAL_QUEUED_MESSAGE_BYTES", 1_000_000)
+    monkeypatch.setattr(inbox, "MAX_QUEUED_BYTES", 1_000_000)
     begun, may_end = threading.Event(), threading.Event()
 
     def answer(message: Any, _: Sender) -> int:
@@ -291,18 +291,18 @@ def test__answers_are_kept_only_as_long_as_their_questions_may_come_again(monkey
     class Membership:
         identifier, current_term, view = "b", None, EMPTY_VIEW
 
-        def set_message_handler(self, handler: Any) -> None:
+        def set_handler(self, handler: Any) -> None:
             self.take = handler
 
-        def post_to_daemon(self, message: Any) -> None:
+        def post(self, message: Any) -> None:
             posted.append(message["answer"])
 
     now, posted = [100.0], []
     monkeypatch.setattr(inbox, "read_boot_clock", lambda: now[0])
-    monkeypatch.setattr(inbox, "MAX_CACHED_ANSWER_BYTES", 25)
+    monkeypatch.setattr(inbox, "MAX_CACHED_BYTES", 25)
     membership, handled = Membership(), []
-    box = inbox.MemberInbox(membership, handled.append)  # type: ignore[arg-type]
-    box.start_receiving()
+    box = inbox.Inbox(membership, handled.append)  # type: ignore[arg-type]
+    box.open()
 
     def come(key: str, *, until: float, asked_at: float = 100.0, **fields: Any) -> Any:
         """Have a question arrive, and answer it if it is new; return what was sent, or None."""
@@ -310,7 +310,7 @@ def test__answers_are_kept_only_as_long_as_their_questions_may_come_again(monkey
         letter = {"key": key, "sender": "a", "until": until, "timeout_s": until - asked_at, "body": "1"}
         membership.take({"to_leader": False, "is_repeat": False, **letter, **fields})
         if len(handled) > before[0]:
-            box.send_handler_result(handled[-1], "x" * 10)
+            box.answer(handled[-1], "x" * 10)
             return "handled"
         return posted[-1].get("reason") or posted[-1]["body"] if len(posted) > before[1] else None
 

@@ -108,7 +108,7 @@ def test__a_hand_over_waits_for_the_end_of_the_work() -> None:
         working = threading.Thread(target=first.run_while_leading, args=(work,))
         working.start()
         handing = threading.Thread(target=second.hand_over)
-        wait_until(lambda: first._membership._term_tracker.has_running_work)
+        wait_until(lambda: first._membership._terms.has_work)
         handing.start()
         assert stopped.wait(PATIENCE_S)
         assert not first.is_leader()

@@ -90,7 +90,7 @@ def test__write_that_does_not_reach_the_local_copy__raises_and_says_that_it_was_
 ) -> None:
     def lose_changes(module: str) -> None:
         # As if the daemon had died between its answer and the change.
-        monkeypatch.setattr(state_copy.LocalStateCopy, "receive_update_chunk", lambda *_: None)
+        monkeypatch.setattr(state_copy.LocalStateCopy, "on_chunk", lambda *_: None)
         monkeypatch.setattr(f"quaestor_actors.cluster.{module}.REQUEST_TIMEOUT_S", 0.05)
 
     async def write_with_asyncio() -> None:
@@ -193,7 +193,7 @@ def test__changes__go_on_after_any_of_them(pair: tuple[State, State]) -> None:
 
 
 def test__slow_reader__gets_all_changes(pair: tuple[State, State], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(state_copy, "MAX_BUFFERED_CHANGE_BYTES", 2 * state_copy.CHANGE_OVERHEAD_BYTES)
+    monkeypatch.setattr(state_copy, "MAX_BUFFERED_BYTES", 2 * state_copy.CHANGE_OVERHEAD_BYTES)
     stock, other = pair
     changes = stock.changes()
     other["count"] = 0

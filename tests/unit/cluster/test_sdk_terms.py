@@ -7,7 +7,7 @@ from math import inf
 import pytest
 
 from quaestor_actors.cluster import terms
-from quaestor_actors.cluster.terms import RunningLeaderFunction, TermState, TermTracker
+from quaestor_actors.cluster.terms import TermState, TermTracker, Work
 
 MARGIN_S = 0.5
 
@@ -21,14 +21,14 @@ class World:
         self.terms = TermTracker("shop", margin_s=MARGIN_S, confirm=lambda *told: self.confirmed.append(told))
 
     def lead(self, token: int, until: float) -> TermState:
-        self.terms.apply_leadership_status(token, until)
+        self.terms.update(token, until)
         lead = self.terms.current_term
         assert lead is not None
         return lead
 
-    def work(self, lead: TermState, *, exits: bool = True) -> RunningLeaderFunction:
-        work = RunningLeaderFunction(1, exits)
-        lead.running_functions.append(work)
+    def work(self, lead: TermState, *, exits: bool = True) -> Work:
+        work = Work(1, exits)
+        lead.work.append(work)
         return work
 
 
@@ -47,7 +47,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> World:
 def test__a_term_holds_until_its_time_and_as_long_as_the_daemon_gives_more(world: World) -> None:
     lead = world.lead(7, until=105)
     world.now = 104
-    world.terms.apply_leadership_status(7, 109)
+    world.terms.update(7, 109)
     world.now = 108.9
     assert lead.holds()
     world.now = 109
@@ -69,7 +69,7 @@ def test__a_term_that_is_interrupted_goes_on_with_its_work_and_the_old_object_st
     world.terms.stop("asked", token=7)
     assert world.confirmed == []
     assert not resumed.holds()
-    world.terms.record_leader_work_end(lead, work, "")
+    world.terms.end_work(lead, work, "")
     assert world.confirmed == [(7, "asked")]
 
 
@@ -80,7 +80,7 @@ def test__a_term_that_was_stopped_never_holds_again(world: World) -> None:
     # The daemon has not got that, or has ended since.
     for until in (106, 120):
         world.now = until - 1
-        world.terms.apply_leadership_status(7, until)
+        world.terms.update(7, until)
         assert world.terms.current_term is None
     assert world.confirmed == 3 * [(7, "asked")]
     assert world.lead(9, until=125).holds()
@@ -95,10 +95,10 @@ def test__a_stop_for_another_term_changes_nothing(world: World) -> None:
 def test__work_that_fails_ends_its_term_after_the_other_work_of_it(world: World) -> None:
     lead = world.lead(7, until=105)
     failing, other = world.work(lead), world.work(lead)
-    world.terms.record_leader_work_end(lead, failing, "its work has failed: ValueError")
+    world.terms.end_work(lead, failing, "its work has failed: ValueError")
     assert not lead.holds()
     assert world.confirmed == []
-    world.terms.record_leader_work_end(lead, other, "")
+    world.terms.end_work(lead, other, "")
     assert world.confirmed == [(7, "its work has failed: ValueError")]
 
 
@@ -122,9 +122,9 @@ def test__work_that_was_asked_to_end_gets_no_margin(world: World) -> None:
 
 def test__work_that_was_asked_to_end_stops_waiting_for_the_daemon_before_its_term_ends(world):
     lead = world.lead(7, until=105)
-    assert world.terms.find_answer_deadline(lead) == 105
+    assert world.terms.answer_deadline(lead) == 105
     world.terms.stop("asked", token=7)
-    assert world.terms.find_answer_deadline(lead) == 105 - MARGIN_S
+    assert world.terms.answer_deadline(lead) == 105 - MARGIN_S
 
 
 def test__work_of_a_former_term_counts_as_long_as_it_runs(world: World) -> None:
@@ -133,7 +133,7 @@ def test__work_of_a_former_term_counts_as_long_as_it_runs(world: World) -> None:
     world.now = 105
     world.lead(9, until=110)
     assert world.terms.enforce_deadlines(105) == 105 + MARGIN_S
-    world.terms.record_leader_work_end(lead, work, "")
+    world.terms.end_work(lead, work, "")
     assert world.terms.enforce_deadlines(106) == 110
 
 
@@ -141,4 +141,4 @@ def test__work_that_may_outlive_its_term_ends_nothing(world: World) -> None:
     world.work(world.lead(7, until=105), exits=False)
     world.now = 200
     assert world.terms.enforce_deadlines(200) == inf
-    assert not world.terms.has_running_work
+    assert not world.terms.has_work

@@ -18,7 +18,7 @@ from support.memory_store import MemoryStore
 from support.profiles import examples
 
 from quaestor_actors.cluster.errors import ChangesLostError
-from quaestor_actors.cluster.state_copy import BaseStateSubscription, LocalStateCopy, StateChangeFeed
+from quaestor_actors.cluster.state_copy import ChangeFeed, LocalStateCopy, Subscription
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.session_state import PeersSession
 from quaestor_actors.core.store import Delete, Listing, Operation, Put, StoreUnavailableError, WatchBatch
@@ -34,7 +34,7 @@ Entry = tuple[str, str | None, int]
 class Member:
     """A connection of the daemon, and the member's side of it."""
 
-    def __init__(self, number: int, feed: BaseStateSubscription) -> None:
+    def __init__(self, number: int, feed: Subscription) -> None:
         self.connection_id = number
         self.feed = feed
         self._room = asyncio.Event()
@@ -135,9 +135,7 @@ class World:
     async def join(self) -> None:
         """Have a member follow the state, or its changes."""
         revision = (await self.store.range(PREFIX)).revision
-        feed = (
-            LocalStateCopy("stock", unsafe=True) if self.random.random() < 0.5 else StateChangeFeed("stock", revision)
-        )
+        feed = LocalStateCopy("stock", unsafe=True) if self.random.random() < 0.5 else ChangeFeed("stock", revision)
         self.list_members.append(Member(len(self.list_members), feed))
         self.daemon.subscribe_member(self.list_members[-1], "shop", {**feed.fields, "id": 1})
 
@@ -170,39 +168,39 @@ class World:
         for member in self.list_members:
             if isinstance(member.feed, LocalStateCopy):
                 assert (dict(member.feed.snapshot_entries()), member.feed.stale_reason) == (present, "")
-            elif isinstance(member.feed, StateChangeFeed):
+            elif isinstance(member.feed, ChangeFeed):
                 self.check(member.feed)
         for task in self.tasks:
             assert not task.done() or task.cancelled() or task.exception() is None
             task.cancel()
 
-    def check(self, log: StateChangeFeed) -> None:
+    def check(self, log: ChangeFeed) -> None:
         """Check that a log has each change once, up to one that etcd has forgotten."""
         since = log.fields["since"]
         expected = [(key, text) for key, text, revision in self.journal if revision > since]
         found = [(each.key, None if each.is_deleted else str(each.value)) for each in log.pop_changes()]
         assert found == expected[: len(found)]
-        assert len(found) == len(expected) or log.final_answer is not None
+        assert len(found) == len(expected) or log.answer is not None
 
 
 def test__state_whose_parts_are_sent_anew__has_nothing_of_the_first_ones() -> None:
     copy = LocalStateCopy("stock", unsafe=True)
     deleted, present = ({"key": key, "value": "1", "revision": 2} for key in ("apple", "fig"))
-    copy.receive_update_chunk({"revision": 3, "entries": [deleted], "is_whole": True, "has_more": True})
-    copy.receive_update_chunk({"revision": 9, "entries": [present], "is_whole": True, "has_more": False})
+    copy.on_chunk({"revision": 3, "entries": [deleted], "is_whole": True, "has_more": True})
+    copy.on_chunk({"revision": 9, "entries": [present], "is_whole": True, "has_more": False})
     assert list(copy.snapshot_entries()) == ["fig"]
 
 
 def test__changes_that_begin_at_a_compaction__count_as_lost_because_etcd_may_drop_a_deletion_there() -> None:
     async def story() -> None:
         world = World(Random(0), 0.0)
-        member = Member(0, StateChangeFeed("stock", await world.store.put(PREFIX + "fig", "1")))
+        member = Member(0, ChangeFeed("stock", await world.store.put(PREFIX + "fig", "1")))
         await world.store.delete(PREFIX + "fig")
         await world.compact()
         world.daemon.subscribe_member(member, "shop", {**member.feed.fields, "id": 1})
         await asyncio.sleep(1)
         with pytest.raises(ChangesLostError):
-            member.feed.unwrap_answer()
+            member.feed.unwrap()
 
     jumping_loop.run(story())
 
