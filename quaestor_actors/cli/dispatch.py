@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 import click
 
 from quaestor_actors.errors import OperationError, QuaestorError
-from quaestor_actors.operations.advice import cluster_option_getter_var
+from quaestor_actors.operations.advice import get_cluster_option
 from quaestor_actors.operations.exit_codes import ExitCode, choose_exit_code
 
 if TYPE_CHECKING:
@@ -157,7 +157,7 @@ class Dispatcher:
 
             open_missing_streams()
         try:
-            _run_command_and_exit(arguments)
+            _run_and_exit(arguments)
         finally:
             _flush_output()
 
@@ -166,7 +166,7 @@ DISPATCHER = Dispatcher()
 
 
 @contextlib.contextmanager
-def _handle_output_errors() -> Iterator[None]:
+def _guard_output() -> Iterator[None]:
     """Handle errors in writing the output: exit with success on a broken pipe, and report any other error.
 
     The pipe breaks when its reader, such as `head`, has exited.
@@ -184,7 +184,7 @@ def _handle_output_errors() -> Iterator[None]:
             raise OperationError("the other side closed a connection in the middle of a message") from error
         raise click.exceptions.Exit(ExitCode.OK) from error
     except OSError as error:
-        if _was_raised_by_echo(error):
+        if _is_from_echo(error):
             raise OperationError(f"cannot write the output: {error.strerror}") from error
         # Commands report errors of their own files themselves.
         if error.errno not in {errno.ENOSPC, errno.EDQUOT} or error.filename is not None:
@@ -192,13 +192,13 @@ def _handle_output_errors() -> Iterator[None]:
         raise OperationError(f"a write has failed, probably that of the output: {error.strerror}") from error
 
 
-def _was_raised_by_echo(error: OSError) -> bool:
+def _is_from_echo(error: OSError) -> bool:
     import traceback
 
     return any(frame.f_code is click.echo.__code__ for frame, _ in traceback.walk_tb(error.__traceback__))
 
 
-def move_example_to_end_of_help(command: click.Command) -> click.Command:
+def _move_example(command: click.Command) -> click.Command:
     """Move the example of a command, and of its subcommands, from the description to the end of the help.
 
     The example is the last paragraph of the command's docstring; click would print it above the options.
@@ -210,7 +210,7 @@ def move_example_to_end_of_help(command: click.Command) -> click.Command:
             # \b keeps click from wrapping the line, so that it can be copied.
             command.epilog = f"\b\n{EXAMPLE_PREFIX}{example}"
     for subcommand in getattr(command, "commands", {}).values():
-        move_example_to_end_of_help(subcommand)
+        _move_example(subcommand)
     return command
 
 
@@ -223,28 +223,24 @@ class LazyGroup(click.Group):
     """The group of all commands. It imports a command's module only on use, so that help appears at once."""
 
     def list_commands(self, _context: click.Context) -> list[str]:
-        """Return the commands in the order in which a new user needs them."""
         return list(COMMANDS)
 
     def get_command(self, _context: click.Context, name: str) -> click.Command | None:
-        """Import and return one command."""
-        return move_example_to_end_of_help(DISPATCHER.import_command(name)) if name in COMMANDS else None
+        return _move_example(DISPATCHER.import_command(name)) if name in COMMANDS else None
 
     def make_context(self, *arguments: Any, **others: Any) -> click.Context:
-        """Parse the command line into a click context, which may print the help."""
-        with _handle_output_errors():
+        """This may print the help."""
+        with _guard_output():
             return super().make_context(*arguments, **others)
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the chosen subcommand, handling errors in writing its output."""
-        cluster_option_getter_var.set(_read_cluster_option)
-        with _handle_output_errors():
+        get_cluster_option.set(_read_cluster_option)
+        with _guard_output():
             return super().invoke(ctx)
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolve a command name or alias to its command, or fail with a suggestion if it is unknown."""
         if args[:1] == [HELP_COMMAND]:
             args = args[1:]
             if ctx.resilient_parsing:
@@ -344,7 +340,7 @@ def _flush_output() -> None:
             os.dup2(os.open(os.devnull, os.O_WRONLY), descriptor)
 
 
-def _invoke_command(arguments: Sequence[str]) -> int | None:
+def _invoke(arguments: Sequence[str]) -> int | None:
     """Run one command, and return its exit code.
 
     After an unexpected `OSError`, check whether this machine lacks a system call that quaestor needs. If so, report
@@ -360,7 +356,7 @@ def _invoke_command(arguments: Sequence[str]) -> int | None:
     return exit_code
 
 
-def _run_command_and_exit(arguments: Sequence[str]) -> NoReturn:
+def _run_and_exit(arguments: Sequence[str]) -> NoReturn:
     """Run one command and exit with its code, printing any `QuaestorError` as a single message."""
     if not sys.platform.startswith("linux") or sys.version_info < MIN_PYTHON_VERSION:
         here = f"{sys.platform}, Python {sys.version_info[0]}.{sys.version_info[1]}"
@@ -370,7 +366,7 @@ def _run_command_and_exit(arguments: Sequence[str]) -> NoReturn:
         # A character that the terminal cannot show is escaped, as on standard error.
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
-        sys.exit(_invoke_command(arguments) or ExitCode.OK)
+        sys.exit(_invoke(arguments) or ExitCode.OK)
     except QuaestorError as error:
         click.echo(f"quaestor: {error}" if "\n" not in str(error) else str(error), err=True)
         sys.exit(choose_exit_code(error))

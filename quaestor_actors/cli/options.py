@@ -13,18 +13,13 @@ from typing import Any
 import click
 
 from quaestor_actors.errors import ConflictError, QuaestorError
-from quaestor_actors.operations.periods import (
-    ParsedTime,
-    build_period,
-    parse_time_argument,
-)
+from quaestor_actors.operations.periods import ParsedTime, build_period, parse_time_argument
 
 
 class SecondsParamType(click.FloatRange):
     """The click type for a finite number of seconds, which may be fractional."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        """Parse an option's value as a finite number of seconds."""
         seconds = float(super().convert(value, param, ctx))
         if not math.isfinite(seconds):
             self.fail(f"{value!r} is not a number of seconds", param, ctx)
@@ -47,10 +42,7 @@ def parse_with(parse: Callable[[str], object]) -> Callable[[click.Context, click
 
 
 def complete_cluster_names(_context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return the names of the running clusters for shell completion, or none if there is an error.
-
-    A shell cannot show errors while it completes.
-    """
+    """A shell cannot show errors while it completes, so there are no names after one."""
     # Only a shell that completes needs these modules.
     from quaestor_actors.adapters.records import runtime_directory
     from quaestor_actors.transport.running_clusters import list_running_clusters
@@ -69,19 +61,16 @@ class RenamedOption(click.Option):
     """An option that also has old spellings. They keep working, and neither the help nor an error shows them."""
 
     def __init__(self, declarations: Sequence[str], *, old_spellings: Sequence[str], **attributes: Any) -> None:
-        """Create the option like `click.Option`."""
         super().__init__(declarations, **attributes)
         self.old_spellings = tuple(old_spellings)
-        self._without_old_spellings = click.Option(declarations, **attributes)
+        self._shown = click.Option(declarations, **attributes)
         self.opts += old_spellings
 
     def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
-        """Return the option's entry in the help."""
-        return self._without_old_spellings.get_help_record(ctx)
+        return self._shown.get_help_record(ctx)
 
     def get_error_hint(self, ctx: Any) -> str:
-        """Return the option's names for an error message."""
-        return self._without_old_spellings.get_error_hint(ctx)
+        return self._shown.get_error_hint(ctx)
 
 
 declare_config_directory_option = partial(
@@ -127,13 +116,13 @@ def add_config_and_cluster_options(command: Callable[..., Any]) -> Callable[...,
     """Add `-c` and `--cluster` to a command that reads a configuration. It gets either as `config_directory`."""
 
     @wraps(command)
-    def call_with_directory(*, config_directory: Path | None, cluster: str | None, **others: Any) -> Any:
+    def call(*, config_directory: Path | None, cluster: str | None, **others: Any) -> Any:
         if cluster is not None:
             if config_directory is not None:
                 raise click.UsageError(
                     "-c names a directory, --cluster that of a running cluster: give only one of them"
                 )
-            config_directory = _find_config_directory_of_cluster(cluster)
+            config_directory = _find_directory(cluster)
         return command(config_directory=config_directory, **others)
 
     cluster = click.option(
@@ -142,10 +131,10 @@ def add_config_and_cluster_options(command: Callable[..., Any]) -> Callable[...,
         shell_complete=complete_cluster_names,
         help="Read the configuration files of this running cluster.",
     )
-    return running_config_directory_option(cluster(call_with_directory))
+    return running_config_directory_option(cluster(call))
 
 
-def _find_config_directory_of_cluster(name: str) -> Path:
+def _find_directory(name: str) -> Path:
     from quaestor_actors.adapters.records.launchers import find_config_directory
     from quaestor_actors.transport.running_clusters import find_cluster_of_user
 
@@ -192,9 +181,7 @@ def add_period_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options `--since` and `--until` to a command, which gets them as the argument `period`."""
 
     @wraps(command)
-    def call_with_parsed_period(
-        *arguments: Any, since: ParsedTime | None, until: ParsedTime | None, **others: Any
-    ) -> Any:
+    def call(*arguments: Any, since: ParsedTime | None, until: ParsedTime | None, **others: Any) -> Any:
         try:
             period = build_period(since, until, datetime.now().timestamp())  # noqa: DTZ005 - the zone does not matter
         except ValueError as error:
@@ -215,4 +202,4 @@ def add_period_options(command: Callable[..., Any]) -> Callable[..., Any]:
         metavar="WHEN",
         help="Show nothing after this time. Same formats as --since.",
     )
-    return begin(end(call_with_parsed_period))
+    return begin(end(call))

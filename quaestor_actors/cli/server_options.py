@@ -17,18 +17,12 @@ from quaestor_actors.core.location import join_address
 from quaestor_actors.operations.queries.server_access import GrpcConnectionOptions
 
 MAX_PORT = 65535
-_ADDRESS_PATTERN = re.compile(
-    r"(?:\[(?P<bracketed>[^\]]+)\]|(?P<plain>[^:\[\]\s/]+)):(?P<port>[1-9][0-9]{0,4})", re.ASCII
-)
+_ADDRESS = re.compile(r"(?:\[(?P<bracketed>[^\]]+)\]|(?P<plain>[^:\[\]\s/]+)):(?P<port>[1-9][0-9]{0,4})", re.ASCII)
 
 
 def parse_address(text: str) -> tuple[str, int]:
-    """Parse `HOST:PORT`, and return the host and the port.
-
-    Raises:
-        click.UsageError: the text is not an address.
-    """
-    parts = _ADDRESS_PATTERN.fullmatch(text)
+    """Parse `HOST:PORT`, or raise a usage error."""
+    parts = _ADDRESS.fullmatch(text)
     if parts is None or int(parts["port"]) > MAX_PORT:
         raise click.UsageError(f"{text!r} is not HOST:PORT; an IPv6 address is written [::1]:5161")
     return parts["bracketed"] or parts["plain"], int(parts["port"])
@@ -39,7 +33,7 @@ def normalize_address(_context: click.Context, _parameter: click.Parameter, text
     return None if text is None else join_address(*parse_address(text))
 
 
-def _build_file_option(name: str, purpose: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+def _file_option(name: str, purpose: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     return click.option(name, type=click.Path(), metavar="FILE", help=f"{purpose} Implies --tls.")
 
 
@@ -47,7 +41,7 @@ def add_server_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the TLS and timeout options to a command; it gets their values as the argument `access`."""
 
     @wraps(command)
-    def with_connection_options(
+    def call(
         *arguments: Any,
         timeout_s: float,
         use_tls: bool,
@@ -70,7 +64,7 @@ def add_server_options(command: Callable[..., Any]) -> Callable[..., Any]:
         )
         return command(*arguments, access=access, **others)
 
-    decorated: Callable[..., Any] = with_connection_options
+    decorated: Callable[..., Any] = call
     for option in (
         declare_timeout_option(
             type=SecondsParamType(min=0, min_open=True, max=86400),
@@ -81,9 +75,9 @@ def add_server_options(command: Callable[..., Any]) -> Callable[..., Any]:
         click.option(
             "--server-name", metavar="NAME", help="Name in the server's certificate. Default: HOST. Implies --tls."
         ),
-        _build_file_option("--client-key", "PEM file with the client's private key."),
-        _build_file_option("--client-certificate", "PEM file with the client certificate. It may also hold the key."),
-        _build_file_option("--ca-certificate", "PEM file with the CA certificates to trust. Default: the system's."),
+        _file_option("--client-key", "PEM file with the client's private key."),
+        _file_option("--client-certificate", "PEM file with the client certificate. It may also hold the key."),
+        _file_option("--ca-certificate", "PEM file with the CA certificates to trust. Default: the system's."),
         click.option("--tls", "use_tls", is_flag=True, help="Connect with TLS."),
     ):
         decorated = option(decorated)

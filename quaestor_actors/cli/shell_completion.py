@@ -22,8 +22,7 @@ T = TypeVar("T")
 # All other imports are in the functions: only a shell that completes names needs them.
 
 
-def _filter_by_prefix(names: Iterable[str], incomplete: str) -> list[str]:
-    """Return the distinct names that start with the typed prefix, ignoring case."""
+def _filter(names: Iterable[str], incomplete: str) -> list[str]:
     return [name for name in dict.fromkeys(names) if name.lower().startswith(incomplete.lower())]
 
 
@@ -37,7 +36,6 @@ def _ask_cluster(context: click.Context, ask: Callable[[RunningCluster], Iterabl
 
 
 def complete_selectors(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return shell completions for the members and agents of the running cluster."""
     from quaestor_actors.operations.views.status import sort_members
 
     hosts = _ask_cluster(context, lambda cluster: cluster.fetch_status().all_hosts)
@@ -47,41 +45,38 @@ def complete_selectors(context: click.Context, _parameter: click.Parameter, inco
     agents = [MemberName.parse(member).agent for member, _ in found]
     members = [member for member, _ in found]
     on_hosts = [f"{member}@{host}" for member, host in found if host]
-    return _filter_by_prefix((*agents, *members, *on_hosts), incomplete)
+    return _filter((*agents, *members, *on_hosts), incomplete)
 
 
 def complete_all_selector_names(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return shell completions for members, agents, services, groups and the peers of groups."""
-    groups = _fetch_groups_ignoring_errors()
+    """Members, agents, services, groups and the peers of groups."""
+    groups = _fetch_groups()
     names = [group.group for group in groups]
     names += [f"{group.group}/{peer.identifier}" for group in groups for peer in group.peers]
     of_cluster = complete_selectors(context, parameter, incomplete)
     # Without a cluster, the second request would only take time.
     services = complete_service_names(context, parameter, incomplete) if of_cluster else []
-    return list(dict.fromkeys((*of_cluster, *services, *_filter_by_prefix(names, incomplete))))
+    return list(dict.fromkeys((*of_cluster, *services, *_filter(names, incomplete))))
 
 
 def complete_group_names(_context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return shell completions for the groups that services on this machine have joined."""
-    return list(
-        dict.fromkeys(each.group for each in _fetch_groups_ignoring_errors() if each.group.startswith(incomplete))
-    )
+    return list(dict.fromkeys(each.group for each in _fetch_groups() if each.group.startswith(incomplete)))
 
 
 def complete_peer_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return shell completions for the peers that can become the next leader of the named group."""
+    """Those that can become the next leader of the named group."""
     from quaestor_actors.cluster.snapshot_states import PeerRole
 
     return [
         peer.identifier
-        for group in _fetch_groups_ignoring_errors()
+        for group in _fetch_groups()
         if group.group == context.params.get("group")
         for peer in group.peers
         if peer.role == PeerRole.FOLLOWS and peer.identifier.startswith(incomplete)
     ]
 
 
-def _fetch_groups_ignoring_errors() -> tuple[GroupView, ...]:
+def _fetch_groups() -> tuple[GroupView, ...]:
     from quaestor_actors.operations.queries.peers import fetch_groups
 
     try:
@@ -91,24 +86,23 @@ def _fetch_groups_ignoring_errors() -> tuple[GroupView, ...]:
 
 
 def complete_agent_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return shell completions for the agents of the running cluster on this host."""
+    """Those on this host."""
     agents = _ask_cluster(context, lambda cluster: cluster.fetch_tree().agents)
-    return _filter_by_prefix((each.agent for each in agents), incomplete)
+    return _filter((each.agent for each in agents), incomplete)
 
 
 def complete_local_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return shell completions for the agents and members of the running cluster on this host."""
+    """The agents and members on this host."""
 
     def list_names(cluster: RunningCluster) -> list[str]:
         tree = cluster.fetch_tree()
         return [each.agent for each in tree.agents] + [each.member for each in tree.members]
 
-    return _filter_by_prefix(_ask_cluster(context, list_names), incomplete)
+    return _filter(_ask_cluster(context, list_names), incomplete)
 
 
 def complete_service_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return shell completions for the services that the running cluster's balancers know."""
-    from quaestor_actors.operations.queries.registry import fetch_registry_contents
+    from quaestor_actors.operations.queries.registry import fetch_registry
 
-    entries = _ask_cluster(context, lambda cluster: fetch_registry_contents(cluster).entries)
-    return _filter_by_prefix((entry.location.service_name for entry in entries), incomplete)
+    entries = _ask_cluster(context, lambda cluster: fetch_registry(cluster).entries)
+    return _filter((entry.location.service_name for entry in entries), incomplete)

@@ -6,16 +6,11 @@ import shlex
 from collections.abc import Callable
 from contextvars import ContextVar
 
-cluster_option_getter_var: ContextVar[Callable[[], str | None]] = ContextVar(
-    "cluster_option_reader", default=lambda: None
-)
-"""A context variable with a function that returns the value of the running command's `--cluster` option.
-
-The CLI sets it. In the HTTP API it keeps its default, a function that returns None.
-"""
+get_cluster_option: ContextVar[Callable[[], str | None]] = ContextVar("cluster_option_reader", default=lambda: None)
+"""Returns the running command's `--cluster`. The command line sets it, and the API keeps the default."""
 
 
 def format_advised_command(*words: str) -> str:
     """Return a `quaestor` command line to suggest to the user, with the current command's `--cluster`."""
-    name = cluster_option_getter_var.get()()
+    name = get_cluster_option.get()()
     return shlex.join(("quaestor", *words, *(() if name is None else ("--cluster", name))))

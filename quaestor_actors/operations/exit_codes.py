@@ -19,19 +19,16 @@ class ExitCode(IntEnum):
     CONFLICT = 5
     """The request contradicts the current state, or names something that does not exist."""
     TIMED_OUT = 124
-    """The exit code when a wait has timed out, as with timeout(1).
-
-    Only commands that wait return it.
-    """
+    """As with timeout(1). Only commands that wait return it."""
     INTERRUPTED = 130
-    """The exit code after Ctrl+C, as in shells."""
+    """After Ctrl+C, as in shells."""
 
 
 class TimedOutError(OperationError):
     """A command has waited for as long as it may. What it has begun continues, or the same command continues it."""
 
 
-_EXIT_CODES_BY_ERROR: tuple[tuple[type[QuaestorError], ExitCode], ...] = (
+_CODES: tuple[tuple[type[QuaestorError], ExitCode], ...] = (
     (TimedOutError, ExitCode.TIMED_OUT),
     (ConfigError, ExitCode.USAGE),
     (NotRunningError, ExitCode.NOT_RUNNING),
@@ -41,8 +38,7 @@ _EXIT_CODES_BY_ERROR: tuple[tuple[type[QuaestorError], ExitCode], ...] = (
 
 
 def choose_exit_code(error: QuaestorError) -> ExitCode:
-    """Return the exit code that an error leads to."""
     if isinstance(error, ConfigError) and error.may_pass:
         # The error may be temporary, so systemd must keep restarting the command; a usage error would stop it.
         return ExitCode.FAILED
-    return next(code for kind, code in _EXIT_CODES_BY_ERROR if isinstance(error, kind))
+    return next(code for kind, code in _CODES if isinstance(error, kind))

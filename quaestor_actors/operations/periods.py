@@ -7,31 +7,22 @@ from datetime import datetime, time, timedelta
 
 from quaestor_actors.util.data_classes import dataclass
 
-_SECONDS_PER_UNIT = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604_800}
-_NUMBER_PATTERN = r"[0-9]{1,9}(?:\.[0-9]{1,9})?"
-_SPELLED_OUT_UNIT_PATTERN = re.compile(
-    r"(?<=\d) *(?:(s)(?:ec|econd)?|(m)in(?:ute)?|(h)(?:r|our)?|(d)ay|(w)eek)s?\b", re.ASCII
-)
-_DURATION_PATTERN = re.compile(rf"-?({_NUMBER_PATTERN}|(?:{_NUMBER_PATTERN}[smhdw] ?)+)(?: *ago)?", re.ASCII)
-_DURATION_PART_PATTERN = re.compile(rf"({_NUMBER_PATTERN})([smhdw]?)", re.ASCII)
-_TIME_OF_DAY_PATTERN = re.compile(r"(?:(today|yesterday) *)?(\d{1,2}:\d\d(?::\d\d(?:\.\d{1,6})?)?)", re.ASCII)
-_EPOCH_SECONDS_PATTERN = re.compile(r"\d{10}(?:\.\d+)?", re.ASCII)
-"""The pattern of a time in seconds since the epoch."""
-_DAYS_AGO_BY_WORD = {"today": 0, "yesterday": 1}
-_TIME_FORMATS_HINT = "write 10m (ago), 03:15, yesterday, or 2026-12-22 03:15"
+_UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604_800}
+_NUMBER = r"[0-9]{1,9}(?:\.[0-9]{1,9})?"
+_LONG_UNIT = re.compile(r"(?<=\d) *(?:(s)(?:ec|econd)?|(m)in(?:ute)?|(h)(?:r|our)?|(d)ay|(w)eek)s?\b", re.ASCII)
+_DURATION = re.compile(rf"-?({_NUMBER}|(?:{_NUMBER}[smhdw] ?)+)(?: *ago)?", re.ASCII)
+_DURATION_PART = re.compile(rf"({_NUMBER})([smhdw]?)", re.ASCII)
+_TIME_OF_DAY = re.compile(r"(?:(today|yesterday) *)?(\d{1,2}:\d\d(?::\d\d(?:\.\d{1,6})?)?)", re.ASCII)
+_EPOCH_SECONDS = re.compile(r"\d{10}(?:\.\d+)?", re.ASCII)
+_DAYS_AGO = {"today": 0, "yesterday": 1}
+_HINT = "write 10m (ago), 03:15, yesterday, or 2026-12-22 03:15"
 
 
 @dataclass(frozen=True, slots=True)
 class ParsedTime:
-    """A time that the user has typed."""
-
     epoch_s: float
-    """The time in seconds since the epoch."""
-    same_time_later_today_epoch_s: float | None = None
-    """The alternative reading of a time such as `23:15` as later today, in seconds since the epoch, or None.
-
-    It is set only if the user gave no date and that time is still to come today. `epoch_s` is then yesterday's.
-    """
+    later_today_s: float | None = None
+    """The other reading of a time such as `23:15` that is still to come today. `epoch_s` is then yesterday's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,11 +33,9 @@ class Period:
     until: float | None = None
 
     def __bool__(self) -> bool:
-        """Return whether the period has a start or an end."""
         return self.since is not None or self.until is not None
 
     def contains(self, at: float) -> bool:
-        """Return whether a time is in the period."""
         return (self.since is None or at >= self.since) and (self.until is None or at <= self.until)
 
 
@@ -67,35 +56,31 @@ def parse_time(text: str, now: datetime) -> ParsedTime:
     words = text.strip().lower()
     if (seconds := _parse_seconds(words)) is not None:
         return ParsedTime(now.timestamp() - seconds)
-    if _EPOCH_SECONDS_PATTERN.fullmatch(words):
+    if _EPOCH_SECONDS.fullmatch(words):
         return ParsedTime(float(words))
     if words == "now":
         return ParsedTime(now.timestamp())
-    if words in _DAYS_AGO_BY_WORD:
-        return ParsedTime(datetime.combine(now - timedelta(days=_DAYS_AGO_BY_WORD[words]), time()).timestamp())
-    if parts := _TIME_OF_DAY_PATTERN.fullmatch(words):
+    if words in _DAYS_AGO:
+        return ParsedTime(datetime.combine(now - timedelta(days=_DAYS_AGO[words]), time()).timestamp())
+    if parts := _TIME_OF_DAY.fullmatch(words):
         clock = time.fromisoformat(parts[2] if parts[2].index(":") > 1 else f"0{parts[2]}")
-        named = datetime.combine(now - timedelta(days=_DAYS_AGO_BY_WORD.get(parts[1], 0)), clock)
+        named = datetime.combine(now - timedelta(days=_DAYS_AGO.get(parts[1], 0)), clock)
         if parts[1] or named <= now:
             return ParsedTime(named.timestamp())
         # At one in the morning, 23:15 means last night.
-        return ParsedTime((named - timedelta(days=1)).timestamp(), same_time_later_today_epoch_s=named.timestamp())
+        return ParsedTime((named - timedelta(days=1)).timestamp(), later_today_s=named.timestamp())
     return ParsedTime(_parse_date(text.strip(), now).timestamp())
 
 
 def _parse_seconds(words: str) -> float | None:
-    parts = _DURATION_PATTERN.fullmatch(_SPELLED_OUT_UNIT_PATTERN.sub(lambda unit: unit[unit.lastindex or 0], words))
+    parts = _DURATION.fullmatch(_LONG_UNIT.sub(lambda unit: unit[unit.lastindex or 0], words))
     if parts is None:
         return None
-    return sum(float(amount) * _SECONDS_PER_UNIT[unit] for amount, unit in _DURATION_PART_PATTERN.findall(parts[1]))
+    return sum(float(amount) * _UNITS[unit] for amount, unit in _DURATION_PART.findall(parts[1]))
 
 
 def parse_duration_with_unit(text: str) -> float:
-    """Return the seconds of a duration such as `2h` or `1h30m`.
-
-    Raises:
-        ValueError: the text is not a duration, or has no unit.
-    """
+    """Return the seconds of a duration such as `2h` or `1h30m`, or raise `ValueError`."""
     words = text.strip().lower()
     seconds = _parse_seconds(words)
     if not seconds or words.startswith("-") or words.endswith("ago") or words[-1].isdigit():
@@ -115,39 +100,26 @@ def _parse_date(text: str, now: datetime) -> datetime:
 
 
 def parse_time_argument(value: object) -> ParsedTime:
-    """Parse a time that the user has typed, by this machine's clock.
-
-    Raises:
-        ValueError: the value is not a time; the message has the possible forms.
-    """
+    """Parse a time by this machine's clock, or raise a `ValueError` that names the possible forms."""
     try:
         return parse_time(str(value), datetime.now())  # noqa: DTZ005 - people mean this machine's clock
     except (ValueError, OverflowError, OSError) as error:
-        raise ValueError(f"{value!r} is not a time; {_TIME_FORMATS_HINT}") from error
+        raise ValueError(f"{value!r} is not a time; {_HINT}") from error
 
 
 def build_period(since: ParsedTime | None, until: ParsedTime | None, now: float) -> Period:
-    """Return the period between the parsed values of `--since` and `--until`.
-
-    Raises:
-        ValueError: there is no such period.
-    """
+    """Return the period of `--since` and `--until`, or raise `ValueError` if there is none."""
     begin = None if since is None else since.epoch_s
     end = None if until is None else until.epoch_s
     if begin is not None and begin > now:
-        raise ValueError(f"--since is in the future: {_format_timestamp(begin)}")
-    if (
-        begin is not None
-        and until is not None
-        and until.same_time_later_today_epoch_s is not None
-        and until.epoch_s < begin
-    ):
+        raise ValueError(f"--since is in the future: {_format(begin)}")
+    if begin is not None and until is not None and until.later_today_s is not None and until.epoch_s < begin:
         # At half past ten in the evening, the hour from 22:00 to 23:00 is that of today.
-        end = until.same_time_later_today_epoch_s
+        end = until.later_today_s
     if begin is not None and end is not None and end < begin:
-        raise ValueError(f"--since {_format_timestamp(begin)} is later than --until {_format_timestamp(end)}")
+        raise ValueError(f"--since {_format(begin)} is later than --until {_format(end)}")
     return Period(since=begin, until=end)
 
 
-def _format_timestamp(at: float) -> str:
+def _format(at: float) -> str:
     return f"{datetime.fromtimestamp(at):%Y-%m-%d %H:%M:%S}"  # noqa: DTZ006 - by this machine's clock

@@ -10,12 +10,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
-_collected_remarks: ContextVar[list[str] | None] = ContextVar("remarks", default=None)
+_collected: ContextVar[list[str] | None] = ContextVar("remarks", default=None)
 
 
 def emit_remark(text: str) -> None:
-    """Print or collect a remark about a result, for example that a host is missing from it."""
-    collected = _collected_remarks.get()
+    collected = _collected.get()
     if collected is None:
         print(f"quaestor: {text}", file=sys.stderr, flush=True)  # noqa: T201 - this is for a command
     else:
@@ -29,8 +28,8 @@ def collect_remarks() -> Iterator[list[str]]:
     This includes threads to which the context is copied.
     """
     remarks: list[str] = []
-    token = _collected_remarks.set(remarks)
+    token = _collected.set(remarks)
     try:
         yield remarks
     finally:
-        _collected_remarks.reset(token)
+        _collected.reset(token)

@@ -18,80 +18,71 @@ from quaestor_actors.web.observer import HostObserver
 if TYPE_CHECKING:
     from quaestor_actors.web.api.server import ApiServer
 
-HTTP_SERVER_START_TIMEOUT_S = 10.0
-HTTP_SERVER_STOP_TIMEOUT_S = 3.0
+START_TIMEOUT_S = 10.0
+STOP_TIMEOUT_S = 3.0
 
 
 class ApiActor(ProcessActor):
-    """The actor that runs the HTTP API server and the `HostObserver` that monitors this host."""
-
     _server: ApiServer
     _observer: HostObserver
 
     def __init__(self) -> None:
-        """Create the actor. The server is created when the `StartApi` message arrives."""
         super().__init__()
-        self._mailbox = Mailbox(self, self._handle_posted_item)
-        self._server_loop_thread = self.env.create_adapter(LoopThread, name="api", on_crash=self._mailbox.post)
-        self._pending_replies: dict[str, Future[Any]] = {}
+        self._mailbox = Mailbox(self, self._on_posted)
+        self._loop = self.env.create_adapter(LoopThread, name="api", on_crash=self._mailbox.post)
+        self._pending: dict[str, Future[Any]] = {}
         """The futures on which server threads wait for the root actor's replies, by request id."""
-        self._is_collecting_host_facts = False
-        """Whether the server's thread is collecting the facts about this host."""
+        self._is_collecting = False
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
-        """Handle the root actor's messages, including its replies to the server's requests."""
         match message:
             case StartApi():
-                self._handle_start_message(message, sender)
+                self._start(message, sender)
             case ConfigureHosts():
                 self._server.set_hosts(tuple(host.name for host in message.hosts) or ("",))
             case StopActor():
-                self._server_loop_thread.call(self._server.stop()).result(HTTP_SERVER_STOP_TIMEOUT_S)
-                self._server_loop_thread.stop()
+                self._loop.call(self._server.stop()).result(STOP_TIMEOUT_S)
+                self._loop.stop()
                 self.finish()
-            case _ if (
-                pending_reply := self._pending_replies.pop(getattr(message, "request_id", ""), None)
-            ) is not None:
-                pending_reply.set_result(message)
+            case _ if (reply := self._pending.pop(getattr(message, "request_id", ""), None)) is not None:
+                reply.set_result(message)
             case _ if not self._observer.handle_message(message):
                 # The thread that waited for this reply has timed out.
                 self.log.debug("a late %s", type(message).__name__)
 
     def _start_server(self) -> None:
-        self._server_loop_thread.call(self._server.start()).result(HTTP_SERVER_START_TIMEOUT_S)
+        self._loop.call(self._server.start()).result(START_TIMEOUT_S)
 
-    def _handle_start_message(self, message: StartApi, sender: ActorAddress) -> None:
+    def _start(self, message: StartApi, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
-        self._server_loop_thread.start()
+        self._loop.start()
         # Only this process needs the server. The root imports this module, and all actors are forked from the root.
         from quaestor_actors.web.api.server import ApiServer
 
         self._server = ApiServer(message, ask=self._ask_root)
         PortListener(self, self._start_server, self._server.url).listen()
         self.report_ready()
-        self._observer = HostObserver(self, message.log_directory, self._collect_host_facts)
+        self._observer = HostObserver(self, message.log_directory, self._collect_facts)
 
-    def _collect_host_facts(self) -> None:
+    def _collect_facts(self) -> None:
         # The peers daemon may take seconds to answer.
-        if not self._is_collecting_host_facts:
-            self._is_collecting_host_facts = True
-            facts_future = self._server_loop_thread.call(self._server.collect_host_facts())
-            facts_future.add_done_callback(self._mailbox.post)
+        if not self._is_collecting:
+            self._is_collecting = True
+            self._loop.call(self._server.collect_host_facts()).add_done_callback(self._mailbox.post)
 
     def _ask_root(self, request: Any, timeout_s: float) -> Any:
-        """Send a server thread's request to the root actor, and return the reply or None on timeout."""
-        pending_reply = self._pending_replies[request.request_id] = Future[Any]()
+        reply = self._pending[request.request_id] = Future[Any]()
         self._mailbox.post(request)
         try:
-            return pending_reply.result(timeout_s)
+            return reply.result(timeout_s)
         except TimeoutError:
             return None
         finally:
-            self._pending_replies.pop(request.request_id, None)
+            self._pending.pop(request.request_id, None)
 
-    def _handle_posted_item(self, item: object) -> None:
+    def _on_posted(self, item: object) -> None:
         if isinstance(item, Future):
-            self._is_collecting_host_facts = False
+            self._is_collecting = False
             self._observer.handle_message(item.result())
         else:
             self.send(self.parent, item)

@@ -7,8 +7,7 @@ from typing import Annotated, NotRequired, TypedDict, final
 
 from quaestor_actors.core.member.signals import SignalOutcome
 from quaestor_actors.operations.views.command_documents import LogLineMetadataFields
-from quaestor_actors.operations.views.common_fields import OptionalHostNameField
-from quaestor_actors.operations.views.fields import Field, Time
+from quaestor_actors.operations.views.fields import Field, OptionalHostNameField, Time
 from quaestor_actors.operations.views.plan import PlanActionDocument
 from quaestor_actors.operations.views.status_documents import (
     CallCountsDocument,

@@ -22,19 +22,13 @@ from quaestor_actors.actors.problems import find_release_differences
 from quaestor_actors.actors.services import merge_services
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.states import (
-    ActorState,
-    AgentPhase,
-    ConfigurationOutcome,
-)
+from quaestor_actors.core.states import ActorState, AgentPhase, ConfigurationOutcome
 from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.operations.views.changes import (
-    count_affected_and_changed_members,
-    find_earliest_settle_time_end,
+    count_trial_members,
+    find_settle_end,
 )
-from quaestor_actors.operations.views.fields import (
-    build_document,
-)
+from quaestor_actors.operations.views.fields import build_document
 from quaestor_actors.operations.views.member_documents import OverviewMemberEntry
 from quaestor_actors.operations.views.next_step import describe_next_step
 from quaestor_actors.operations.views.problems import (
@@ -50,17 +44,15 @@ from quaestor_actors.operations.views.status import (
     build_member_row,
     build_queue_documents,
     choose_summary_state,
-    describe_host_differences,
+    describe_differences,
     describe_silent_host,
     find_moved_members,
     list_agent_warnings,
-    list_floating_placement_warnings,
+    list_placement_warnings,
     list_tree_warnings,
     sort_members,
 )
-from quaestor_actors.operations.views.text import (
-    format_clock_time,
-)
+from quaestor_actors.operations.views.text import format_clock_time
 from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.web.overview_documents import (
     ActorEntry,
@@ -78,20 +70,17 @@ from quaestor_actors.web.overview_documents import (
 _SEVERITY_RANKS: Mapping[str, int] = {severity: rank for rank, severity in enumerate(ProblemSeverity)}
 _WITHOUT_CALLS = LoadView(service="", address="", standing="", load=None)
 """The errors of a member that was measured, and is gone since."""
-_CONFIG_OUTCOMES_TO_WARN_ABOUT = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.PAUSED})
+_BAD_OUTCOMES = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.PAUSED})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostStatusSnapshot:
-    """The latest status and resource usage received from one host.
-
-    Only the status is set for a host that runs no `HostObserver` or does not answer.
-    """
+    """The latest from one host. One that runs no `HostObserver` or does not answer has only the view."""
 
     view: HostView
-    usage_measurement: HostMeasurement | None = None
-    previous_usage_measurement: HostMeasurement | None = None
-    host_facts: HostFacts | None = None
+    measurement: HostMeasurement | None = None
+    previous_measurement: HostMeasurement | None = None
+    facts: HostFacts | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -108,40 +97,25 @@ class HostOverview:
     agents: Mapping[str, AgentEntry]
 
 
-def has_same_host_status(before: HostStatusSnapshot, after: HostStatusSnapshot) -> bool:
-    """Return whether two snapshots of a host have the same status, ignoring their resource usage."""
+def has_same_status(before: HostStatusSnapshot, after: HostStatusSnapshot) -> bool:
     old, new = before.view, after.view
-    is_same = old.tree is new.tree and before.host_facts is after.host_facts
+    is_same = old.tree is new.tree and before.facts is after.facts
     return is_same and (old.is_current, old.state) == (new.is_current, new.state)
 
 
-def build_host_overview(
-    observation: HostStatusSnapshot, now: float, before: HostOverview | None = None
-) -> HostOverview:
-    """Build the entries that one host contributes to the cluster overview.
-
-    Args:
-        observation: the host's last update.
-        now: seconds since the epoch.
-        before: the host's previous overview. The entries of members that have not changed are taken from there.
-    """
-    is_measured_alike = before is not None and before.seen.usage_measurement is observation.usage_measurement
-    view = observation.view
+def build_host_overview(seen: HostStatusSnapshot, now: float, before: HostOverview | None = None) -> HostOverview:
+    """The entries that have not changed are taken from `before`, the host's previous overview."""
+    is_measured_alike = before is not None and before.seen.measurement is seen.measurement
+    view = seen.view
     return HostOverview(
-        seen=observation,
-        host_entry=_build_host_entry(observation),
-        problems=list(_iter_problems(observation, now)),
-        members=_build_member_entries(view, now, before),
-        usage=before.usage if before is not None and is_measured_alike else _build_usage_entries(observation),
-        locations=before.locations
-        if before is not None and is_measured_alike
-        else _build_service_location_entries(observation),
-        actors=before.actors
-        if before is not None and _has_same(before, view, "actors")
-        else _build_actor_entries(view),
-        agents=before.agents
-        if before is not None and _has_same(before, view, "agents")
-        else _build_agent_entries(view),
+        seen=seen,
+        host_entry=_describe_host(seen),
+        problems=list(_find_problems(seen, now)),
+        members=_list_members(view, now, before),
+        usage=before.usage if before is not None and is_measured_alike else _list_usage(seen),
+        locations=before.locations if before is not None and is_measured_alike else _list_locations(seen),
+        actors=before.actors if before is not None and _has_same(before, view, "actors") else _list_actors(view),
+        agents=before.agents if before is not None and _has_same(before, view, "agents") else _list_agents(view),
     )
 
 
@@ -156,31 +130,28 @@ def build_overview(parts: Sequence[HostOverview], now: float) -> OverviewDataSec
     """Combine the entries of all hosts, given in configuration order, into the cluster overview."""
     views = [part.seen.view for part in parts]
     coordination = next((tree.coordination for tree in collect_current_trees(views).values()), None)
-    differences = describe_host_differences(views) if len(views) > 1 else ()
+    differences = describe_differences(views) if len(views) > 1 else ()
     releases = find_release_differences(collect_current_trees(views))
-    measurements = [found for part in parts if (found := part.seen.usage_measurement) is not None]
+    measurements = [found for part in parts if (found := part.seen.measurement) is not None]
     queues = [each for found in measurements for each in found.queues]
     reports = [each for found in measurements for each in found.services]
     agents = [each for tree in collect_current_trees(views).values() for each in tree.agents] if reports else []
     services = merge_services(reports, queues, agents)
     problems = [
-        *map(_build_member_problem_entry, describe_service_problems(services)),
-        *(_build_problem_entry(ProblemSeverity.ERROR, line, host) for host, line in releases.items()),
+        *map(_describe_problem, describe_service_problems(services)),
+        *(_make_problem(ProblemSeverity.ERROR, line, host) for host, line in releases.items()),
         *(problem for part in parts for problem in part.problems),
-        *map(_build_member_problem_entry, find_placement_problems(views)),
-        *(
-            _build_problem_entry(ProblemSeverity.WARNING, line)
-            for line in list_floating_placement_warnings(coordination)
-        ),
-        *(_build_problem_entry(ProblemSeverity.NOTE, line) for line in differences if line not in releases.values()),
+        *map(_describe_problem, find_placement_problems(views)),
+        *(_make_problem(ProblemSeverity.WARNING, line) for line in list_placement_warnings(coordination)),
+        *(_make_problem(ProblemSeverity.NOTE, line) for line in differences if line not in releases.values()),
     ]
     members = {key: entry for part in parts for key, entry in part.members.items()}
     for host, member in find_moved_members(views):
         members.pop(append_host_to_member_name(member, host), None)
     return {
         "hosts": [part.host_entry for part in parts],
-        "problems": sorted(problems, key=_build_problem_sort_key),
-        "groups": _build_group_entries(parts),
+        "problems": sorted(problems, key=_rank_problem),
+        "groups": _list_groups(parts),
         "queues": build_queue_documents(queues),
         "services": list(map(build_service_document, services)),
         "silences": build_silence_documents(views, now),
@@ -213,8 +184,8 @@ def _diff_tables(old: Mapping[str, object], new: Mapping[str, object]) -> dict[s
 # Hosts
 
 
-def _build_host_entry(observation: HostStatusSnapshot) -> HostEntry:
-    view, measurement = observation.view, observation.usage_measurement
+def _describe_host(seen: HostStatusSnapshot) -> HostEntry:
+    view, measurement = seen.view, seen.measurement
     return {
         "name": view.name,
         "state": view.state,
@@ -222,25 +193,23 @@ def _build_host_entry(observation: HostStatusSnapshot) -> HostEntry:
         "is_measured": measurement is not None,
         "cpu_percent": None if measurement is None else measurement.cpu_percent,
         "memory_percent": None if measurement is None else measurement.memory_percent,
-        "change": None if view.tree is None else _build_config_change_entry(view.tree),
+        "change": None if view.tree is None else _describe_change(view.tree),
         "strategy": "" if view.tree is None else view.tree.strategy,
     }
 
 
-def _build_config_change_entry(tree: TreeView) -> ChangeEntry | None:
+def _describe_change(tree: TreeView) -> ChangeEntry | None:
     if tree.change is None:
         return None
-    affected, changed = count_affected_and_changed_members(tree.agents)
-    agents, settles_at = (
-        [each.agent for each in tree.agents if each.affected],
-        find_earliest_settle_time_end(tree.agents),
-    )
+    affected, changed = count_trial_members(tree.agents)
+    agents = [each.agent for each in tree.agents if each.affected]
+    settles_at = find_settle_end(tree.agents)
     return build_document(
         ChangeEntry, tree.change, agents=agents, affected=affected, changed=changed, settles_at=settles_at
     )
 
 
-def _build_actor_entries(view: HostView) -> Mapping[str, ActorEntry]:
+def _list_actors(view: HostView) -> Mapping[str, ActorEntry]:
     """Return the actors of a host by name, in the order of their start."""
     return {
         append_host_to_member_name(each.name, view.name): build_document(
@@ -250,7 +219,7 @@ def _build_actor_entries(view: HostView) -> Mapping[str, ActorEntry]:
     }
 
 
-def _build_agent_entries(view: HostView) -> Mapping[str, AgentEntry]:
+def _list_agents(view: HostView) -> Mapping[str, AgentEntry]:
     return {
         append_host_to_member_name(each.agent, view.name): build_document(
             AgentEntry, each, cluster_host=view.name, phase=each.phase if view.is_current else UNKNOWN_MEMBER_STATE
@@ -262,25 +231,22 @@ def _build_agent_entries(view: HostView) -> Mapping[str, AgentEntry]:
 # Members
 
 
-def _build_member_entries(view: HostView, now: float, before: HostOverview | None) -> Mapping[str, OverviewMemberEntry]:
+def _list_members(view: HostView, now: float, before: HostOverview | None) -> Mapping[str, OverviewMemberEntry]:
     if view.tree is None:
         return {}
     if before is not None and before.seen.view.tree is view.tree and before.seen.view.is_current and view.is_current:
         return before.members
     agents = {each.agent: each for each in view.tree.agents}
-    unchanged = {} if before is None else _find_unchanged_member_entries(view, before)
+    unchanged = {} if before is None else _find_unchanged(view, before)
     return {
         (key := append_host_to_member_name(each.member, view.name)): unchanged.get(key)
-        or _build_member_entry(each, view, agents, now)
+        or _describe_member(each, view, agents, now)
         for each in view.tree.members
     }
 
 
-def _find_unchanged_member_entries(view: HostView, before: HostOverview) -> Mapping[str, OverviewMemberEntry]:
-    """Return the previous overview entries of the members that have not changed, so that they can be reused.
-
-    A member is unchanged if the old and the new supervision tree hold the very same objects for it and for its agent.
-    """
+def _find_unchanged(view: HostView, before: HostOverview) -> Mapping[str, OverviewMemberEntry]:
+    """An entry can be reused if both trees hold the very same objects for its member and for that one's agent."""
     old, new = before.seen.view.tree, view.tree
     are_current = before.seen.view.is_current and view.is_current
     if old is None or new is None or not are_current or len(old.agents) != len(new.agents):
@@ -294,12 +260,12 @@ def _find_unchanged_member_entries(view: HostView, before: HostOverview) -> Mapp
     }
 
 
-def _build_member_entry(
+def _describe_member(
     member: MemberView, view: HostView, agents: Mapping[str, AgentView], now: float
 ) -> OverviewMemberEntry:
     row, name, next_step = build_member_row(member, view, agents), member.agent, ""
     if view.is_current and name in agents:
-        next_step = describe_next_step(member, agents[name], now, host=view.name, format_time=_format_time_of_next_step)
+        next_step = describe_next_step(member, agents[name], now, host=view.name, format_time=_format_moment)
     return build_document(
         OverviewMemberEntry,
         member,
@@ -309,20 +275,20 @@ def _build_member_entry(
         since=row.since,
         reason=row.reason.lstrip(),
         next=next_step,
-        address=_format_member_address(member),
+        address=_get_address(member),
     )
 
 
-def _format_time_of_next_step(time: float) -> str:
+def _format_moment(time: float) -> str:
     return f"at {format_clock_time(time)}"
 
 
-def _format_member_address(member: MemberView) -> str | None:
+def _get_address(member: MemberView) -> str | None:
     return None if member.port is None else join_address(member.host, member.port)
 
 
-def _build_usage_entries(observation: HostStatusSnapshot) -> Mapping[str, UsageEntry]:
-    view, measurement = observation.view, observation.usage_measurement
+def _list_usage(seen: HostStatusSnapshot) -> Mapping[str, UsageEntry]:
+    view, measurement = seen.view, seen.measurement
     if measurement is None or view.tree is None:
         return {}
     loads = map_loads_to_members(view.tree.members, measurement.loads)
@@ -338,39 +304,32 @@ def _build_usage_entries(observation: HostStatusSnapshot) -> Mapping[str, UsageE
 # Services
 
 
-def _build_service_location_entries(observation: HostStatusSnapshot) -> Mapping[str, LocationEntry]:
-    view, measurement, before = observation.view, observation.usage_measurement, observation.previous_usage_measurement
+def _list_locations(seen: HostStatusSnapshot) -> Mapping[str, LocationEntry]:
+    view, measurement, before = seen.view, seen.measurement, seen.previous_measurement
     if measurement is None or view.tree is None:
         return {}
-    members = {
-        _format_member_address(each): append_host_to_member_name(each.member, view.name) for each in view.tree.members
-    }
-    started = {} if before is None else {_build_location_key(each): each.started_requests for each in before.loads}
+    members = {_get_address(each): append_host_to_member_name(each.member, view.name) for each in view.tree.members}
+    started = {} if before is None else {_name_location(each): each.started_requests for each in before.loads}
     period_s = 0.0 if before is None else measurement.at - before.at
     return {
-        append_host_to_member_name(_build_location_key(each), view.name): build_document(
+        append_host_to_member_name(_name_location(each), view.name): build_document(
             LocationEntry,
             each,
             service=build_resource_name(each.scope, each.service),
             member=members[each.address],
-            requests_per_s=_compute_request_rate(
-                started.get(_build_location_key(each)), each.started_requests, period_s
-            ),
+            requests_per_s=_compute_rate(started.get(_name_location(each)), each.started_requests, period_s),
         )
         for each in measurement.loads
         if each.address in members
     }
 
 
-def _build_location_key(load: LoadView) -> str:
+def _name_location(load: LoadView) -> str:
     return f"{build_resource_name(load.scope, load.service)} at {load.address}"
 
 
-def _compute_request_rate(before: int | None, after: int | None, period_s: float) -> float | None:
-    """Compute requests per second from two counter readings, or None if a reading is missing or was reset.
-
-    A location may not count its requests, and a new process resets the counter.
-    """
+def _compute_rate(before: int | None, after: int | None, period_s: float) -> float | None:
+    """A location may not count its requests, and a new process resets the counter."""
     if before is None or after is None or after < before or period_s <= 0:
         return None
     return round((after - before) / period_s, 1)
@@ -379,14 +338,12 @@ def _compute_request_rate(before: int | None, after: int | None, period_s: float
 # Groups
 
 
-def _build_group_entries(parts: Sequence[HostOverview]) -> list[GroupEntry]:
+def _list_groups(parts: Sequence[HostOverview]) -> list[GroupEntry]:
     """Return one overview entry for each peer group, even if several hosts report it.
 
     Groups with the same name but no common member stay separate, because hosts that use different etcds can have them.
     """
-    all_groups = [
-        _build_group_entry(each, part) for part in parts if part.seen.host_facts for each in part.seen.host_facts.groups
-    ]
+    all_groups = [_describe_group(each, part) for part in parts if part.seen.facts for each in part.seen.facts.groups]
     found: dict[str, list[GroupEntry]] = {}
     # The leader's own host knows which member it is.
     for group in sorted(all_groups, key=lambda each: (each["group"], each["member"] is None)):
@@ -396,7 +353,7 @@ def _build_group_entries(parts: Sequence[HostOverview]) -> list[GroupEntry]:
     return [each for alike in found.values() for each in alike]
 
 
-def _build_group_entry(group: LeaderView, part: HostOverview) -> GroupEntry:
+def _describe_group(group: LeaderView, part: HostOverview) -> GroupEntry:
     leading = (key for key, each in part.members.items() if each["pid"] == group.pid)
     return build_document(GroupEntry, group, member=None if group.pid is None else next(leading, None))
 
@@ -404,8 +361,7 @@ def _build_group_entry(group: LeaderView, part: HostOverview) -> GroupEntry:
 # Problems
 
 
-def _build_problem_entry(severity: ProblemSeverity, title: str, host: str = "") -> ProblemEntry:
-    """Return a problem that has only a title."""
+def _make_problem(severity: ProblemSeverity, title: str, host: str = "") -> ProblemEntry:
     return {
         "severity": severity.value,
         "title": title,
@@ -421,10 +377,10 @@ def _build_problem_entry(severity: ProblemSeverity, title: str, host: str = "") 
     }
 
 
-def _build_member_problem_entry(problem: MemberProblem) -> ProblemEntry:
+def _describe_problem(problem: MemberProblem) -> ProblemEntry:
     severity = ProblemSeverity.WARNING if problem.first.is_mild else ProblemSeverity.ERROR
     return {
-        **_build_problem_entry(severity, f"{problem.member_names_text} {problem.symptom}", problem.host),
+        **_make_problem(severity, f"{problem.names} {problem.symptom}", problem.host),
         "why": problem.reason,
         "remedy": "" if problem.has_recovered else problem.remedy,
         "members": [] if problem.first.member is None else list(problem.members),
@@ -434,7 +390,7 @@ def _build_member_problem_entry(problem: MemberProblem) -> ProblemEntry:
     }
 
 
-def _build_problem_sort_key(problem: ProblemEntry) -> tuple[int, bool, bool, int]:
+def _rank_problem(problem: ProblemEntry) -> tuple[int, bool, bool, int]:
     return (
         _SEVERITY_RANKS[problem["severity"]],
         not problem["is_host"],
@@ -443,18 +399,16 @@ def _build_problem_sort_key(problem: ProblemEntry) -> tuple[int, bool, bool, int
     )
 
 
-def _iter_problems(observation: HostStatusSnapshot, now: float) -> Iterator[ProblemEntry]:
-    view, tree = observation.view, observation.view.tree
+def _find_problems(seen: HostStatusSnapshot, now: float) -> Iterator[ProblemEntry]:
+    view, tree = seen.view, seen.view.tree
     if not view.is_current or tree is None:
-        yield _build_unresponsive_host_problem(view)
+        yield _describe_silence(view)
         return
-    measurement = observation.usage_measurement
+    measurement = seen.measurement
     members = add_error_rates(sort_members(tree), () if measurement is None else measurement.loads)
-    yield from map(_build_member_problem_entry, find_member_problems(members, tree.agents, tree.actors, host=view.name))
-    failure = (
-        tree.change.differs if tree.change is not None and tree.change.result in _CONFIG_OUTCOMES_TO_WARN_ABOUT else ""
-    )
-    facts = observation.host_facts or HostFacts()
+    yield from map(_describe_problem, find_member_problems(members, tree.agents, tree.actors, host=view.name))
+    failure = tree.change.differs if tree.change is not None and tree.change.result in _BAD_OUTCOMES else ""
+    facts = seen.facts or HostFacts()
     ended_actors = tuple(each for each in tree.actors if each.state in {ActorState.STOPPED, ActorState.DONE})
     warnings = [
         *([failure] if failure else []),
@@ -469,15 +423,15 @@ def _iter_problems(observation: HostStatusSnapshot, now: float) -> Iterator[Prob
     )
     prefix = f"{view.name}: " if view.name else ""
     for line in warnings:
-        entry = _build_problem_entry(ProblemSeverity.WARNING, prefix + line, host=view.name)
+        entry = _make_problem(ProblemSeverity.WARNING, prefix + line, host=view.name)
         yield {**entry, "is_configuration": line in {failure, *facts.configuration_warnings}}
-    yield from (_build_problem_entry(ProblemSeverity.NOTE, prefix + line, host=view.name) for line in remarks)
+    yield from (_make_problem(ProblemSeverity.NOTE, prefix + line, host=view.name) for line in remarks)
 
 
-def _build_unresponsive_host_problem(view: HostView) -> ProblemEntry:
+def _describe_silence(view: HostView) -> ProblemEntry:
     subject = f"host {view.name}" if view.name else "the cluster"
     last = "" if view.tree_at is None else f"its last answer came at {format_clock_time(view.tree_at)}"
     remedy = "look at the machine and its network; `quaestor doctor` there checks the cluster"
     why = "; ".join(filter(None, (view.reason, last)))
-    entry = _build_problem_entry(ProblemSeverity.ERROR, f"{subject} {describe_silent_host(view)}", view.name)
+    entry = _make_problem(ProblemSeverity.ERROR, f"{subject} {describe_silent_host(view)}", view.name)
     return {**entry, "why": why, "remedy": remedy, "is_host": True}

@@ -7,8 +7,7 @@ from enum import StrEnum
 from typing import Annotated, TypedDict, final
 
 from quaestor_actors.core.access.api_access import ApiPermission
-from quaestor_actors.operations.views.common_fields import SchemaVersionField
-from quaestor_actors.operations.views.fields import Field, Filled, Share, Time, rounded
+from quaestor_actors.operations.views.fields import Field, Filled, SchemaVersionField, Share, Time, rounded
 from quaestor_actors.operations.views.member_documents import OverviewMemberEntry
 from quaestor_actors.operations.views.status_documents import (
     ConfigurationDocument,

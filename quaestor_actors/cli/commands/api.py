@@ -40,8 +40,5 @@ def api(name: str | None, *, is_token: bool, is_page: bool) -> None:
 
 
 def build_page_link(url: str, token: str) -> str:
-    """Return a link that signs in to the web page with a token.
-
-    The token follows the `#`, and a browser sends that part to no server.
-    """
+    """The token follows the `#`, and a browser sends that part to no server."""
     return f"{replace_wildcard_address(url, socket.gethostname()).rstrip('/')}/#token={token}"

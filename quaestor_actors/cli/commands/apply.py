@@ -19,13 +19,9 @@ from quaestor_actors.cli.options import cluster_option, copy_config_to_hosts_opt
 from quaestor_actors.core.changes.verdict import Canary, parse_canary
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.errors import ConfigError, ConfigFaultKind, ConflictError
-from quaestor_actors.operations.actions.host_rollout import (
-    ConfigurationRefusedError,
-    HostRollout,
-    ask_for_plans,
-)
-from quaestor_actors.operations.actions.release_rollout import begin_host_rollout
-from quaestor_actors.operations.actions.trial import PromoteOrAbortDecision
+from quaestor_actors.operations.actions.host_rollout import ConfigurationRefusedError, HostRollout, ask_for_plans
+from quaestor_actors.operations.actions.release_rollout import plan_rollout
+from quaestor_actors.operations.actions.trial import Decision
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
     ConfigurationReadResult,
@@ -38,11 +34,8 @@ from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, Run
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation. Required without a terminal.")
 
 
-def _parse_digest_option(_context: click.Context, _parameter: click.Parameter, value: str | None) -> str:
-    """Return the value of `--digest`, and reject an empty one.
-
-    An empty variable in a script must not confirm every plan.
-    """
+def _parse_digest(_context: click.Context, _parameter: click.Parameter, value: str | None) -> str:
+    """An empty variable in a script must not confirm every plan."""
     if value == "":
         raise click.BadParameter("it is empty; `quaestor plan -o json` has the digest of a plan")
     return value or ""
@@ -53,7 +46,7 @@ def _parse_digest_option(_context: click.Context, _parameter: click.Parameter, v
 @click.option(
     "--digest",
     metavar="D",
-    callback=_parse_digest_option,
+    callback=_parse_digest,
     help="Confirm the plan with this digest, from `quaestor plan`. Exit with 5 if the plan has changed since.",
 )
 @click.option(
@@ -95,42 +88,30 @@ def apply(
     Example: quaestor apply --yes
     """
     cluster = find_running_cluster(name)
-    options = ChangeOptions(
-        command_name="apply",
-        skips_confirmation=yes,
-        skips_waiting_for_completion=no_wait,
-        timeout_s=timeout_s,
-        digest=digest,
-    )
+    options = ChangeOptions(command="apply", yes=yes, no_wait=no_wait, timeout_s=timeout_s, digest=digest)
     if hosts is not None or carry:
         if canary is not None or no_wait:
             raise click.UsageError("--hosts waits for each host before the next one: leave out --canary and --no-wait")
         run_rollout(build_rollout(cluster, hosts, carry=carry), options)
         return
-    change_local_configuration(
+    change_own_host(
         cluster, ConfigurationRequest(request_id="", by=find_user_name(), canary=str(canary or "")), options
     )
 
 
-def change_local_configuration(
+def change_own_host(
     cluster: RunningCluster,
     request: ConfigurationRequest,
     options: ChangeOptions,
     *,
     previous: Configuration | None = None,
 ) -> None:
-    """Change the configuration of this host alone.
+    """Change the configuration of this host alone. `previous` is that of the history, if the request names one.
 
     Usually only the launcher reads the files. But it reports errors only as text, and one of 0.3.0 reports no warnings.
     Then this command reads them too, to print the warnings, and to exit with the right code for each kind of error.
-
-    Args:
-        cluster: the running cluster.
-        request: the request for the launcher.
-        options: the command's options.
-        previous: the configuration of the history that the request names, or None if it is about the files.
     """
-    read = partial(read_running_configuration, cluster, previous=previous)
+    read = partial(_read_as_launcher, cluster, previous=previous)
     rollout = HostRollout(cluster=cluster, request=request)
     cluster.require_recent_launcher(since=(0, 2))
     # A plan may take long, so a root that hangs would be noticed late.
@@ -148,20 +129,8 @@ def change_local_configuration(
         raise read().prerequisite_error or error from None
 
 
-def read_running_configuration(
-    cluster: RunningCluster, *, previous: Configuration | None = None
-) -> ConfigurationReadResult:
-    """Read the configuration of a running cluster as its launcher does.
-
-    Args:
-        cluster: the running cluster.
-        previous: the previous configuration to read, or None to read the current files.
-
-    Raises:
-        ConfigError: the configuration cannot be used.
-        OperationError: the launcher was killed.
-        ConflictError: the cluster has no files.
-    """
+def _read_as_launcher(cluster: RunningCluster, *, previous: Configuration | None = None) -> ConfigurationReadResult:
+    """Read the current files of a running cluster, or a previous configuration, as its launcher does."""
     record = cluster.record
     cluster.require_launcher()
     if record.configuration is None:
@@ -189,24 +158,18 @@ def read_running_configuration(
 
 
 def build_rollout(
-    cluster: RunningCluster, hosts: str | None, *, carry: bool, promotion: PromoteOrAbortDecision | None = None
+    cluster: RunningCluster, hosts: str | None, *, carry: bool, promotion: Decision | None = None
 ) -> HostRollout:
-    """Return the `HostRollout` that applies the configuration to the hosts named in `--hosts`, one at a time.
-
-    If `carry` is True (option `--carry`), this host's configuration files are copied to those hosts.
-    """
+    """Return the rollout for `--hosts`. With `--carry`, this host's configuration files are copied to those hosts."""
     if hosts is None:
         raise click.UsageError("--carry needs --hosts: say --hosts all, or name some")
-    files = _list_files_to_copy_to_hosts(read_running_configuration(cluster).configuration) if carry else ()
-    return begin_host_rollout(
+    files = _list_carried(_read_as_launcher(cluster).configuration) if carry else ()
+    return plan_rollout(
         cluster, hosts, ConfigurationRequest(request_id="", by=find_user_name(), files=files), promotion
     )
 
 
-def _list_files_to_copy_to_hosts(configuration: Configuration) -> tuple[tuple[str, bytes], ...]:
-    """Return the relative path and content of each configuration file to copy to other hosts.
-
-    These are the files in the configuration's directory. Its `envFile`s stay on this host.
-    """
+def _list_carried(configuration: Configuration) -> tuple[tuple[str, bytes], ...]:
+    """Return the files in the configuration's directory, by relative path. Its `envFile`s stay on this host."""
     within = ((name, path) for name, path in configuration.paths_by_name.items() if name != path)
     return tuple((name, configuration.files[path]) for name, path in within)

@@ -11,7 +11,7 @@ import click
 from quaestor_actors.adapters.machine.interruption import treat_sigterm_as_ctrl_c
 from quaestor_actors.adapters.records.backup_file import read_backup, write_backup
 from quaestor_actors.cli.commands.apply import yes_option
-from quaestor_actors.cli.commands.host_by_host import ask_for_confirmation
+from quaestor_actors.cli.commands.host_by_host import confirm
 from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.cli.shell_completion import complete_group_names
 from quaestor_actors.cli.terminal.following import DEFAULT_WAIT_TIMEOUT_S
@@ -19,11 +19,11 @@ from quaestor_actors.core.backup.contents import Backup, select_group
 from quaestor_actors.core.backup.file_format import UnusableBackupError
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.actions.backup_restore import (
-    INCOMPLETE_RESTORE_MESSAGE,
+    RESTORE_INCOMPLETE,
+    await_restore,
     open_restore_target,
     plan_restore,
     restore_backup,
-    wait_for_restored_cluster,
 )
 from quaestor_actors.operations.exit_codes import ExitCode, TimedOutError
 from quaestor_actors.operations.queries.backup import collect_backup
@@ -35,7 +35,7 @@ CLOCK_TOLERANCE_S = 60.0
 """The seconds by which the clocks of two machines may differ without a warning."""
 
 
-def _parse_backup_path(_context: click.Context, _parameter: click.Parameter, text: str) -> Path:
+def _parse_path(_context: click.Context, _parameter: click.Parameter, text: str) -> Path:
     if text == "-":
         raise click.BadParameter("a backup does not go through standard input or output: name a file")
     # `Path` would drop this last component.
@@ -44,7 +44,7 @@ def _parse_backup_path(_context: click.Context, _parameter: click.Parameter, tex
     return Path(text)
 
 
-file_argument = click.argument("file", type=click.Path(readable=False), callback=_parse_backup_path)
+file_argument = click.argument("file", type=click.Path(readable=False), callback=_parse_path)
 group_option = click.option(
     "--group",
     metavar="NAME",
@@ -68,7 +68,7 @@ def backup(file: Path, name: str | None, group: str | None, *, force: bool) -> N
 
     Example: quaestor backup /var/backups/shop.backup
     """
-    _reject_cluster_with_group(name, group)
+    _refuse_both(name, group)
     found = collect_backup(name, group)
     write_backup(file, found, is_forced=force)
     click.echo(f"{file}: {describe_backup(found)}")
@@ -90,24 +90,24 @@ def restore(file: Path, name: str | None, group: str | None, *, yes: bool) -> No
 
     Example: quaestor restore /var/backups/shop.backup
     """
-    _reject_cluster_with_group(name, group)
-    found = _read_backup_file(file, group)
-    cluster = _find_cluster_to_restore(found, name)
+    _refuse_both(name, group)
+    found = _read_file(file, group)
+    cluster = _find_cluster(found, name)
     with treat_sigterm_as_ctrl_c(), open_restore_target(found, cluster) as target:
         plan = plan_restore(found, target)
-        _print_restore_plan(file, found, plan)
+        _print_plan(file, found, plan)
         if not yes:
-            ask_for_confirmation()
+            confirm()
         try:
             restore_backup(found, target, plan)
         except KeyboardInterrupt:
-            emit_remark(INCOMPLETE_RESTORE_MESSAGE)
+            emit_remark(RESTORE_INCOMPLETE)
             raise
-    if cluster is not None and (late := wait_for_restored_cluster(cluster, plan, DEFAULT_WAIT_TIMEOUT_S)):
+    if cluster is not None and (late := await_restore(cluster, plan, DEFAULT_WAIT_TIMEOUT_S)):
         raise TimedOutError(
             f"the backup is written, but {', '.join(late)} has not followed within {DEFAULT_WAIT_TIMEOUT_S:g} s"
         )
-    if plan.unresponsive_host_messages and any(job.host for job in found.job_histories):
+    if plan.silent_hosts and any(job.host for job in found.job_histories):
         raise OperationError(
             "everything is restored but the job records of the hosts that were left out. When they are back, pause or "
             "resume their jobs by hand. A second restore would discard all changes to states and records since this "
@@ -116,12 +116,12 @@ def restore(file: Path, name: str | None, group: str | None, *, yes: bool) -> No
     click.echo(f"restored {describe_backup(found)}")
 
 
-def _reject_cluster_with_group(cluster: str | None, group: str | None) -> None:
+def _refuse_both(cluster: str | None, group: str | None) -> None:
     if cluster is not None and group is not None:
         raise click.UsageError("--cluster includes the groups in its etcd: give only one of --cluster and --group")
 
 
-def _read_backup_file(file: Path, group: str | None) -> Backup:
+def _read_file(file: Path, group: str | None) -> Backup:
     try:
         found = read_backup(file)
     except UnusableBackupError as error:
@@ -132,7 +132,7 @@ def _read_backup_file(file: Path, group: str | None) -> Backup:
     return found if group is None else select_group(found, group)
 
 
-def _find_cluster_to_restore(found: Backup, name: str | None) -> RunningCluster | None:
+def _find_cluster(found: Backup, name: str | None) -> RunningCluster | None:
     if name is not None:
         return find_running_cluster(name)
     try:
@@ -142,13 +142,13 @@ def _find_cluster_to_restore(found: Backup, name: str | None) -> RunningCluster 
         raise NotRunningError(f"this is a backup of the cluster {found.cluster}; {choices}: {error}") from error
 
 
-def _print_restore_plan(file: Path, found: Backup, plan: RestorePlan) -> None:
+def _print_plan(file: Path, found: Backup, plan: RestorePlan) -> None:
     click.echo(f"{file}: {describe_backup(found)}", err=True)
     for line in describe_restore_plan(plan):
         click.echo(line)
     for agent in plan.unknown_jobs:
         emit_remark(f"left out: the cluster has no job {agent}")
-    for reason in plan.unresponsive_host_messages:
+    for reason in plan.silent_hosts:
         emit_remark(f"left out: {reason}")
-    if plan.target_etcd_name and found.taken_at > time.time() + CLOCK_TOLERANCE_S:
+    if plan.etcd_name and found.taken_at > time.time() + CLOCK_TOLERANCE_S:
         emit_remark("this machine's clock is behind the backup's time: set it first, or tokens may fall")

@@ -21,9 +21,7 @@ from quaestor_actors.operations.queries.hosts import RunningCluster
 MAX_SEED = 2**31
 
 
-def _parse_fault_option(
-    _context: click.Context, _parameter: click.Parameter, text: str | None
-) -> tuple[FaultKind, ...]:
+def _parse_faults(_context: click.Context, _parameter: click.Parameter, text: str | None) -> tuple[FaultKind, ...]:
     if text is None:
         return ALL_FAULTS
     names = [name.strip() for name in text.split(",")]
@@ -41,7 +39,7 @@ def _parse_fault_option(
 @click.option("--seed", type=click.IntRange(min=0), help="The same seed gives the same plan. Default: random.")
 @click.option(
     "--faults",
-    callback=_parse_fault_option,
+    callback=_parse_faults,
     metavar="A,B,...",
     help=f"Kinds of faults: {', '.join(FaultKind)}. Default: all.",
 )
@@ -77,7 +75,7 @@ def chaos(
     from quaestor_actors.chaos.run import run_chaos_plan
 
     seed = random.randrange(MAX_SEED) if seed is None else seed  # noqa: S311 - no secret
-    command = _format_command_to_reproduce_run(config_directory, minutes, seed, faults, first, count)
+    command = _format_command(config_directory, minutes, seed, faults, first, count)
     _print_progress(f"seed {seed}; repeat it with: {command}")
     _check_writable(report)
     environ = dict(os.environ)
@@ -124,7 +122,7 @@ def _check_writable(report: Path | None) -> None:
         raise OperationError(f"cannot write the report to {report}: {error.strerror}") from error
 
 
-def _format_command_to_reproduce_run(
+def _format_command(
     directory: Path | None, minutes: float, seed: int, faults: Sequence[FaultKind], first: int, count: int | None
 ) -> str:
     words = ["quaestor", "chaos", "--minutes", f"{minutes:g}", "--seed", str(seed)]

@@ -8,9 +8,7 @@ import click
 
 from quaestor_actors.adapters.machine.kernel import require_system_calls
 from quaestor_actors.cli.options import add_config_and_cluster_options, host_option
-from quaestor_actors.operations.queries.configuration import (
-    read_for_command,
-)
+from quaestor_actors.operations.queries.configuration import read_for_command
 
 
 @click.command

@@ -26,7 +26,6 @@ selectors_argument = click.argument(
 
 
 def add_wait_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options `--no-wait` and `--timeout` to a command."""
     no_wait = click.option("--no-wait", is_flag=True, help="Exit as soon as the cluster has received the command.")
     timeout = declare_timeout_option(help="Exit with 124 after this many seconds. The cluster continues the change.")
     return no_wait(timeout(command))
@@ -39,13 +38,12 @@ def _add_member_options(command: Callable[..., Any]) -> Callable[..., Any]:
 def _run_and_wait(
     command: MemberCommand, selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None
 ) -> None:
-    """Send a command to the selected members, and wait until they have carried it out."""
     cluster, verb, is_run = find_running_cluster(name), name_command(command), command is MemberCommand.RUN_NOW
     if timeout_s is None and command not in {MemberCommand.RESTART_ROLLING, MemberCommand.RUN_NOW}:
         timeout_s = DEFAULT_WAIT_TIMEOUT_S
     change = run_member_command(cluster, command, selectors)
 
-    def print_reached_goal(state: GoalCheckResult) -> None:
+    def print_reached(state: GoalCheckResult) -> None:
         result = escape_unprintable(state.reason) if is_run else format_state(state.state)
         click.echo(f"{verb} {state.goal.name}: {result}")
 
@@ -54,7 +52,7 @@ def _run_and_wait(
             click.echo(f"{verb} {goal.name}: requested")
     elif change.goals:
         # A remark has reported the error already.
-        wait_for_change(replace(change, error=""), cluster, timeout_s, print_reached_goal)
+        wait_for_change(replace(change, error=""), cluster, timeout_s, print_reached)
     if change.error:
         raise click.exceptions.Exit(ExitCode.FAILED)
 

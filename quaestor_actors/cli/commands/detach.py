@@ -33,10 +33,9 @@ from quaestor_actors.util.bounded import UnresponsiveError
 LOG_NAME = "launcher.log"
 MAX_LOG_BYTES = 10_000_000
 """The size above which the launcher's log is rotated, both at start and while the cluster runs."""
-STARTUP_WAIT_MARGIN_S = 30.0
+STARTUP_MARGIN_S = 30.0
 """The extra seconds that `--detach` waits for the launcher's status report beyond the start-up deadline."""
-DELAY_BEFORE_SHOWING_PROGRESS_S = 3.0
-"""The seconds after which the command shows what it waits for."""
+PROGRESS_DELAY_S = 3.0
 POLL_INTERVAL_S = 1.0
 
 ReadyCallback = Callable[[str], None]
@@ -54,7 +53,7 @@ def run_in_background(spec: ClusterSpec, launch: Callable[[ReadyCallback], int])
     """
     base = runtime_directory.make_private_directory(runtime_directory.find_runtime_base_directory(os.environ))
     LauncherLock(runtime_directory.make_private_directory(base / spec.name), spec.name).release()
-    path = get_launcher_log_path(spec.name)
+    path = get_log_path(spec.name)
     try:
         remote_disks.require_responsive_disk(path.parent)
     except UnresponsiveError as error:
@@ -74,7 +73,7 @@ def run_in_background(spec: ClusterSpec, launch: Callable[[ReadyCallback], int])
     pid = os.fork()
     if pid:
         os.close(report_pipe)
-        return _wait_for_cluster_startup(
+        return _await_start(
             spec, pid, status_pipe=status_pipe, log=path, read_log=partial(_read_log, path, begins_at, log)
         )
     os.setsid()
@@ -84,11 +83,10 @@ def run_in_background(spec: ClusterSpec, launch: Callable[[ReadyCallback], int])
     if _is_memfd(2):
         # The last error comes after the launcher's last line.
         atexit.register(open_log_stream(path).write, "")
-    return launch(lambda status: _send_startup_status_to_parent(report_pipe, status))
+    return launch(lambda status: _tell_parent(report_pipe, status))
 
 
-def get_launcher_log_path(cluster: str) -> Path:
-    """Return the path of a background launcher's log file."""
+def get_log_path(cluster: str) -> Path:
     return runtime_directory.find_default_log_directory(os.environ, cluster) / LOG_NAME
 
 
@@ -97,10 +95,10 @@ def open_log_stream(path: Path) -> TextIO:
 
     It rotates a log that is too long, and creates a new one if the log was removed or renamed.
     """
-    return make_stream_nonblocking(sys.stderr, keep_file=partial(_reopen_or_rotate_log, path))
+    return make_stream_nonblocking(sys.stderr, keep_file=partial(_keep_log, path))
 
 
-def _reopen_or_rotate_log(path: Path) -> None:
+def _keep_log(path: Path) -> None:
     # A full disk or a missing directory must not end the launcher; the next line tries again.
     with contextlib.suppress(OSError, OperationError, rotation.LogRotationError):
         if _is_memfd(2):
@@ -125,7 +123,6 @@ def _is_stderr_file(path: Path) -> bool:
 
 
 def _redirect_output(log: int) -> None:
-    """Redirect standard output and standard error to a file."""
     os.dup2(log, 1)
     os.dup2(log, 2)
     if log not in {1, 2}:
@@ -141,7 +138,7 @@ def _open_log(path: Path) -> int:
         raise OperationError(f"cannot write the log {path}: {error.strerror}") from error
 
 
-def _send_startup_status_to_parent(pipe: int, status: str) -> None:
+def _tell_parent(pipe: int, status: str) -> None:
     try:
         os.write(pipe, status.encode())
     except BrokenPipeError:
@@ -165,18 +162,18 @@ def _read_log(path: Path, begins_at: int | None, descriptor: int) -> str:
     return written.decode(errors="replace")
 
 
-def _wait_on_descriptors_with_progress(descriptors: list[int], cluster: str, timeout_s: float) -> list[int]:
+def _wait_with_progress(descriptors: list[int], cluster: str, timeout_s: float) -> list[int]:
     """Wait for descriptors to become readable, while showing what the cluster's start is waiting for.
 
     Return the readable descriptors, or an empty list at the timeout.
     """
     deadline = time.monotonic() + timeout_s
-    if ready := select.select(descriptors, [], [], DELAY_BEFORE_SHOWING_PROGRESS_S)[0]:
+    if ready := select.select(descriptors, [], [], PROGRESS_DELAY_S)[0]:
         return ready
     # The launcher has been forked by now, so it does not get these modules.
     from quaestor_actors.cli.terminal.following import create_stderr_progress
     from quaestor_actors.operations.queries.hosts import RunningCluster
-    from quaestor_actors.operations.waiting.goals import WaitBlocker, WantedState, format_blocker_line
+    from quaestor_actors.operations.waiting.goals import WaitBlocker, WantedState, format_blockers
     from quaestor_actors.operations.waiting.waiting import find_wait_blockers
 
     progress = create_stderr_progress()
@@ -194,20 +191,18 @@ def _wait_on_descriptors_with_progress(descriptors: list[int], cluster: str, tim
                     WaitBlocker(name="the cluster", state=ActorState.STARTING.value, reason="it does not answer yet"),
                 )
             if blockers:
-                progress.show(format_blocker_line(blockers) + store, left_s=left_s, next_step=blockers[0].next_step)
+                progress.show(format_blockers(blockers) + store, left_s=left_s, next_step=blockers[0].next_step)
             ready = select.select(descriptors, [], [], POLL_INTERVAL_S)[0]
     finally:
         progress.clear()
     return ready
 
 
-def _wait_for_cluster_startup(
-    spec: ClusterSpec, pid: int, *, status_pipe: int, log: Path, read_log: Callable[[], str]
-) -> int:
+def _await_start(spec: ClusterSpec, pid: int, *, status_pipe: int, log: Path, read_log: Callable[[], str]) -> int:
     launcher_pidfd = system_calls.pidfd_open(pid)
-    timeout_s = readiness.compute_max_startup_s(spec) + STARTUP_WAIT_MARGIN_S
+    timeout_s = readiness.compute_max_startup_s(spec) + STARTUP_MARGIN_S
     try:
-        ready = _wait_on_descriptors_with_progress([status_pipe, launcher_pidfd], spec.name, timeout_s)
+        ready = _wait_with_progress([status_pipe, launcher_pidfd], spec.name, timeout_s)
     except KeyboardInterrupt:
         click.echo(f"quaestor: {spec.name} keeps running in the background (pid {pid}); its log is {log}", err=True)
         return ExitCode.INTERRUPTED

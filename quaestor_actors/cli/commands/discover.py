@@ -18,39 +18,31 @@ from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.server_access import GrpcConnectionOptions
 from quaestor_actors.operations.views.command_documents import DiscoverCommandDocument
 from quaestor_actors.operations.views.fields import build_document
-from quaestor_actors.operations.views.listing import Column, OutputListing, TableDetailLevel
+from quaestor_actors.operations.views.listing import Column, OutputListing, Tier
 from quaestor_actors.util.data_classes import dataclass
 
 DISCOVERY_GRPC_SERVICE = "Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc"
 
 LocationKey = tuple[str, str, str, int]
-"""The key of a service location: a tuple of scope, service name, host and port."""
+"""Scope, service name, host and port."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FoundLocation:
-    """One location of a service, as returned by the balancer."""
-
     service: str
     scope: str
     host: str
     port: int
     use_tls: bool | None
-    """Whether the location uses TLS, or None if unknown.
-
-    The balancer's answer does not say, so this is known only from the registry of a local cluster.
-    """
+    """None if unknown. The balancer's answer does not say, but the registry of a local cluster does."""
 
     @property
     def address(self) -> str:
-        """The address as `HOST:PORT`."""
         return join_address(self.host, self.port)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DiscoveryQuery:
-    """The parameters of a service discovery request to the balancer."""
-
     service: str
     scope: str
     top: int | None
@@ -62,13 +54,13 @@ _TLS_WORDS = {True: "yes", False: "no", None: "-"}
 _COLUMNS: tuple[Column[FoundLocation], ...] = (
     Column(title="SERVICE", text=lambda one: one.service),
     Column(title="ADDRESS", text=lambda one: one.address),
-    Column(title="TLS", text=lambda one: _TLS_WORDS[one.use_tls], min_detail_level=TableDetailLevel.CONDENSED),
+    Column(title="TLS", text=lambda one: _TLS_WORDS[one.use_tls], tier=Tier.CONDENSED),
     Column(
         title="SCOPE",
         text=lambda one: one.scope or "-",
-        format_tsv_cell=lambda one: one.scope,
-        min_detail_level=TableDetailLevel.CONDENSED,
-        row_has_content=lambda one: bool(one.scope),
+        tsv=lambda one: one.scope,
+        tier=Tier.CONDENSED,
+        has_content=lambda one: bool(one.scope),
     ),
 )
 
@@ -81,16 +73,10 @@ def build_discover_listing(
     services: Collection[str] = (),
     unranked: int = 0,
 ) -> OutputListing[FoundLocation]:
-    """Return the output listing of the discovered locations.
+    """The best locations keep the order of the answer. A list of all locations is sorted by address.
 
-    The best locations are in the order of the answer. A list of all locations is sorted by address.
-
-    Args:
-        found: the answer of the balancer.
-        balancer: its address.
-        query: the query that was sent to the balancer.
-        services: the services that it knows, if the command can know them.
-        unranked: the number of servers that it cannot rank, if it has returned none.
+    `services` are those that the balancer knows, if the command can know them. `unranked` is the number of servers
+    that it cannot rank, if it has returned none.
     """
     rows = sorted(found, key=lambda one: (one.host, one.port)) if query.top is None else list(found)
     scope = f" in the scope {query.scope!r}" if query.scope else ""
@@ -112,10 +98,7 @@ def build_discover_listing(
 
 
 def _suggest_service(service: str, services: Collection[str]) -> str:
-    """Return a hint for a service that has no servers, such as a similar service name.
-
-    Clients must spell the name in the same case as its servers.
-    """
+    """Clients must spell the name in the same case as its servers."""
     # Only a wrong name needs this.
     from quaestor_actors.core.hosts.near_names import find_nearest_name
 
@@ -167,29 +150,25 @@ def discover(
     query = DiscoveryQuery(service=service, scope=scope, top=top)
 
     def build_listing() -> OutputListing[FoundLocation]:
-        balancer, tls_by_location = (address, {}) if address is not None else _find_cluster_balancer(name)
-        found = fetch_service_locations(balancer, query, access, tls_by_location)
-        unranked = (
-            []
-            if found or top is None
-            else fetch_service_locations(balancer, replace(query, top=None), access, tls_by_location)
-        )
+        balancer, tls = (address, {}) if address is not None else _find_balancer(name)
+        found = _fetch_locations(balancer, query, access, tls)
+        unranked = [] if found or top is None else _fetch_locations(balancer, replace(query, top=None), access, tls)
         return build_discover_listing(
             found,
             balancer=balancer,
             query=query,
-            services={name for place_scope, name, _, _ in tls_by_location if place_scope == scope},
+            services={name for place_scope, name, _, _ in tls if place_scope == scope},
             unranked=len(unranked),
         )
 
-    return ExitCode.OK if output.print_or_watch_listing(build_listing).rows else ExitCode.CONFLICT
+    return ExitCode.OK if output.show(build_listing).rows else ExitCode.CONFLICT
 
 
-def _find_cluster_balancer(name: str | None) -> tuple[str, Mapping[LocationKey, bool]]:
+def _find_balancer(name: str | None) -> tuple[str, Mapping[LocationKey, bool]]:
     """Return the address of a running cluster's balancer, and for each location whether it uses TLS."""
     # Not needed with --address.
     from quaestor_actors.operations.queries.hosts import RunningCluster, find_running_cluster
-    from quaestor_actors.operations.queries.registry import fetch_registry_contents
+    from quaestor_actors.operations.queries.registry import fetch_registry
     from quaestor_actors.transport.running_clusters import find_standalone_balancer
 
     try:
@@ -202,20 +181,15 @@ def _find_cluster_balancer(name: str | None) -> tuple[str, Mapping[LocationKey, 
         tree = cluster.fetch_tree()
     if tree.balancer_address is None:
         raise OperationError(f"the cluster {tree.cluster!r} has no listening balancer; name one with --address")
-    locations = [entry.location for entry in fetch_registry_contents(cluster).entries]
+    locations = [entry.location for entry in fetch_registry(cluster).entries]
     return tree.balancer_address, {
         (one.scope, one.service_name, one.host_name, one.port): one.use_tls for one in locations
     }
 
 
-def fetch_service_locations(
-    address: str, query: DiscoveryQuery, access: GrpcConnectionOptions, tls_by_location: Mapping[LocationKey, bool]
+def _fetch_locations(
+    address: str, query: DiscoveryQuery, access: GrpcConnectionOptions, tls: Mapping[LocationKey, bool]
 ) -> list[FoundLocation]:
-    """Ask a balancer for the locations of a service, and return them.
-
-    Raises:
-        OperationError: the balancer does not answer.
-    """
     with access.open_channel(address) as channel:
         # This import comes after the channel is opened, which sets gRPC's environment variables.
         import grpc
@@ -239,7 +213,7 @@ def fetch_service_locations(
             scope=one.scope,
             host=one.host_name,
             port=one.port,
-            use_tls=tls_by_location.get((one.scope, one.service_name, one.host_name, one.port)),
+            use_tls=tls.get((one.scope, one.service_name, one.host_name, one.port)),
         )
         for one in response.service_locations
     ]

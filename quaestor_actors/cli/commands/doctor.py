@@ -16,10 +16,7 @@ from quaestor_actors.cli.terminal.output_options import OutputOptions, add_stati
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.errors import ConfigError, ConfigFaultKind
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.configuration import (
-    ConfigurationReadResult,
-    read_for_command,
-)
+from quaestor_actors.operations.queries.configuration import ConfigurationReadResult, read_for_command
 from quaestor_actors.operations.views.command_documents import DoctorCommandDocument
 from quaestor_actors.operations.views.fields import build_document
 from quaestor_actors.operations.views.listing import Colour, Column, OutputListing, TextSpan
@@ -30,7 +27,7 @@ _COLOURS = {Severity.ERROR: Colour.RED, Severity.WARNING: Colour.YELLOW}
 _COLUMNS: tuple[Column[Finding], ...] = (
     Column(title="SEVERITY", text=lambda one: one.severity.value, colour=lambda one: _COLOURS[one.severity]),
     Column(title="CHECK", text=lambda one: one.check),
-    Column(title="WHAT", text=lambda one: one.what, has_flexible_width=True),
+    Column(title="WHAT", text=lambda one: one.what, is_flexible=True),
     Column(title="WHERE", text=lambda one: one.where),
     Column(title="REMEDY", text=lambda one: one.remedy),
 )
@@ -50,7 +47,7 @@ def doctor(config_directory: Path | None, host: str | None, output: OutputOption
 
     Example: quaestor doctor -c conf
     """
-    listing = output.print_or_watch_listing(lambda: _run_checks(config_directory, host))
+    listing = output.show(lambda: _run_checks(config_directory, host))
     return ExitCode.OK if all(each.is_advice for each in listing.rows) else ExitCode.NOT_HEALTHY
 
 
@@ -65,10 +62,9 @@ def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Findi
             remedy=kernel.KERNEL_REQUIREMENT_MESSAGE,
         )
         return build_doctor_listing([found], remarks=("nothing else was checked",))
-    reading, config_finding = _try_read_configuration(directory, host)
+    reading, config_finding = _try_read(directory, host)
     from quaestor_actors.cli.doctor.clusters import check_clusters, check_dead_clusters
-    from quaestor_actors.cli.doctor.etcd_program import check_etcd_programs
-    from quaestor_actors.cli.doctor.installation import check_installation, check_running_code
+    from quaestor_actors.cli.doctor.installation import check_etcd_programs, check_installation, check_running_code
     from quaestor_actors.cli.doctor.peers import check_peers
 
     base = runtime_directory.find_runtime_base_directory(os.environ)
@@ -101,10 +97,10 @@ def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Findi
     if not findings and not any(map(list_running_clusters, (base, *others))):
         remarks += ("no cluster of yours is running, so no members were checked",)
     # Groups may use the etcd of the configuration.
-    return build_doctor_listing(_drop_etcd_of_silent_hosts(list(dict.fromkeys(findings))), remarks=remarks)
+    return build_doctor_listing(_drop_silent_etcd(list(dict.fromkeys(findings))), remarks=remarks)
 
 
-def _drop_etcd_of_silent_hosts(findings: list[Finding]) -> list[Finding]:
+def _drop_silent_etcd(findings: list[Finding]) -> list[Finding]:
     """That a host does not answer says it all."""
     silent = {at.rpartition(":")[0] for each in findings if each.check == "members" for at in each.where.split(", ")}
     unreached = (each for each in findings if each.check == "etcd" and each.severity is Severity.ERROR)
@@ -112,9 +108,7 @@ def _drop_etcd_of_silent_hosts(findings: list[Finding]) -> list[Finding]:
     return [each for each in findings if each not in needless]
 
 
-def _try_read_configuration(
-    directory: Path | None, host: str | None
-) -> tuple[ConfigurationReadResult | None, Finding | None]:
+def _try_read(directory: Path | None, host: str | None) -> tuple[ConfigurationReadResult | None, Finding | None]:
     try:
         return read_for_command(directory, host=host), None
     except ConfigError as error:
@@ -123,21 +117,13 @@ def _try_read_configuration(
             options = (*(("-c", str(directory)) if directory else ()), *(("--host", host) if host else ()))
             remedy = f"{shlex.join(('quaestor', 'check', *options))} lists all its errors"
             where = "the configuration" if directory is None else str(directory)
-            found = Finding(
-                check="configuration",
-                severity=Severity.ERROR,
-                what=first,
-                where=where,
-                remedy=remedy,
-            )
-            return None, found
+            return None, Finding(check="configuration", severity=Severity.ERROR, what=first, where=where, remedy=remedy)
         if directory is not None:
             raise
     return None, None
 
 
 def build_doctor_listing(findings: list[Finding], *, remarks: tuple[str, ...] = ()) -> OutputListing[Finding]:
-    """Return the output listing of the doctor's findings, most severe first."""
     rows = sorted(findings, key=lambda one: list(Severity).index(one.severity))
     document = build_document(DoctorCommandDocument, findings=rows)
     return OutputListing(

@@ -18,9 +18,7 @@ from quaestor_actors.cli.terminal.following import create_stderr_progress
 from quaestor_actors.cli.terminal.progress_line import ProgressReporter
 from quaestor_actors.core.diagnosis.problems import describe_leftover_members
 from quaestor_actors.core.hosts.near_names import format_name_list
-from quaestor_actors.core.states import (
-    HostConnectionState,
-)
+from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.daemon.launcher.leftover_members import (
     end_helpers_of_stopped_cluster,
     end_unsupervised_members,
@@ -38,8 +36,8 @@ from quaestor_actors.transport.running_clusters import (
     list_stopped_clusters,
 )
 
-DELAY_BEFORE_SHOWING_PROGRESS_S = 1.0
-"""The seconds before progress is shown. Most clusters stop within this time, so there is nothing to report."""
+PROGRESS_DELAY_S = 1.0
+"""Most clusters stop within this time, so there is nothing to report."""
 
 
 @click.command()
@@ -57,65 +55,62 @@ def down(name: str | None, *, with_members: bool, force: bool, timeout_s: float 
 
     Example: quaestor down --members
     """
-    wait = _ShutdownWaitProgress(deadline=None if timeout_s is None else time.monotonic() + timeout_s)
+    wait = _Wait(deadline=None if timeout_s is None else time.monotonic() + timeout_s)
     try:
         _stop_cluster(name, wait, with_members=with_members, force=force)
     except KeyboardInterrupt:
         wait.give_up("no longer watching", ExitCode.INTERRUPTED)
     finally:
-        wait.progress_reporter.clear()
+        wait.progress.clear()
 
 
 @dataclass(slots=True, kw_only=True)
-class _ShutdownWaitProgress:
+class _Wait:
     """The deadline and progress display of a command that waits for a cluster to stop."""
 
     deadline: float | None
-    show_progress_from_time: float = field(default_factory=lambda: time.monotonic() + DELAY_BEFORE_SHOWING_PROGRESS_S)
-    progress_reporter: ProgressReporter = field(default_factory=create_stderr_progress)
-    message_if_wait_is_abandoned: str = "nothing has been asked to stop yet"
-    """The message that says what happens to the cluster if this command exits now."""
+    show_at: float = field(default_factory=lambda: time.monotonic() + PROGRESS_DELAY_S)
+    progress: ProgressReporter = field(default_factory=create_stderr_progress)
+    if_abandoned: str = "nothing has been asked to stop yet"
+    """What happens to the cluster if this command exits now."""
 
     def show_progress(self, what: str, next_step: str = "") -> None:
         """Show what the command is waiting for, or exit if its timeout has passed."""
         left_s = None if self.deadline is None else self.deadline - time.monotonic()
         if left_s is not None and left_s <= 0:
             self.give_up(f"not done in time: {what}", ExitCode.TIMED_OUT)
-        if time.monotonic() >= self.show_progress_from_time:
-            self.progress_reporter.show(what, left_s=left_s, next_step=next_step)
+        if time.monotonic() >= self.show_at:
+            self.progress.show(what, left_s=left_s, next_step=next_step)
 
     def give_up(self, why: str, code: ExitCode) -> None:
-        """Stop waiting and exit, after printing the reason and what the cluster does next."""
-        self.progress_reporter.clear()
-        click.echo(f"quaestor: {why}; {self.message_if_wait_is_abandoned}", err=True)
+        self.progress.clear()
+        click.echo(f"quaestor: {why}; {self.if_abandoned}", err=True)
         raise click.exceptions.Exit(code)
 
 
-def _stop_cluster(name: str | None, wait: _ShutdownWaitProgress, *, with_members: bool, force: bool) -> None:
+def _stop_cluster(name: str | None, wait: _Wait, *, with_members: bool, force: bool) -> None:
     try:
         directory = find_live_cluster(os.environ, name)
     except NotRunningError:
-        if not _clean_up_stopped_cluster(name, wait, with_members=with_members, force=force):
+        if not _clean_up(name, wait, with_members=with_members, force=force):
             raise
         return
-    hints = _collect_hints_to_print_after_stop(directory)
+    hints = _collect_hints(directory)
 
-    def on_stop_requested() -> None:
-        wait.message_if_wait_is_abandoned = (
-            f"{directory.name} continues to stop, and `quaestor down` waits for it again"
-        )
+    def on_accepted() -> None:
+        wait.if_abandoned = f"{directory.name} continues to stop, and `quaestor down` waits for it again"
 
     ending = ClusterShutdown(
         directory=directory,
-        should_stop_all_members=with_members,
-        should_kill_members_at_once=force,
-        on_progress_message=wait.show_progress,
-        on_shutdown_accepted=on_stop_requested,
+        with_members=with_members,
+        force=force,
+        show_progress=wait.show_progress,
+        on_accepted=on_accepted,
     )
     has_left = ending.stop_and_wait()
     # A cluster that hangs is killed, and records nothing itself.
     record_down(directory.name)
-    wait.progress_reporter.clear()
+    wait.progress.clear()
     click.echo(f"down {directory.name}: stopped")
     for hint in hints:
         click.echo(f"quaestor: {hint}", err=True)
@@ -133,9 +128,7 @@ def _stop_cluster(name: str | None, wait: _ShutdownWaitProgress, *, with_members
         click.echo(f"quaestor: {describe_leftover_members(running, directory.name)}", err=True)
 
 
-def _clean_up_stopped_cluster(
-    name: str | None, wait: _ShutdownWaitProgress, *, with_members: bool, force: bool
-) -> bool:
+def _clean_up(name: str | None, wait: _Wait, *, with_members: bool, force: bool) -> bool:
     """Return whether any process was left to end."""
     orphans = find_orphans_by_runtime_directory(os.environ, name) if with_members else {}
     if len(orphans) > 1:
@@ -150,11 +143,8 @@ def _clean_up_stopped_cluster(
     return bool(orphans) or (len(stopped) == 1 and _end_helpers(stopped[0]))
 
 
-def _collect_hints_to_print_after_stop(directory: Path) -> list[str]:
-    """Return the hints to print after a cluster has stopped, such as how to start it again.
-
-    Call this while the cluster still runs.
-    """
+def _collect_hints(directory: Path) -> list[str]:
+    """Return what to print after the stop, such as how to start again. Call this while the cluster still runs."""
     found = []
     launcher = runtime_directory.find_launcher_pid(directory)
     if launcher is not None and (command := find_systemctl_start_command(launcher)) is not None:
@@ -177,22 +167,16 @@ def _end_helpers(directory: Path) -> bool:
     return has_ended
 
 
-def _stop_orphans(directory: Path, members: Mapping[int, str], wait: _ShutdownWaitProgress, *, force: bool) -> None:
-    """Stop members that no cluster supervises any more.
-
-    Raises:
-        OperationError: some members cannot be stopped.
-    """
-
+def _stop_orphans(directory: Path, members: Mapping[int, str], wait: _Wait, *, force: bool) -> None:
     def on_waiting(names: Sequence[str], left_s: float) -> None:
         others = f" and {len(names) - 1} more" if len(names) > 1 else ""
         left = f"{names[0]}{others}"
         end = shlex.join(("quaestor", "down", "--members", "--force", "--cluster", directory.name))
-        wait.message_if_wait_is_abandoned = f"{left} may still end, `{end}` kills at once"
+        wait.if_abandoned = f"{left} may still end, `{end}` kills at once"
         wait.show_progress(f"waiting for {left}", f"killed in {left_s:.0f} s")
 
     living, killed = end_unsupervised_members(directory, members, force=force, on_waiting=on_waiting)
-    wait.progress_reporter.clear()
+    wait.progress.clear()
     for pid, member in members.items():
         if pid not in living:
             late = f"; SIGKILL for {killed[pid]}" if pid in killed and not force else ""

@@ -16,14 +16,10 @@ from quaestor_actors.cli.terminal.output_options import OutputOptions, add_stati
 from quaestor_actors.core.event import Event
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.periods import Period
-from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_DISPLAY_LIMIT, AllHostsEventReader
+from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_COUNT, AllHostsEventReader
 from quaestor_actors.operations.queries.group_events import GroupEventReader
 from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
-from quaestor_actors.operations.queries.records import (
-    explain_default_cluster_choice,
-    find_log_directory,
-    read_on_all_hosts,
-)
+from quaestor_actors.operations.queries.records import explain_choice, find_log_directory, read_on_all_hosts
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.events import (
     HostEvent,
@@ -39,7 +35,7 @@ from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
 @click.option("-f", "--follow", "is_followed", is_flag=True, help="Keep showing new events until Ctrl+C.")
 @add_period_options
 @declare_lines_option(
-    help=f"Show only the newest N events. Default: {DEFAULT_EVENT_DISPLAY_LIMIT}, or all with --since or --until.",
+    help=f"Show only the newest N events. Default: {DEFAULT_EVENT_COUNT}, or all with --since or --until.",
 )
 @cluster_option
 @add_static_output_options
@@ -59,14 +55,14 @@ def events(
 
     Example: quaestor events Worker/2 --since 10m
     """
-    logs = _choose_log_directory(name, selectors)
+    logs = _find_logs(name, selectors)
     cluster = "" if logs is None else logs.name
     if count is None and not period:
-        count = DEFAULT_EVENT_DISPLAY_LIMIT
+        count = DEFAULT_EVENT_COUNT
 
     def read(others: RemoteLogFetcher) -> tuple[AllHostsEventReader, Iterable[HostEvent]]:
         source = AllHostsEventReader(logs, others, selectors)
-        return source, source.select_newest_events(period, count)
+        return source, source.select_newest(period, count)
 
     source, found = read_on_all_hosts(cluster, read, fallback="these are the events of this host alone")
     if is_followed:
@@ -78,33 +74,29 @@ def events(
     if form.is_human_readable:
         for remark in (*(("no events",) if is_empty else ()), *source.warnings):
             click.echo(remark, err=True)
-    for remark in source.take_remarks_on_missing_events():
+    for remark in source.take_gaps():
         emit_remark(remark)
 
 
-def _choose_log_directory(name: str | None, selectors: Sequence[str]) -> Path | None:
+def _find_logs(name: str | None, selectors: Sequence[str]) -> Path | None:
     """Return the cluster's log directory, or None if only the events of groups are to be shown."""
     try:
         directory = find_log_directory(name)
     except NotRunningError:
-        if name is not None or not GroupEventReader().has_event_file:
+        if name is not None or not GroupEventReader().has_file:
             raise
         return None
     except OperationError:
         # Several clusters run here, which does not matter for groups.
-        if not _are_all_selectors_peer_groups(selectors):
+        if not _are_groups(selectors):
             raise
         return None
-    if (
-        name is None
-        and (choice := explain_default_cluster_choice(directory))
-        and not _are_all_selectors_peer_groups(selectors)
-    ):
+    if name is None and (choice := explain_choice(directory)) and not _are_groups(selectors):
         emit_remark(choice)
     return directory
 
 
-def _are_all_selectors_peer_groups(selectors: Sequence[str]) -> bool:
+def _are_groups(selectors: Sequence[str]) -> bool:
     return bool(selectors) and all(GroupEventReader().read_new_events([each], count=1) for each in selectors)
 
 
@@ -118,14 +110,13 @@ def _follow_events(
             listing = build_host_events_listing([one], cluster=cluster)
             _print_event(listing.rows[0], listing, output)
         sys.stdout.flush()
-        for remark in source.take_remarks_on_missing_events():
+        for remark in source.take_gaps():
             emit_remark(remark)
         time.sleep(source.poll_interval_s)
         found = source.read_new_events()
 
 
 def _print_event(event: Event, listing: OutputListing[Event], output: OutputOptions) -> None:
-    """Print one event in the chosen output format: a text line, a TSV row or a document."""
     screen = output.measure_screen()
     match output.output_format:
         case OutputFormat.TABLE | OutputFormat.WIDE:

@@ -8,7 +8,7 @@ import click
 
 from quaestor_actors.cli.options import cluster_option, declare_config_directory_option
 from quaestor_actors.cli.shell_completion import complete_local_names
-from quaestor_actors.operations.actions.one_off_command import find_member_settings, run_one_off_command
+from quaestor_actors.operations.actions.one_off_command import find_settings, run_as_member
 
 
 class _CommandAfterDashes(click.Command):
@@ -43,4 +43,4 @@ def execute(selector: str, words: tuple[str, ...], name: str | None, config_dire
 
     Example: quaestor exec Web -- python manage.py shell
     """
-    run_one_off_command(find_member_settings(selector, cluster=name, config_directory=config_directory), words)
+    run_as_member(find_settings(selector, cluster=name, config_directory=config_directory), words)

@@ -9,9 +9,9 @@ from quaestor_actors.cli.shell_completion import complete_all_selector_names
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.core.event import Event
 from quaestor_actors.errors import NotRunningError, OperationError
+from quaestor_actors.operations.queries.explain import ExplainLayout, fetch_explain_listing, fetch_group_listing
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.queries.loads import fetch_status_with_loads
-from quaestor_actors.operations.reports.explain import ExplainLayout, fetch_explain_listing, fetch_group_explain_listing
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
 from quaestor_actors.operations.views.status import list_problems
 
@@ -33,17 +33,17 @@ def explain(who: str | None, name: str | None, output: OutputOptions) -> None:
     """
 
     def build_listing() -> OutputListing[Event]:
-        width = ExplainLayout(width=output.measure_screen().width, is_wide=output.output_format is OutputFormat.WIDE)
+        layout = ExplainLayout(width=output.measure_screen().width, is_wide=output.output_format is OutputFormat.WIDE)
         try:
             cluster = find_running_cluster(name)
         except (NotRunningError, OperationError) as error:
             if who is None or name is not None:
                 raise
-            return fetch_group_explain_listing(who, error, width)
+            return fetch_group_listing(who, error, layout)
         if who is not None:
-            return fetch_explain_listing(cluster, who, width, has_groups=name is None)
+            return fetch_explain_listing(cluster, who, layout, has_groups=name is None)
         if not (found := list_problems(fetch_status_with_loads(cluster))):
             raise click.UsageError("no member fails; name one, such as Worker/2: `quaestor status` lists them")
-        return fetch_explain_listing(cluster, found[0].members[0], width, other_problems=len(found) - 1)
+        return fetch_explain_listing(cluster, found[0].members[0], layout, other_problems=len(found) - 1)
 
-    output.print_or_watch_listing(build_listing)
+    output.show(build_listing)

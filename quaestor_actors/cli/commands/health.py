@@ -13,15 +13,10 @@ from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.server_access import GrpcConnectionOptions
 from quaestor_actors.operations.views.command_documents import HealthCommandDocument
 from quaestor_actors.operations.views.fields import build_document
-from quaestor_actors.operations.views.listing import (
-    Column,
-    OutputListing,
-    TableDetailLevel,
-    choose_state_colour,
-)
+from quaestor_actors.operations.views.listing import Column, OutputListing, Tier, choose_state_colour
 from quaestor_actors.util.data_classes import dataclass
 
-EXIT_CODES_BY_STATUS = {
+EXIT_CODES = {
     HealthCheckStatus.SERVING: ExitCode.OK,
     HealthCheckStatus.NOT_SERVING: ExitCode.NOT_HEALTHY,
     HealthCheckStatus.UNKNOWN: ExitCode.NOT_HEALTHY,
@@ -31,37 +26,24 @@ EXIT_CODES_BY_STATUS = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HealthAnswer:
-    """The result of one gRPC health check of a service."""
-
     address: str
     service: str
-    """The name of the checked service, or an empty string for the server as a whole."""
+    """Empty for the server as a whole."""
     status: HealthCheckStatus
     reason: str
     remedy: str = ""
-    """A sentence that says why the server does not answer and what to do, or an empty string."""
+    """Why the server does not answer, and what to do."""
 
 
 _COLUMNS: tuple[Column[HealthAnswer], ...] = (
     Column(title="ADDRESS", text=lambda one: one.address),
-    Column(
-        title="SERVICE",
-        text=lambda one: one.service or "-",
-        format_tsv_cell=lambda one: one.service,
-        min_detail_level=TableDetailLevel.CONDENSED,
-    ),
+    Column(title="SERVICE", text=lambda one: one.service or "-", tsv=lambda one: one.service, tier=Tier.CONDENSED),
     Column(title="STATUS", text=lambda one: one.status.value, colour=lambda one: choose_state_colour(one.status)),
-    Column(
-        title="WHY",
-        text=lambda one: one.reason,
-        has_flexible_width=True,
-        row_has_content=lambda one: bool(one.reason),
-    ),
+    Column(title="WHY", text=lambda one: one.reason, is_flexible=True, has_content=lambda one: bool(one.reason)),
 )
 
 
 def build_health_listing(answer: HealthAnswer) -> OutputListing[HealthAnswer]:
-    """Return an output listing with one row for a health check's result."""
     return OutputListing(
         columns=_COLUMNS,
         rows=(answer,),
@@ -83,18 +65,11 @@ def health(address: str, service: str, access: GrpcConnectionOptions, output: Ou
 
     Example: quaestor health localhost:5161 Worker
     """
-    listing = output.print_or_watch_listing(lambda: build_health_listing(check_health(address, service, access)))
-    return EXIT_CODES_BY_STATUS[listing.rows[0].status]
+    listing = output.show(lambda: build_health_listing(check_health(address, service, access)))
+    return EXIT_CODES[listing.rows[0].status]
 
 
 def check_health(address: str, service: str, access: GrpcConnectionOptions) -> HealthAnswer:
-    """Send a gRPC health check for a service, and return the result.
-
-    A server that does not answer has the status `unreachable`.
-
-    Raises:
-        OperationError: a file that the options name cannot be used.
-    """
     answer = partial(HealthAnswer, address=address, service=service)
     with access.open_channel(address) as channel:
         # This import comes after the channel is opened, which sets gRPC's environment variables.

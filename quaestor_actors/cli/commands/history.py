@@ -9,9 +9,9 @@ import click
 from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
-from quaestor_actors.operations.queries.history import list_changed_files, load_cluster_history, require_history_entry
-from quaestor_actors.operations.queries.records import explain_default_cluster_choice
-from quaestor_actors.operations.views.history import HistoryRow, build_history_entry_listing, build_history_listing
+from quaestor_actors.operations.queries.history import list_changed_files, load_history, require_entry
+from quaestor_actors.operations.queries.records import explain_choice
+from quaestor_actors.operations.views.history import HistoryRow, build_entry_listing, build_history_listing
 from quaestor_actors.operations.views.listing import OutputListing
 
 
@@ -47,35 +47,33 @@ def history(
     if prints_file:
         if number is None:
             raise click.UsageError("--files needs the number of a configuration: quaestor history 7 --files")
-        _, past = load_cluster_history(name)
-        click.echo(_select_file_content(require_history_entry(past, number), file), nl=False)
+        _, past = load_history(name)
+        click.echo(_select_file(require_entry(past, number), file), nl=False)
         return
 
     def build_listing() -> OutputListing[HistoryRow]:
-        directory, past = load_cluster_history(name) if api_host is None else _fetch_history(name, api_host, number)
+        directory, past = load_history(name) if api_host is None else _fetch_history(name, api_host, number)
         if number is None:
-            choice = "" if name is not None else explain_default_cluster_choice(directory)
+            choice = "" if name is not None else explain_choice(directory)
             remarks = (*_describe_changed_files(past), *([choice] if choice else []))
             return build_history_listing(past, cluster=directory.name, remarks=remarks)
-        entry = require_history_entry(past, number)
+        entry = require_entry(past, number)
         width = output.measure_screen().width
-        return build_history_entry_listing(
-            past, entry, _diff_against_previous_configuration(past, entry), cluster=directory.name, width=width
-        )
+        return build_entry_listing(past, entry, _diff_with_former(past, entry), cluster=directory.name, width=width)
 
-    output.print_or_watch_listing(build_listing)
+    output.show(build_listing)
 
 
 def _fetch_history(name: str | None, host: str, number: int | None) -> tuple[Path, ConfigurationHistory]:
     # Only this needs the transport.
-    from quaestor_actors.operations.queries.history_of_hosts import fetch_history_of_host
+    from quaestor_actors.operations.queries.history_of_hosts import fetch_history
     from quaestor_actors.operations.queries.hosts import find_running_cluster
 
     cluster = find_running_cluster(name)
-    return cluster.directory, fetch_history_of_host(cluster, host, number)
+    return cluster.directory, fetch_history(cluster, host, number)
 
 
-def _select_file_content(entry: HistoryEntry, name: str | None) -> bytes:
+def _select_file(entry: HistoryEntry, name: str | None) -> bytes:
     files = {within: entry.configuration.files[path] for within, path in entry.configuration.paths_by_name.items()}
     # Included files of several directories may have the same name.
     named = [each for each in files if name is not None and Path(each).name == Path(name).name]
@@ -89,7 +87,7 @@ def _select_file_content(entry: HistoryEntry, name: str | None) -> bytes:
     return files[max(named, key=len)]
 
 
-def _diff_against_previous_configuration(past: ConfigurationHistory, entry: HistoryEntry) -> tuple[str, ...]:
+def _diff_with_former(past: ConfigurationHistory, entry: HistoryEntry) -> tuple[str, ...]:
     previous = None if entry.former is None else past.find_entry(entry.former)
     if previous is None:
         return ()
@@ -100,7 +98,6 @@ def _diff_against_previous_configuration(past: ConfigurationHistory, entry: Hist
 
 
 def _describe_changed_files(past: ConfigurationHistory) -> tuple[str, ...]:
-    """Return a remark on the files that differ from the configuration in force."""
     if past.entry_in_force is None or not (changed := list_changed_files(past.entry_in_force.configuration)):
         return ()
     return (f"not as in {past.entry_in_force.number}, which is in force: {', '.join(changed)}",)

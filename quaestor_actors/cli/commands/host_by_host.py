@@ -18,54 +18,48 @@ from quaestor_actors.errors import ConflictError, NotRunningError, OperationErro
 from quaestor_actors.operations.actions.host_rollout import (
     HostRollout,
     OutdatedPlanError,
-    check_confirmed_plan_digest,
+    change_host,
+    check_digest,
     claim_deploy,
     fetch_plans,
     finish_rollout,
-    request_host_config_change,
     roll_out,
 )
 from quaestor_actors.operations.actions.release_rollout import take_back
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
-from quaestor_actors.operations.views.changes import describe_unrecorded, format_config_change_lines
+from quaestor_actors.operations.views.changes import describe_change, describe_unrecorded
 from quaestor_actors.operations.views.plan import (
     describe_empty_plan,
     format_plan_steps,
-    list_unfinished_actions,
-    qualify_actions_with_host,
+    list_unfinished,
+    qualify_actions,
 )
 from quaestor_actors.operations.waiting.outcome import RequestedChange
 from quaestor_actors.util.data_classes import dataclass
 
-DEFAULT_CONFIG_CHANGE_TIMEOUT_S = 300.0
+CHANGE_TIMEOUT_S = 300.0
 
-_MAX_PLAN_CHANGES_ACCEPTED_BY_YES = 3
+_MAX_CONFIRMATIONS = 3
 """The number of times that `--yes` confirms a plan anew when it changes before it could be carried out."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeOptions:
-    """The command-line options of a configuration change."""
-
-    command_name: str
-    skips_confirmation: bool
-    """Whether to make the change without asking for confirmation."""
-    skips_waiting_for_completion: bool = False
+    command: str
+    yes: bool
+    no_wait: bool = False
     timeout_s: float | None = None
-    """The seconds to wait for each host, or None for the default."""
+    """For each host; None for the default."""
     digest: str = ""
-    """The digest of a plan that the user has already confirmed, or an empty string if there is none."""
+    """That of a plan which the user has confirmed already, if any."""
 
 
 def run_rollout(rollout: HostRollout, options: ChangeOptions, *, local: ConfigurationReply | None = None) -> None:
     """Show what will change on the hosts, ask for confirmation, and change one host after the other.
 
-    Args:
-        rollout: the hosts and the request.
-        options: the command's options.
-        local: the launcher's reply to the request for a plan, if the rollout is about this host alone.
+    `local` is the launcher's reply to the request for a plan, if the rollout is about this host alone.
 
     Raises:
         ConflictError: a host cannot use the configuration, or the plan has changed; nothing was done.
@@ -78,21 +72,21 @@ def run_rollout(rollout: HostRollout, options: ChangeOptions, *, local: Configur
     file = "" if local is None else local.main_file
     if options.digest:
         try:
-            check_confirmed_plan_digest(rollout, plans, options.digest)
+            check_digest(rollout, plans, options.digest)
         except OutdatedPlanError as error:
-            raise _build_outdated_plan_error(error) from error
+            raise _refuse_outdated(error) from error
     _print_plans(rollout, plans, file)
     if rollout.release:
         click.echo(f"all hosts get release {rollout.release}", err=True)
     has_actions = rollout.promotion is not None or any(plan.actions for plan in plans.values())
-    if has_actions and not (options.skips_confirmation or options.digest):
-        ask_for_confirmation()
+    if has_actions and not (options.yes or options.digest):
+        confirm()
     pending = [host for host in rollout.host_order if host != LOCAL_HOST_PLACEHOLDER]
     with claim_deploy(rollout):
-        with _report_other_hosts_on_failure(rollout, pending, options):
+        with _report_others(rollout, pending, options):
             for change in roll_out(rollout, lambda host: _begin_change(rollout, host, plans[host], options, file)):
-                if not options.skips_waiting_for_completion:
-                    wait_for_config_change(change, rollout.cluster, options.timeout_s)
+                if not options.no_wait:
+                    await_change(change, rollout.cluster, options.timeout_s)
                 elif unrecorded := describe_unrecorded(rollout.cluster.fetch_tree().change):
                     raise OperationError(unrecorded)
                 if pending and change.configuration is not None:
@@ -104,14 +98,14 @@ def _print_plans(rollout: HostRollout, plans: Mapping[str, ChangePlan], file: st
     """Print each host's planned actions, and on standard error the plan's steps or that nothing changes."""
     remarks = []
     for host, plan in plans.items():
-        for action in qualify_actions_with_host(summarize_actions(plan.actions), host):
+        for action in qualify_actions(summarize_actions(plan.actions), host):
             click.echo(str(action))
         remarks += format_plan_steps(plan, host)
     if LOCAL_HOST_PLACEHOLDER in plans and not plans[LOCAL_HOST_PLACEHOLDER].actions:
         tree = rollout.cluster.fetch_tree()
         remarks = [
-            describe_empty_plan(file, list_unfinished_actions(tree)),
-            *format_config_change_lines(tree.change, tree.agents, time.time()),
+            describe_empty_plan(file, list_unfinished(tree)),
+            *describe_change(tree.change, tree.agents, time.time()),
         ]
     for line in remarks:
         click.echo(line, err=True)
@@ -124,28 +118,28 @@ def _begin_change(
 
     If the plan has changed since then, show the new one and ask the user to confirm it, which needs a terminal.
     """
-    confirmations_left = _MAX_PLAN_CHANGES_ACCEPTED_BY_YES if options.skips_confirmation else 0
+    confirmations_left = _MAX_CONFIRMATIONS if options.yes else 0
     while True:
         try:
-            return request_host_config_change(rollout, host, plan, options.command_name)
+            return change_host(rollout, host, plan, options.command)
         except OutdatedPlanError as error:
             # The file watch may have begun these very files, or given them up, since the plan was made.
             confirmations_left = confirmations_left - 1 if is_same_configuration(plan, error.plans[host]) else -1
             if options.digest or (confirmations_left < 0 and not sys.stdin.isatty()):
-                raise _build_outdated_plan_error(error) from error
+                raise _refuse_outdated(error) from error
             click.echo(f"quaestor: {error}", err=True)
             plan = error.plans[host]
         _print_plans(rollout, {host: plan}, file)
         if confirmations_left < 0:
-            ask_for_confirmation()
+            confirm()
 
 
-def _build_outdated_plan_error(error: OutdatedPlanError) -> ConflictError:
+def _refuse_outdated(error: OutdatedPlanError) -> ConflictError:
     return ConflictError(f"{error}; it was not run, and `{format_advised_command('plan')}` shows the current one")
 
 
 @contextmanager
-def _report_other_hosts_on_failure(rollout: HostRollout, pending: list[str], options: ChangeOptions) -> Iterator[None]:
+def _report_others(rollout: HostRollout, pending: list[str], options: ChangeOptions) -> Iterator[None]:
     """Add the state of the other hosts to whatever ends a rollout at the first of the `pending` hosts.
 
     A deploy to all hosts that has failed is taken back first.
@@ -154,7 +148,7 @@ def _report_other_hosts_on_failure(rollout: HostRollout, pending: list[str], opt
         yield
     except (click.exceptions.Exit, click.Abort, KeyboardInterrupt):
         if pending:
-            click.echo(f"quaestor: {_describe_other_hosts(rollout, pending[0])}", err=True)
+            click.echo(f"quaestor: {_describe_others(rollout, pending[0])}", err=True)
         raise
     except (ConflictError, NotRunningError, OperationError) as error:
         host, is_refused = next(iter(pending), ""), isinstance(error, ConflictError)
@@ -163,27 +157,26 @@ def _report_other_hosts_on_failure(rollout: HostRollout, pending: list[str], opt
         if rollout.base_release and not is_unchanged and not isinstance(error, NotRunningError):
             rest = "\n".join(_take_back(rollout, options))
         elif pending:
-            rest = _describe_other_hosts(rollout, host)
+            rest = _describe_others(rollout, host)
         else:
             raise
         if not is_refused:
             raise type(error)(f"{error}\n{rest}".rstrip()) from error
         kind = ConflictError if is_unchanged else OperationError
-        raise kind(f"{options.command_name} on {host} has failed: {error}\n{rest}".rstrip()) from error
+        raise kind(f"{options.command} on {host} has failed: {error}\n{rest}".rstrip()) from error
 
 
 def _take_back(rollout: HostRollout, options: ChangeOptions) -> Iterator[str]:
     """Wait for each host that goes back, and yield its result."""
     for change in take_back(rollout):
         try:
-            wait_for_config_change(change, rollout.cluster, options.timeout_s)
+            await_change(change, rollout.cluster, options.timeout_s)
             yield f"{change.reconfigured_host}: back on release {rollout.base_release}"
         except OperationError as error:
             yield f"{error}; `{format_advised_command('rollback', '--hosts', 'all')}` tries again"
 
 
-def _describe_other_hosts(rollout: HostRollout, current: str) -> str:
-    """Return a message that says which other hosts a rollout has already changed, and which it has not."""
+def _describe_others(rollout: HostRollout, current: str) -> str:
     order = rollout.host_order
     changed, later = order[: order.index(current)], order[order.index(current) + 1 :]
     parts = [f"{', '.join(later)}: not changed"] if later else []
@@ -193,19 +186,14 @@ def _describe_other_hosts(rollout: HostRollout, current: str) -> str:
     return "; ".join(parts) or "there is no other host"
 
 
-def wait_for_config_change(change: RequestedChange, cluster: RunningCluster, timeout_s: float | None) -> None:
+def await_change(change: RequestedChange, cluster: RunningCluster, timeout_s: float | None) -> None:
     """Wait for a change of one host's configuration. If it is about this host alone, print each member that is done."""
-    limit_s = DEFAULT_CONFIG_CHANGE_TIMEOUT_S if timeout_s is None else timeout_s
+    limit_s = CHANGE_TIMEOUT_S if timeout_s is None else timeout_s
     wait_for_change(change, cluster, limit_s, None if change.reconfigured_host else print_member_change)
 
 
-def ask_for_confirmation() -> None:
-    """Ask the user whether to continue.
-
-    Raises:
-        UsageError: there is no terminal to ask on.
-        click.exceptions.Exit: the user declines.
-    """
+def confirm() -> None:
+    """Ask the user whether to continue, and exit if not."""
     if not sys.stdin.isatty():
         raise click.UsageError("there is no terminal to ask for confirmation: add --yes")
     if not click.confirm("Go on?", err=True):

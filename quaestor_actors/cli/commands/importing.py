@@ -56,9 +56,7 @@ def import_(
     found = import_configuration(files, kind=kind, profile=profile, directory=absolute_directory)
     name = name or sanitize_name(found.name) or "cluster"
     is_private = found.is_private
-    _write_configuration(
-        file, render_configuration(found, name=name, directory=absolute_directory), is_private=is_private
-    )
+    _write(file, render_configuration(found, name=name, directory=absolute_directory), is_private=is_private)
     counts = (
         f"{_format_count(len(found.agents), 'agent')} from {_format_count(found.program_count, 'program')} of "
         f"{found.source_tool_name}"
@@ -79,8 +77,8 @@ def _format_count(number: int, noun: str) -> str:
     return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
-def _write_configuration(file: Path, text: str, *, is_private: bool) -> None:
-    """Write the configuration file atomically, because a running cluster may be watching it."""
+def _write(file: Path, text: str, *, is_private: bool) -> None:
+    """The write is atomic, because a running cluster may be watching the file."""
     try:
         file.parent.mkdir(parents=True, exist_ok=True)
         write_atomically(file, text, mode=PRIVATE_MODE if is_private else None)

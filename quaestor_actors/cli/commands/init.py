@@ -34,32 +34,32 @@ from quaestor_actors.core.placeholders import (
 )
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, MAX_MEMBERS, WORKER
 from quaestor_actors.errors import OperationError
-from quaestor_actors.operations.views.starter import InitialConfig, list_initial_config_warnings, render_initial_config
+from quaestor_actors.operations.views.starter import InitialConfig, list_starter_warnings, render_initial_config
 from quaestor_actors.util.directory_names import find_current_directory
 
 EXAMPLE_COMMAND = f"quaestor init --service Greeter -- python server.py {PORT_PLACEHOLDER}"
 
-_ENV_ASSIGNMENT_PATTERN = re.compile(r"([A-Za-z_]\w*)=(.*)", re.ASCII | re.DOTALL)
+_ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)=(.*)", re.ASCII | re.DOTALL)
 
-_INTERPRETER_PATTERN = re.compile(
+_INTERPRETER = re.compile(
     r"(?:python|pypy|node|deno|bun|ruby|perl|php|java|go|dotnet|bash|sh|env|uv|uvx|poetry|pipenv|npm|npx|yarn|pnpm|run|"
     r"start|exec|uvicorn|hypercorn|gunicorn|granian|daphne|flask)[\d.]*"
 )
-"""The pattern of interpreters and wrappers, such as `python` or `npx`, that precede a program's name."""
+"""Interpreters and wrappers precede a program's name."""
 
-_NON_NAME_PATTERN = re.compile(r"-.*|[\d.:\[\]]+|.*[=;(].*", re.DOTALL)
-"""The pattern of options, addresses, assignments and code. They name no agent, and may hold a secret."""
+_NO_NAME = re.compile(r"-.*|[\d.:\[\]]+|.*[=;(].*", re.DOTALL)
+"""Options, addresses, assignments and code. They name no agent, and may hold a secret."""
 
-_SCRIPT_FILE_PATTERN = re.compile(r"(.+)\.(?:py|pyz|js|mjs|cjs|ts|rb|pl|php|java|go|jar|war|dll|sh|exe)", re.IGNORECASE)
-_VERSION_SUFFIX_PATTERN = re.compile(r"[-_]v?\d+(?:\.\d+)*(?:[-.]\w+)*$")
-_GENERIC_MODULE_NAMES = frozenset({"main", "__main__", "app", "application", "asgi", "wsgi"})
-"""The module names that are too generic to name an agent, so that their package's name is used."""
+_SCRIPT_FILE = re.compile(r"(.+)\.(?:py|pyz|js|mjs|cjs|ts|rb|pl|php|java|go|jar|war|dll|sh|exe)", re.IGNORECASE)
+_VERSION_SUFFIX = re.compile(r"[-_]v?\d+(?:\.\d+)*(?:[-.]\w+)*$")
+_GENERIC_MODULES = frozenset({"main", "__main__", "app", "application", "asgi", "wsgi"})
+"""They cannot name an agent, so their package's name is used."""
 
-_GENERIC_DIRECTORY_NAMES = frozenset({"conf", "config", "etc", "quaestor"})
-"""The directory names that are too generic to name a cluster, so that their parent's name is used."""
+_GENERIC_DIRECTORIES = frozenset({"conf", "config", "etc", "quaestor"})
+"""They cannot name a cluster, so their parent's name is used."""
 
 
-class _CommandWithTrailingProgram(click.Command):
+class _CommandWithProgram(click.Command):
     """A click command whose last argument is a program's command line, which has its own options."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -76,7 +76,7 @@ class _CommandWithTrailingProgram(click.Command):
         return rest
 
 
-@click.command(cls=_CommandWithTrailingProgram, context_settings={"allow_interspersed_args": False})
+@click.command(cls=_CommandWithProgram, context_settings={"allow_interspersed_args": False})
 @click.option(
     "--service",
     "services",
@@ -124,7 +124,7 @@ def init(command: tuple[str, ...], *, services: tuple[str, ...], count: int, dir
     except OSError as error:
         raise OperationError(f"cannot write {error.filename}: {error.strerror}") from error
     click.echo(f"wrote {directory / file.name}{', in a new directory' if is_new else ''}")
-    for warning in list_initial_config_warnings(starter):
+    for warning in list_starter_warnings(starter):
         click.echo(f"warning: {warning}", err=True)
     where = format_config_option(directory)
     click.echo(f"next: `quaestor cluster{where}` runs it, and `quaestor status` shows it", err=True)
@@ -141,16 +141,9 @@ def build_initial_config(
 ) -> InitialConfig:
     """Return the initial configuration that runs the given command as an agent.
 
-    Args:
-        command: variables, the program and its arguments, as a shell has split them.
-        services: the gRPC services of the program.
-        count: how many processes run.
-        directory: the absolute path of the directory of the configuration.
-        environ: the environment, with the PATH in which the program is looked up.
-        balancer_file: the name of a file that sets up the balancer already, or an empty string if there is none.
-
-    Raises:
-        click.UsageError: `quaestor check` would refuse the configuration, or clients would not find the services.
+    `command` has variables, the program and its arguments, as a shell has split them. `directory` is the absolute path
+    of the configuration's. A usage error is raised if `quaestor check` would refuse the result, or if clients would
+    not find the services.
     """
     for text in (*command, *services, str(directory)):
         if (escaped := text.encode(errors="backslashreplace")) != text.encode(errors="replace"):
@@ -160,32 +153,28 @@ def build_initial_config(
         # The whole command in one pair of quotes.
         with contextlib.suppress(ValueError):
             command = tuple(shlex.split(command[0]))
-    assignments = [
-        found
-        for word in takewhile(_ENV_ASSIGNMENT_PATTERN.fullmatch, command)
-        if (found := _ENV_ASSIGNMENT_PATTERN.match(word))
-    ]
+    assignments = [found for word in takewhile(_ASSIGNMENT.fullmatch, command) if (found := _ASSIGNMENT.match(word))]
     words = command[len(assignments) :]
     if not words:
         raise click.UsageError(f"name the command that runs your service, as in: {EXAMPLE_COMMAND}")
     starter = InitialConfig(
-        cluster=_derive_cluster_name(directory),
-        agent=_derive_agent_name(words, services),
+        cluster=_name_cluster(directory),
+        agent=_name_agent(words, services),
         program=_resolve_program(words[0], directory=directory, here=here, environ=environ),
         arguments=words[1:],
-        environment_variables=tuple((found[1], found[2]) for found in assignments),
-        working_directory=_make_path_relative_to_config_dir(directory, here, here=here),
+        variables=tuple((found[1], found[2]) for found in assignments),
+        working_directory=_make_relative(directory, here, here=here),
         services=tuple(dict.fromkeys(services)),
         count=count,
-        existing_balancer_config_file=balancer_file,
-        known_stateful_program=detect_single_instance_program(words),
+        balancer_file=balancer_file,
+        stateful_program=detect_single_instance_program(words),
         needs=detect_program_needs(words),
     )
-    _validate_initial_config(starter)
+    _validate(starter)
     return starter
 
 
-def _validate_initial_config(starter: InitialConfig) -> None:
+def _validate(starter: InitialConfig) -> None:
     """Raise a usage error for any value that the configuration's validation would reject."""
     # Imported late for the same reason as in `init`.
     from pydantic import TypeAdapter, ValidationError
@@ -193,7 +182,7 @@ def _validate_initial_config(starter: InitialConfig) -> None:
     from quaestor_actors.config.keys.value_rules import FileName, ServiceName, ValidatedCommandArguments
     from quaestor_actors.config.keys.variables import find_variable_placeholder
 
-    for word in (starter.program, *starter.arguments, *dict(starter.environment_variables).values(), *starter.services):
+    for word in (starter.program, *starter.arguments, *dict(starter.variables).values(), *starter.services):
         if (found := find_variable_placeholder(word)) is not None:
             raise click.UsageError(f"{found} would not reach the program as it is; write it into the new file yourself")
         if has_placeholder(MEMBER_VALUE_PLACEHOLDER, [word]):
@@ -212,12 +201,10 @@ def _validate_initial_config(starter: InitialConfig) -> None:
             TypeAdapter(rule).validate_python(text)
         except ValidationError as error:
             raise click.UsageError(error.errors()[0]["msg"]) from error
-    if not starter.has_port_placeholder and any(
-        re.search(r"(?:^|[=:])\{?Port\}?$", argument) for argument in starter.arguments
-    ):
+    if not starter.takes_port and any(re.search(r"(?:^|[=:])\{?Port\}?$", argument) for argument in starter.arguments):
         # Some shells remove the braces.
         raise click.UsageError(f"{PORT_PLACEHOLDER} needs both braces; put it in quotes: '{PORT_PLACEHOLDER}'")
-    if starter.services and not starter.has_port_placeholder:
+    if starter.services and not starter.takes_port:
         raise click.UsageError(
             f"write {PORT_PLACEHOLDER} where the program takes its port, "
             f"as in `python server.py {PORT_PLACEHOLDER}` or "
@@ -245,38 +232,31 @@ def _resolve_program(word: str, *, directory: Path, here: Path, environ: Mapping
     is_of_environment = bool(environment) and PurePath(found).is_relative_to(environment)
     if os.path.isabs(word) or not (os.sep in word or PurePath(found).parent == here or is_of_environment):  # noqa: PTH117
         return word
-    return _make_path_relative_to_config_dir(directory, Path(found), here=here)
+    return _make_relative(directory, Path(found), here=here)
 
 
-def _make_path_relative_to_config_dir(directory: Path, path: Path, *, here: Path) -> str:
-    """Return a path relative to the configuration's directory, if both are under the current directory.
-
-    Otherwise the path is returned unchanged.
-    """
+def _make_relative(directory: Path, path: Path, *, here: Path) -> str:
+    """Return the path relative to the configuration's directory, but only if both are under the current one."""
     are_here = path.is_relative_to(here) and directory.is_relative_to(here)
     return os.path.relpath(path, directory) if are_here else str(path)
 
 
-def _derive_cluster_name(directory: Path) -> str:
+def _name_cluster(directory: Path) -> str:
     """Derive a cluster's name from its configuration directory, such as `shop` from `/srv/shop/conf`."""
-    is_named = directory.name.lower() not in _GENERIC_DIRECTORY_NAMES
+    is_named = directory.name.lower() not in _GENERIC_DIRECTORIES
     return _sanitize_name(directory.name if is_named else directory.parent.name) or "cluster"
 
 
-def _derive_agent_name(words: Sequence[str], services: tuple[str, ...]) -> str:
-    """Derive an agent's name from its first service, or else from its program.
-
-    For example, `python3 -u server.py` gives `Server`.
-    """
+def _name_agent(words: Sequence[str], services: tuple[str, ...]) -> str:
+    """Name it after its first service, or else its program: `python3 -u server.py` gives `Server`."""
     if services:
         name = _sanitize_name(services[0].rpartition(".")[2])
     else:
         names = _list_names(strip_wrappers(words)) or _list_names(words)
         own = next(
-            (name for name in names if not _INTERPRETER_PATTERN.fullmatch(PurePath(name).name)),
-            names[0] if names else "",
+            (name for name in names if not _INTERPRETER.fullmatch(PurePath(name).name)), names[0] if names else ""
         )
-        name = _sanitize_name(_extract_program_name(own))
+        name = _sanitize_name(_name_program(own))
     name = name[:1].upper() + name[1:]
     is_taken = name.lower() in {LOAD_BALANCER.lower(), KEY_VALUE_STORE.lower()}
     return WORKER if is_taken or not name else name
@@ -285,18 +265,15 @@ def _derive_agent_name(words: Sequence[str], services: tuple[str, ...]) -> str:
 def _list_names(words: Sequence[str]) -> list[str]:
     """Return the words of a command that may name its program."""
     shared = (word for word in words if PORT_PLACEHOLDER not in word and MEMBER_NUMBER_PLACEHOLDER not in word)
-    return [word for word in shared if not _NON_NAME_PATTERN.fullmatch(word)]
+    return [word for word in shared if not _NO_NAME.fullmatch(word)]
 
 
-def _extract_program_name(word: str) -> str:
-    """Extract a program's name from a command-line word, such as `server` from `bin/server.py`.
-
-    Both `shop.main:app` and `shop-1.0.jar` give `shop`.
-    """
+def _name_program(word: str) -> str:
+    """`bin/server.py` gives `server`. Both `shop.main:app` and `shop-1.0.jar` give `shop`."""
     name = PurePath(word.partition(":")[0]).name
-    if script := _SCRIPT_FILE_PATTERN.fullmatch(name):
-        return _VERSION_SUFFIX_PATTERN.sub("", script[1])
-    return next((part for part in reversed(name.split(".")) if part.lower() not in _GENERIC_MODULE_NAMES), name)
+    if script := _SCRIPT_FILE.fullmatch(name):
+        return _VERSION_SUFFIX.sub("", script[1])
+    return next((part for part in reversed(name.split(".")) if part.lower() not in _GENERIC_MODULES), name)
 
 
 def _sanitize_name(text: str) -> str:

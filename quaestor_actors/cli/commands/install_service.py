@@ -35,7 +35,7 @@ from quaestor_actors.operations.views.systemd_unit import (
     SERVICE_SEARCH_PATH,
     SystemdService,
     format_systemctl,
-    list_agents_of_other_users,
+    list_other_users,
     render_unit_file,
 )
 from quaestor_actors.util.atomic_file import write_atomically
@@ -43,16 +43,11 @@ from quaestor_actors.util.directory_names import find_current_directory
 
 PROGRAM_NAME = "quaestor"
 SYSTEM_UNIT_DIRECTORY = Path("/etc/systemd/system")
-UNIT_NAME_PATTERN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.-]{0,199}")
-"""The pattern of the unit names that systemd.unit(5) allows, without templates and escapes."""
+UNIT_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.-]{0,199}")
+"""What systemd.unit(5) allows, without templates and escapes."""
 
 
-def _require_printable_path(path: Path) -> Path:
-    """Return a path unchanged, after checking that a unit file can contain it.
-
-    Raises:
-        OperationError: it has characters that cannot be printed.
-    """
+def _require_printable(path: Path) -> Path:
     text = str(path)
     if not text.isprintable():
         raise OperationError(
@@ -67,7 +62,7 @@ def _find_own_program() -> Path:
     # Not resolved: the link to the command may lead to another release tomorrow.
     for found in (called, scripts / PROGRAM_NAME):
         if found.name == PROGRAM_NAME and found.is_file() and os.access(found, os.X_OK):
-            return _require_printable_path(Path(os.path.abspath(found)))  # noqa: PTH100 - resolve() would follow links
+            return _require_printable(Path(os.path.abspath(found)))  # noqa: PTH100 - resolve() would follow links
     raise OperationError(
         f"there is no {PROGRAM_NAME} command at {called} or in {scripts}: install quaestor into this environment"
     )
@@ -76,15 +71,11 @@ def _find_own_program() -> Path:
 def _load_configuration(
     directory: Path | None, environ: Mapping[str, str], run_as: str | None
 ) -> tuple[str, Path, LoadedClusterConfig]:
-    """Return the subcommand, the directory and the loaded configuration, as the service will find them.
-
-    Raises:
-        ConfigError: there is no configuration, or it cannot be used.
-    """
+    """Return the subcommand, the directory and the loaded configuration, as the service will find them."""
     found, leading = find_main_config_file(directory, cwd=find_current_directory())
     is_cluster = leading == CLUSTER_FILE
     load: Callable[..., LoadedClusterConfig] = load_cluster if is_cluster else load_standalone_balancer
-    found = _require_printable_path(Path(os.path.abspath(found)))  # noqa: PTH100 - resolve() would follow links
+    found = _require_printable(Path(os.path.abspath(found)))  # noqa: PTH100 - resolve() would follow links
     # The service runs in this directory, and executables may be relative to it.
     with contextlib.chdir(found):
         try:
@@ -111,8 +102,7 @@ def _acting_as(user: pwd.struct_passwd) -> Iterator[None]:
         yield
 
 
-def _describe_shell_variables(service: SystemdService, loaded: LoadedClusterConfig) -> str:
-    """Return a warning if the configuration uses variables of this shell, or else an empty string."""
+def _warn_of_variables(service: SystemdService, loaded: LoadedClusterConfig) -> str:
     used = [name for name, value in loaded.configuration.secrets.items() if value and name in os.environ]
     if not (names := [name for name in used if name != "PATH"]):
         return ""
@@ -123,13 +113,13 @@ def _describe_shell_variables(service: SystemdService, loaded: LoadedClusterConf
     )
 
 
-def _check_can_switch_users(service: SystemdService) -> None:
-    others = list_agents_of_other_users(service)
+def _check_users(service: SystemdService) -> None:
+    others = list_other_users(service)
     if others and (service.is_user_service or service.run_as_user is not None):
         raise click.UsageError(f"only a service of root can start members as other users: {', '.join(others)}")
 
 
-def _describe_insecure_path(service: SystemdService) -> str | None:
+def _warn_of_paths(service: SystemdService) -> str | None:
     """Return a warning if another user could change the service's program or configuration.
 
     Only root and the service's own user are trusted.
@@ -147,11 +137,8 @@ def _describe_insecure_path(service: SystemdService) -> str | None:
     return None
 
 
-def _describe_unenforceable_limits(spec: ClusterSpec) -> Iterator[str]:
-    """Yield a warning for each configured CPU or memory limit that this machine cannot enforce.
-
-    No setting of the unit can make these limits work.
-    """
+def _warn_of_limits(spec: ClusterSpec) -> Iterator[str]:
+    """These are the limits that this machine cannot enforce, whatever the unit says."""
     if wanted := list(list_configured_limits(spec)):
         rights = detect_rights(os.getpid(), find_runtime_base_directory(os.environ) / spec.name / "agents")
         for agent, controller in wanted:
@@ -159,7 +146,7 @@ def _describe_unenforceable_limits(spec: ClusterSpec) -> Iterator[str]:
                 yield str(build_limit_warning(agent, controller, found, if_started_here=False))
 
 
-def _get_default_unit_path(name: str, *, per_user: bool) -> Path:
+def _get_unit_path(name: str, *, per_user: bool) -> Path:
     if not per_user:
         return SYSTEM_UNIT_DIRECTORY / f"{name}.service"
     config = os.environ.get("XDG_CONFIG_HOME")
@@ -171,12 +158,7 @@ def _get_default_unit_path(name: str, *, per_user: bool) -> Path:
 
 
 def write_unit(path: Path, text: str, *, force: bool) -> bool:
-    """Write a unit file atomically, and return False if it already has this content.
-
-    Raises:
-        ConflictError: a different file exists, and `force` is not set.
-        OperationError: the file cannot be written.
-    """
+    """Return False if the file has this content already. One that differs is replaced only with `force`."""
     try:
         if path.is_file() and path.read_bytes() == text.encode():
             return False
@@ -194,9 +176,8 @@ def write_unit(path: Path, text: str, *, force: bool) -> bool:
 
 
 def list_next_steps(service: SystemdService, path: Path) -> list[str]:
-    """Return the commands that start the service."""
     systemctl = format_systemctl(service)
-    target = _get_default_unit_path(service.name, per_user=service.is_user_service)
+    target = _get_unit_path(service.name, per_user=service.is_user_service)
     steps = [] if path == target else [shlex.join(["install", "-D", "-m", "644", str(path), str(target)])]
     steps += [f"{systemctl} daemon-reload", f"{systemctl} enable --now {service.name}"]
     if service.is_user_service:
@@ -210,12 +191,12 @@ def _parse_unit_name(_context: click.Context, _parameter: click.Parameter, value
     if value is None:
         return None
     name = value.removesuffix(".service")
-    if not UNIT_NAME_PATTERN.fullmatch(name):
+    if not UNIT_NAME.fullmatch(name):
         raise click.BadParameter("a name has only letters, digits and : _ . -, and begins with a letter or digit")
     return name
 
 
-def _parse_run_as_user(_context: click.Context, _parameter: click.Parameter, value: str | None) -> str | None:
+def _parse_user(_context: click.Context, _parameter: click.Parameter, value: str | None) -> str | None:
     if value is None:
         return None
     try:
@@ -229,9 +210,7 @@ def _parse_run_as_user(_context: click.Context, _parameter: click.Parameter, val
 @config_directory_option
 @click.option("--name", callback=_parse_unit_name, help="Name of the service. Default: quaestor-CLUSTER.")
 @click.option("--user", "per_user", is_flag=True, help="Install a user service instead of a system service.")
-@click.option(
-    "--run-as", metavar="USER", callback=_parse_run_as_user, help="User that runs a system service. Default: root."
-)
+@click.option("--run-as", metavar="USER", callback=_parse_user, help="User that runs a system service. Default: root.")
 @click.option(
     "--output",
     type=click.Path(path_type=Path, allow_dash=True),
@@ -269,24 +248,24 @@ def install_service(
         is_user_service=per_user,
         run_as_user=run_as,
     )
-    _check_can_switch_users(service)
+    _check_users(service)
     for remark in (
         *loaded.warnings,
-        *_describe_unenforceable_limits(loaded.spec),
-        _describe_shell_variables(service, loaded),
-        _describe_insecure_path(service),
+        *_warn_of_limits(loaded.spec),
+        _warn_of_variables(service, loaded),
+        _warn_of_paths(service),
     ):
         if remark:
             click.echo(remark, err=True)
-    _write_or_print_unit(service, output, force=force)
+    _output_unit(service, output, force=force)
 
 
-def _write_or_print_unit(service: SystemdService, output: Path | None, *, force: bool) -> None:
+def _output_unit(service: SystemdService, output: Path | None, *, force: bool) -> None:
     text = render_unit_file(service)
     if output == Path("-"):
         click.echo(text, nl=False)
         return
-    path = Path(output or _get_default_unit_path(service.name, per_user=service.is_user_service)).absolute()
+    path = Path(output or _get_unit_path(service.name, per_user=service.is_user_service)).absolute()
     click.echo(f"{path}: {'written' if write_unit(path, text, force=force) else 'is up to date'}")
     click.echo("Next:")
     for step in list_next_steps(service, path):

@@ -74,7 +74,7 @@ detach_option = click.option(
 )
 
 
-def _launch_cluster_and_report_errors(
+def _launch(
     read: Callable[..., ConfigurationReadResult], directory: Path | None, log_format: LogFormat, *, detach: bool
 ) -> int:
     console = create_console(log_format, make_stream_nonblocking(sys.stderr))
@@ -83,7 +83,7 @@ def _launch_cluster_and_report_errors(
     # SIGHUP asks for the files to be read again. It stays blocked until the launcher handles signals.
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, () if detach else {signal.SIGHUP})
     try:
-        return _read_config_and_launch(read, directory, console, log_format, detach=detach)
+        return _read_and_run(read, directory, console, log_format, detach=detach)
     except QuaestorError as error:
         if log_format is LogFormat.CONSOLE:
             raise
@@ -94,7 +94,7 @@ def _launch_cluster_and_report_errors(
 
 
 @contextlib.contextmanager
-def _collect_only_new_objects() -> Iterator[None]:
+def _collect_new_objects() -> Iterator[None]:
     """Enable the garbage collector, and let it check the objects of this block only once.
 
     Later modules then take the place of the garbage of earlier ones, which every actor would otherwise inherit.
@@ -109,7 +109,7 @@ def _collect_only_new_objects() -> Iterator[None]:
         gc.set_threshold(*thresholds)
 
 
-def _read_config_and_launch(
+def _read_and_run(
     read: Callable[..., ConfigurationReadResult],
     directory: Path | None,
     console: Console,
@@ -123,7 +123,7 @@ def _read_config_and_launch(
     # At the start, missing programs may still come, like a disk at boot. A later change that needs them is refused.
     reader = ConfigurationReader(partial(read, is_tolerant=True), directory)
     # These imports take about as long as the reading, which uses another core.
-    with _collect_only_new_objects():
+    with _collect_new_objects():
         from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
         from quaestor_actors.cli.launcher import run_launcher
         from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
@@ -135,17 +135,17 @@ def _read_config_and_launch(
         directory=directory,
         runs_only_a_balancer=read is read_load_balancer_config,
         writers=FileWriteDetector(),
-        print_warning=lambda text: _print_configuration_warnings((f"{LOGGER_NAME}: {text}",), console),
+        print_warning=lambda text: _print_warnings((f"{LOGGER_NAME}: {text}",), console),
     )
     start = launch.choose_start_configuration(reader)
     reading = start.loaded_configuration
-    _print_configuration_warnings(reading.warnings, console)
+    _print_warnings(reading.warnings, console)
     if start.refusal:
         launch.print_warning(
             f"running {reading.spec.name} from its history, because the files cannot be used:\n{start.refusal}"
         )
     else:
-        file = f"{reading.watched_files[0]}{_explain_fallback_to_sample_config(reading, directory)}"
+        file = f"{reading.watched_files[0]}{_explain_sample(reading, directory)}"
         console(ConsoleLine(text=f"{LOGGER_NAME}: running {reading.spec.name} from {file}"))
     for remark in describe_undone_stops(reading.spec):
         launch.print_warning(remark)
@@ -171,7 +171,7 @@ def _read_config_and_launch(
         nonlocal current_agents
         current_agents = agents
 
-    def reread_configuration(directory: Path | None, previous: Configuration | None) -> ConfigurationReadResult:
+    def read_again(directory: Path | None, previous: Configuration | None) -> ConfigurationReadResult:
         # A process group of its own: cancelling the reader also ends the processes that it has started.
         os.setpgid(0, 0)
         # If the directory has gone, a configuration that needs no files there is still valid.
@@ -187,15 +187,15 @@ def _read_config_and_launch(
                 raise
             return reread(directory, host=own_names[-1])
 
-    def start_configuration_reader(previous: Configuration | None) -> _ConfigurationReloadReader:
+    def begin_reading(previous: Configuration | None) -> _ConfigurationReloadReader:
         return _ConfigurationReloadReader(
-            ConfigurationReader(partial(reread_configuration, previous=previous), place, known_agents=current_agents),
+            ConfigurationReader(partial(read_again, previous=previous), place, known_agents=current_agents),
             console,
         )
 
     source = ConfigurationSource(
         files=tuple(place / file.name for file in reading.watched_files),
-        begin_reading=start_configuration_reader,
+        begin_reading=begin_reading,
         watched_patterns=reading.configuration.watched,
         read_at_ns=reader.reading_started_at_ns,
         writers=launch.writers,
@@ -208,14 +208,14 @@ def _read_config_and_launch(
     run = partial(run_launcher, spec, load_runner=lambda: runner, source=source)
     if not detach:
         return run(console=console)
-    from quaestor_actors.cli.commands.detach import get_launcher_log_path, open_log_stream, run_in_background
+    from quaestor_actors.cli.commands.detach import get_log_path, open_log_stream, run_in_background
 
     # The readers' remarks go to the log, too.
-    console = create_console(log_format, open_log_stream(get_launcher_log_path(spec.name)))
+    console = create_console(log_format, open_log_stream(get_log_path(spec.name)))
     return run_in_background(spec, lambda ready: run(console=console, ready=ready))
 
 
-def _explain_fallback_to_sample_config(reading: ConfigurationReadResult, directory: Path | None) -> str:
+def _explain_sample(reading: ConfigurationReadResult, directory: Path | None) -> str:
     """Return the text that explains why the sample configuration runs, or an empty string if it does not."""
     here = find_current_directory()
     if directory is not None or reading.watched_files[0].parent.resolve() == here.resolve():
@@ -244,13 +244,13 @@ class _ConfigurationReloadReader:
 
     def wait_for_result(self) -> ClusterSpec:
         reading = self._reader.wait_for_result()
-        _print_configuration_warnings(reading.warnings, self._console)
+        _print_warnings(reading.warnings, self._console)
         # A command also warns of the limits that this launcher may not set.
         self.warnings = None if any(agent.has_limits for agent in reading.spec.agents) else reading.warnings
         return replace(reading.spec, origin=reading.configuration)
 
 
-def _print_configuration_warnings(remarks: tuple[str, ...], console: Console) -> None:
+def _print_warnings(remarks: tuple[str, ...], console: Console) -> None:
     for remark in remarks:
         console(ConsoleLine(text=remark, level=logging.WARNING))
 
@@ -275,7 +275,7 @@ def cluster(config_directory: Path | None, host: str | None, detach: bool, log_f
     # Secrets are removed from the environment of this process; later readings still check whether they are set.
     environ = dict(os.environ)
     read = partial(read_cluster_config, host=host, environ=environ)
-    return _launch_cluster_and_report_errors(read, config_directory, LogFormat(log_format), detach=detach)
+    return _launch(read, config_directory, LogFormat(log_format), detach=detach)
 
 
 @click.command("load-balancer")
@@ -290,6 +290,4 @@ def load_balancer(config_directory: Path | None, detach: bool, log_format: str) 
 
     Example: quaestor load-balancer -c conf
     """
-    return _launch_cluster_and_report_errors(
-        read_load_balancer_config, config_directory, LogFormat(log_format), detach=detach
-    )
+    return _launch(read_load_balancer_config, config_directory, LogFormat(log_format), detach=detach)

@@ -14,7 +14,7 @@ from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.queries.server_access import GrpcConnectionOptions
 from quaestor_actors.operations.views.command_documents import LoadCommandDocument
 from quaestor_actors.operations.views.fields import build_document
-from quaestor_actors.operations.views.listing import Column, OutputListing, TableDetailLevel
+from quaestor_actors.operations.views.listing import Column, OutputListing, Tier
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
@@ -23,15 +23,11 @@ if TYPE_CHECKING:
 LOAD_REPORTING_GRPC_SERVICE = "Quaestor.LoadReporting.LoadReportingGrpc"
 TICKS_PER_MICROSECOND = 10
 _DOTNET_EPOCH = datetime(1, 1, 1, tzinfo=UTC)
-_MAX_DOTNET_TIMESTAMP_TICKS = (
-    (datetime.max.replace(tzinfo=UTC) - _DOTNET_EPOCH) // timedelta(microseconds=1) * TICKS_PER_MICROSECOND
-)
+_MAX_TICKS = (datetime.max.replace(tzinfo=UTC) - _DOTNET_EPOCH) // timedelta(microseconds=1) * TICKS_PER_MICROSECOND
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceLoadRow:
-    """The row of `quaestor load` with the load that a server reports for one service."""
-
     address: str
     service: str
     scope: str
@@ -39,19 +35,15 @@ class ServiceLoadRow:
 
     @property
     def load(self) -> float | None:
-        """The service's load: its reported rate, or else its current requests divided by its capacity.
-
-        It is None if there is no rate and the capacity is 0.
-        """
         if self.report.known_load_rate is not None:
             return self.report.known_load_rate
         return self.report.current_requests / self.report.request_capacity if self.report.request_capacity else None
 
     @property
     def changed_at(self) -> str | None:
-        """The time at which the load report last changed, as ISO 8601, or None if never or unknown."""
+        """In ISO 8601; None if the report has never changed, or that is unknown."""
         ticks = self.report.timestamp_ticks
-        if not 0 < ticks <= _MAX_DOTNET_TIMESTAMP_TICKS:
+        if not 0 < ticks <= _MAX_TICKS:
             return None
         return (_DOTNET_EPOCH + timedelta(microseconds=ticks // TICKS_PER_MICROSECOND)).isoformat(
             timespec="milliseconds"
@@ -68,37 +60,25 @@ def _format_percent(value: float | None) -> str:
 
 _COLUMNS: tuple[Column[ServiceLoadRow], ...] = (
     Column(title="SERVICE", text=lambda one: one.service),
-    Column(title="ADDRESS", text=lambda one: one.address, min_detail_level=TableDetailLevel.CONDENSED),
-    Column(
-        title="SCOPE",
-        text=lambda one: one.scope or "-",
-        format_tsv_cell=lambda one: one.scope,
-        min_detail_level=TableDetailLevel.WIDE,
-    ),
+    Column(title="ADDRESS", text=lambda one: one.address, tier=Tier.CONDENSED),
+    Column(title="SCOPE", text=lambda one: one.scope or "-", tsv=lambda one: one.scope, tier=Tier.WIDE),
     Column(title="LOAD", text=lambda one: _format_decimal(one.load)),
     Column(title="REQUESTS", text=lambda one: str(one.report.current_requests)),
     Column(title="CAPACITY", text=lambda one: str(one.report.request_capacity)),
+    Column(title="RATE", text=lambda one: _format_decimal(one.report.known_load_rate), tier=Tier.FULL),
     Column(
-        title="RATE",
-        text=lambda one: _format_decimal(one.report.known_load_rate),
-        min_detail_level=TableDetailLevel.FULL,
-    ),
-    Column(
-        title="HOST-CPU",
-        text=lambda one: _format_percent(100 * one.report.server_utilization),
-        min_detail_level=TableDetailLevel.CONDENSED,
+        title="HOST-CPU", text=lambda one: _format_percent(100 * one.report.server_utilization), tier=Tier.CONDENSED
     ),
     Column(
         title="HOST-MEMORY",
         text=lambda one: _format_percent(one.report.server_memory_usage_percent),
-        min_detail_level=TableDetailLevel.CONDENSED,
+        tier=Tier.CONDENSED,
     ),
-    Column(title="CHANGED", text=lambda one: one.changed_at or "-", min_detail_level=TableDetailLevel.WIDE),
+    Column(title="CHANGED", text=lambda one: one.changed_at or "-", tier=Tier.WIDE),
 )
 
 
 def build_load_listing(load: ServiceLoadRow) -> OutputListing[ServiceLoadRow]:
-    """Return an output listing with one row for a service's load."""
     return OutputListing(columns=_COLUMNS, rows=(load,), document=build_document(LoadCommandDocument, loads=[load]))
 
 
@@ -116,16 +96,10 @@ def load(address: str, service: str, scope: str, access: GrpcConnectionOptions, 
 
     Example: quaestor load localhost:5161 Worker
     """
-    output.print_or_watch_listing(lambda: build_load_listing(fetch_load(address, service, scope, access)))
+    output.show(lambda: build_load_listing(fetch_load(address, service, scope, access)))
 
 
 def fetch_load(address: str, service: str, scope: str, access: GrpcConnectionOptions) -> ServiceLoadRow:
-    """Return the load of a service, as its server reports it.
-
-    Raises:
-        ConflictError: the server does not report the load of this service.
-        OperationError: the server does not answer, or reports no loads.
-    """
     with access.open_channel(address) as channel:
         # This import comes after the channel is opened, which sets gRPC's environment variables.
         import grpc
@@ -146,10 +120,10 @@ def fetch_load(address: str, service: str, scope: str, access: GrpcConnectionOpt
             raise OperationError(
                 explain_rpc_error(error, address=address, access=access, service=LOAD_REPORTING_GRPC_SERVICE)
             ) from error
-    return ServiceLoadRow(address=address, service=service, scope=scope, report=_parse_load_report(response))
+    return ServiceLoadRow(address=address, service=service, scope=scope, report=_parse_report(response))
 
 
-def _parse_load_report(response: LoadReportResponse) -> LoadReport:
+def _parse_report(response: LoadReportResponse) -> LoadReport:
     stats = response.server_stats
     return parse_load_report(
         timestamp_ticks=response.timestamp_ticks,

@@ -22,28 +22,19 @@ from quaestor_actors.operations.queries.output_of_hosts import (
     LINE_COUNT_WITHOUT_SELECTOR,
     AllHostsOutputReader,
     OutputFilter,
-    choose_default_line_count,
+    choose_line_count,
     encode_json_lines,
-    select_matching_lines,
+    select_matching,
 )
-from quaestor_actors.operations.queries.records import (
-    explain_default_cluster_choice,
-    find_log_directory,
-    read_on_all_hosts,
-)
+from quaestor_actors.operations.queries.records import explain_choice, find_log_directory, read_on_all_hosts
 from quaestor_actors.operations.remarks import emit_remark
-from quaestor_actors.operations.views.text import (
-    MISSING_VALUE_TEXT,
-    format_clock_time,
-    format_timestamp,
-    sanitize_for_terminal,
-)
+from quaestor_actors.operations.views.text import MISSING, format_clock_time, format_timestamp, sanitize_for_terminal
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.output.search_process import SearchProcess
 
 _WRITE_BUFFER_BYTES = 65536
-"""The number of bytes collected for one write. A write for each line would take most of the time."""
+"""A write for each line would take most of the time."""
 
 
 @click.command()
@@ -123,16 +114,16 @@ def logs(  # noqa: PLR0913 - one for each option
     if is_all:
         count = None
     elif count is None:
-        count = choose_default_line_count(selectors, period, is_search=pattern is not None)
+        count = choose_line_count(selectors, period, is_search=pattern is not None)
     output = _open_output(name, selectors, count, period, line_filter)
     writer = LogLineWriter(output.members, is_json=form == "json", has_times=has_times)
-    found = output.read_newest_lines(has_times=writer.needs_line_timestamps, is_following=is_followed)
+    found = output.read_newest(has_times=writer.needs_times, is_following=is_followed)
     writer.write(found)
     while is_followed:
-        if not (output.members_with_unread_lines or output.has_unread_remote_lines):
-            time.sleep(output.new_lines_poll_interval_s)
+        if not (output.members_behind or output.is_behind_hosts):
+            time.sleep(output.poll_interval_s)
         for lines in output.read_new_lines():
-            writer.write(select_matching_lines(process, [lines]))
+            writer.write(select_matching(process, [lines]))
     if pattern is not None and not found:
         raise click.exceptions.Exit(ExitCode.FAILED)
 
@@ -155,7 +146,7 @@ def _open_output(
     name: str | None, selectors: tuple[str, ...], count: int | None, period: Period, line_filter: OutputFilter | None
 ) -> AllHostsOutputReader:
     directory = find_log_directory(name)
-    if name is None and (choice := explain_default_cluster_choice(directory)):
+    if name is None and (choice := explain_choice(directory)):
         emit_remark(choice)
 
     def open_with(records: RemoteLogFetcher) -> AllHostsOutputReader:
@@ -168,20 +159,16 @@ class LogLineWriter:
     """Writes members' log lines to standard output, prefixed with the member's name if there are several."""
 
     def __init__(self, members: Iterable[str], *, is_json: bool = False, has_times: bool | None = None) -> None:
-        """Set up the line format for the given members.
-
-        If `has_times` is None, lines have timestamps only in a terminal.
-        """
+        """If `has_times` is None, lines have timestamps only in a terminal."""
         names = list(members)
         self._name_width = max(map(len, names)) if len(names) > 1 else 0
         self._is_for_terminal = inspect_screen(sys.stdout, ColourChoice.AUTO, os.environ).is_terminal
         self._is_json = is_json
         self._has_times = self._is_for_terminal if has_times is None else has_times
-        self.needs_line_timestamps = is_json or self._has_times or self._name_width > 0
-        """Whether the log lines must be read with timestamps, for display or for sorting."""
+        self.needs_times = is_json or self._has_times or self._name_width > 0
+        """For display, or for sorting."""
 
     def write(self, found: Iterable[OutputLines]) -> None:
-        """Write log lines to standard output, without control characters if it is a terminal."""
         ready: list[bytes] = []
         length = 0
         for lines in found:
@@ -210,5 +197,5 @@ class LogLineWriter:
 
     def _format_time(self, at: float | None) -> str:
         if at is None:
-            return f"{MISSING_VALUE_TEXT:8}" if self._is_for_terminal else MISSING_VALUE_TEXT
+            return f"{MISSING:8}" if self._is_for_terminal else MISSING
         return format_clock_time(at) if self._is_for_terminal else format_timestamp(at)

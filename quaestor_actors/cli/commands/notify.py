@@ -22,14 +22,12 @@ from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.spec import ClusterSpec, ReceiverSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.configuration import (
-    read_for_command,
-)
+from quaestor_actors.operations.queries.configuration import read_for_command
 from quaestor_actors.operations.views.command_documents import NotifyCommandDocument
 from quaestor_actors.operations.views.fields import build_document
-from quaestor_actors.operations.views.listing import Colour, Column, OutputListing, TableDetailLevel
+from quaestor_actors.operations.views.listing import Colour, Column, OutputListing, Tier
 from quaestor_actors.operations.views.silences import format_silence_lines
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
+from quaestor_actors.operations.views.text import MISSING
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
@@ -38,52 +36,48 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NotifyRow:
-    """The row of one alert receiver in the output of `quaestor notify`."""
-
     name: str
     channel: str
-    """The way in which the receiver gets messages: `program`, `webhook` or `mail`."""
+    """`program`, `webhook` or `mail`."""
     incidents: tuple[str, ...]
     """The open incidents that the receiver has been notified of."""
     unsent_count: int
-    """The number of messages that wait to be sent to the receiver."""
     delivery_error: str
     """The error of the last failed attempt to send a waiting message, or an empty string if none failed."""
     test_outcome: DeliveryOutcome | None
-    """The outcome of the test message, or None if none was sent."""
+    """None if no test message was sent."""
 
     @property
     def problem_text(self) -> str:
-        """The delivery problem to display: that of the test message, or else of the last undelivered message."""
         return (
             self.delivery_error if self.test_outcome is None else self.test_outcome.problem or self.test_outcome.remark
         )
 
 
-def _has_test_message_failed(one: NotifyRow) -> bool:
+def _has_failed(one: NotifyRow) -> bool:
     return one.test_outcome is not None and bool(one.test_outcome.problem)
 
 
 _COLUMNS: tuple[Column[NotifyRow], ...] = (
     Column(title="RECEIVER", text=lambda one: one.name),
-    Column(title="BY", text=lambda one: one.channel, min_detail_level=TableDetailLevel.CONDENSED),
+    Column(title="BY", text=lambda one: one.channel, tier=Tier.CONDENSED),
     Column(
         title="TRIAL",
-        text=lambda one: "failed" if _has_test_message_failed(one) else "arrived",
-        colour=lambda one: Colour.RED if _has_test_message_failed(one) else Colour.GREEN,
-        row_has_content=lambda one: one.test_outcome is not None,
+        text=lambda one: "failed" if _has_failed(one) else "arrived",
+        colour=lambda one: Colour.RED if _has_failed(one) else Colour.GREEN,
+        has_content=lambda one: one.test_outcome is not None,
     ),
     Column(title="UNSENT", text=lambda one: str(one.unsent_count)),
     Column(
         title="OPEN INCIDENTS",
-        text=lambda one: format_member_list(one.incidents) if one.incidents else MISSING_VALUE_TEXT,
-        min_detail_level=TableDetailLevel.CONDENSED,
+        text=lambda one: format_member_list(one.incidents) if one.incidents else MISSING,
+        tier=Tier.CONDENSED,
     ),
     Column(
         title="PROBLEM",
-        text=lambda one: one.problem_text or MISSING_VALUE_TEXT,
-        has_flexible_width=True,
-        row_has_content=lambda one: bool(one.problem_text),
+        text=lambda one: one.problem_text or MISSING,
+        is_flexible=True,
+        has_content=lambda one: bool(one.problem_text),
     ),
 )
 
@@ -101,8 +95,8 @@ def notify(config_directory: Path | None, host: str | None, output: OutputOption
 
     Example: quaestor notify --test
     """
-    listing = output.print_or_watch_listing(lambda: _inspect_receivers(config_directory, host, is_test=is_test))
-    return ExitCode.FAILED if any(map(_has_test_message_failed, listing.rows)) else ExitCode.OK
+    listing = output.show(lambda: _inspect_receivers(config_directory, host, is_test=is_test))
+    return ExitCode.FAILED if any(map(_has_failed, listing.rows)) else ExitCode.OK
 
 
 def _inspect_receivers(directory: Path | None, host: str | None, *, is_test: bool) -> OutputListing[NotifyRow]:
@@ -111,7 +105,7 @@ def _inspect_receivers(directory: Path | None, host: str | None, *, is_test: boo
         os.environ, runtime_directory.find_runtime_base_directory(os.environ) / spec.name
     )
     known = alert_file.load_alerts(logs)
-    trials = _send_test_messages(spec) if is_test else {}
+    trials = _send_tests(spec) if is_test else {}
     rows = [_build_row(receiver, known, trials.get(receiver.name)) for receiver in spec.notify]
     listing = build_notify_listing(rows, _read_silences(logs), time.time())
     return replace(listing, remarks=(*listing.remarks, *_describe_differences(spec, known)))
@@ -123,11 +117,11 @@ def _describe_differences(spec: ClusterSpec, known: alert_file.SavedAlerts) -> I
     for name in sorted(listed - known.receivers.keys()):
         yield f"the cluster has no record of {name} yet; it gets alerts only when these files are in force"
     for name in sorted(known.receivers.keys() - listed):
-        if subjects := _list_open_subjects(known, name):
+        if subjects := _list_incidents(known, name):
             yield f"{name} is not in the files, and has open incidents: {format_member_list(subjects)}"
 
 
-def _list_open_subjects(known: alert_file.SavedAlerts, receiver: str) -> tuple[str, ...]:
+def _list_incidents(known: alert_file.SavedAlerts, receiver: str) -> tuple[str, ...]:
     return tuple(each for one in known.get_receiver(receiver).incidents for each in one.reported_stages)
 
 
@@ -148,7 +142,7 @@ def _build_row(
     return NotifyRow(
         name=receiver.name,
         channel=_get_channel(receiver),
-        incidents=_list_open_subjects(known, receiver.name),
+        incidents=_list_incidents(known, receiver.name),
         unsent_count=len(pending),
         delivery_error=next((each.last_error for each in reversed(pending) if each.last_error), ""),
         test_outcome=test_outcome,
@@ -161,7 +155,7 @@ def _get_channel(receiver: ReceiverSpec) -> str:
     return "program" if receiver.mail is None else "mail"
 
 
-def _send_test_messages(spec: ClusterSpec) -> dict[str, DeliveryOutcome]:
+def _send_tests(spec: ClusterSpec) -> dict[str, DeliveryOutcome]:
     """Open an incident at each receiver, end it again, and return the outcomes by receiver."""
     # Only a test needs these modules.
     from quaestor_actors.core.alerts.links import list_page_addresses
@@ -169,17 +163,15 @@ def _send_test_messages(spec: ClusterSpec) -> dict[str, DeliveryOutcome]:
 
     link = list_page_addresses(spec, platform.node()).format_link()
     message = build_test_message(cluster=spec.name, host=spec.host or platform.node(), link=link, at=time.time())
-    outcomes = dict(_send_to_receivers(spec.notify, message))
+    outcomes = dict(_send(spec.notify, message))
     reached = [receiver for receiver in spec.notify if not outcomes[receiver.name].problem]
-    for name, end in _send_to_receivers(reached, build_test_resolution(message)):
+    for name, end in _send(reached, build_test_resolution(message)):
         if end.problem:
             outcomes[name] = DeliveryOutcome(problem=f"the test arrived, but not its end: {end.problem}")
     return outcomes
 
 
-def _send_to_receivers(
-    receivers: Sequence[ReceiverSpec], message: AlertMessage
-) -> Iterator[tuple[str, DeliveryOutcome]]:
+def _send(receivers: Sequence[ReceiverSpec], message: AlertMessage) -> Iterator[tuple[str, DeliveryOutcome]]:
     """Send a message to all receivers at once, and yield each receiver's name and outcome."""
     from quaestor_actors.adapters.alerts.sender_process import DELIVERY_ATTEMPT_TIMEOUT_S, DeliveryAttempt
 
@@ -193,7 +185,6 @@ def _send_to_receivers(
 def build_notify_listing(
     rows: list[NotifyRow], silences: Sequence[SilenceView], now: float
 ) -> OutputListing[NotifyRow]:
-    """Return the listing of the receivers, in the order of the configuration."""
     return OutputListing(
         columns=_COLUMNS,
         rows=rows,

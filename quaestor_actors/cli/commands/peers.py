@@ -10,8 +10,8 @@ import click
 from quaestor_actors.cli.shell_completion import complete_group_names, complete_peer_names
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.operations.queries.peers import hand_over_leadership as ask_hand_over
-from quaestor_actors.operations.reports.peers import NO_GROUP_JOINED_REMARK, fetch_peers_listing
+from quaestor_actors.operations.queries.peers import NO_GROUP_REMARK, fetch_peers_listing
+from quaestor_actors.operations.queries.peers import hand_over as ask_hand_over
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
 from quaestor_actors.operations.views.peers import PeerRow
 from quaestor_actors.operations.views.problems import wrap_text
@@ -32,7 +32,7 @@ def hand_over(group: str, member: str | None) -> None:
     """
     leader = ask_hand_over(group, member)
     if leader is None:
-        raise NotRunningError(f"{NO_GROUP_JOINED_REMARK}: run this on a machine with a member of {group}")
+        raise NotRunningError(f"{NO_GROUP_REMARK}: run this on a machine with a member of {group}")
     click.echo(f"{leader} leads {group}")
 
 
@@ -44,26 +44,23 @@ class CommandWithSubcommands(click.Command):
     def make_context(
         self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
     ) -> click.Context:
-        """Return the click context of the subcommand if the first argument names one, or else of this command."""
         if args and (subcommand := self.commands.get(args[0])) is not None:
             return subcommand.make_context(f"{info_name} {args[0]}", args[1:], parent, **extra)
         return super().make_context(info_name, args, parent, **extra)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write the help sections for the options and the subcommands."""
         super().format_options(ctx, formatter)
         with formatter.section("Commands"):
             formatter.write_dl([(name, subcommand.get_short_help_str()) for name, subcommand in self.commands.items()])
 
 
-def _complete_first_argument(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return shell completions for group names and the subcommands of `quaestor peers`."""
+def _complete_first(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     subcommands = [name for name in CommandWithSubcommands.commands if name.startswith(incomplete)]
     return [*complete_group_names(context, parameter, incomplete), *subcommands]
 
 
 @click.command(cls=CommandWithSubcommands)
-@click.argument("group", required=False, shell_complete=_complete_first_argument)
+@click.argument("group", required=False, shell_complete=_complete_first)
 @add_output_options
 def peers(group: str | None, output: OutputOptions) -> None:
     """Show the groups that local services have joined: the members on all hosts, the leader, and the metadata.
@@ -72,14 +69,11 @@ def peers(group: str | None, output: OutputOptions) -> None:
 
     Example: quaestor peers shop
     """
-    output.print_or_watch_listing(lambda: _wrap_header_lines(fetch_peers_listing(group), output))
+    output.show(lambda: _wrap_header(fetch_peers_listing(group), output))
 
 
-def _wrap_header_lines(listing: OutputListing[PeerRow], output: OutputOptions) -> OutputListing[PeerRow]:
-    """Return the listing with its header lines wrapped to the terminal's width instead of truncated.
-
-    The ends of these lines say what to do.
-    """
+def _wrap_header(listing: OutputListing[PeerRow], output: OutputOptions) -> OutputListing[PeerRow]:
+    """The lines are wrapped and not cut, because their ends say what to do."""
     width = None if output.output_format is OutputFormat.WIDE else output.measure_screen().width
     return replace(
         listing, header_lines=tuple(line for text in listing.header_lines for line in wrap_text(text, width))

@@ -20,13 +20,11 @@ from quaestor_actors.cli.terminal.output_options import OutputOptions, add_outpu
 from quaestor_actors.core.changes.plan import PlanAction
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.actions.host_rollout import fetch_plans
-from quaestor_actors.operations.queries.configuration import (
-    read_for_command,
-)
+from quaestor_actors.operations.queries.configuration import read_for_command
 from quaestor_actors.operations.queries.hosts import find_running_cluster
-from quaestor_actors.operations.views.changes import format_config_change_lines
+from quaestor_actors.operations.views.changes import describe_change
 from quaestor_actors.operations.views.listing import OutputListing
-from quaestor_actors.operations.views.plan import build_plan_listing, list_unfinished_actions
+from quaestor_actors.operations.views.plan import build_plan_listing, list_unfinished
 
 
 @click.command()
@@ -81,9 +79,9 @@ def plan(
             {"": reply.plan},
             cluster=cluster.name,
             file=str(reading.watched_files[0]),
-            remarks=(*reading.warnings, *format_config_change_lines(tree.change, tree.agents, time.time())),
-            unfinished_actions=list_unfinished_actions(tree),
+            remarks=(*reading.warnings, *describe_change(tree.change, tree.agents, time.time())),
+            unfinished_actions=list_unfinished(tree),
             width=output.measure_screen().width,
         )
 
-    output.print_or_watch_listing(build_listing)
+    output.show(build_listing)

@@ -19,35 +19,31 @@ from quaestor_actors.core.location import ClientTls, Location
 from quaestor_actors.core.registry import store_keys
 from quaestor_actors.core.spec import ClusterSpec, StoreSpec
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError
-from quaestor_actors.operations.queries.configuration import ConfigurationReader, read_cluster_or_balancer_config
+from quaestor_actors.operations.queries.configuration import ConfigurationReader, read_any_config
 from quaestor_actors.operations.queries.hosts import RunningCluster, find_running_cluster
-from quaestor_actors.operations.queries.registry import fetch_registry_contents
+from quaestor_actors.operations.queries.registry import fetch_registry
 from quaestor_actors.operations.queries.registry_store import (
-    RegistryEntryToRemove,
-    build_removal_target_for_key,
-    build_removal_target_for_location,
-    find_entries_to_remove,
-    query_first_available_store,
+    RemovalTarget,
+    find_entries,
+    query_store,
     read_lease_owners,
-    read_registry_contents,
+    read_registry,
     remove_entry,
+    target_key,
+    target_location,
 )
-from quaestor_actors.operations.queries.registry_watch import EtcdRegistryWatcher, poll_and_print_registry_changes
-from quaestor_actors.operations.queries.service_health import (
-    check_services_health,
-    collect_tls_files_by_service,
-    read_tls_files_of_cluster_services,
-)
+from quaestor_actors.operations.queries.registry_watch import EtcdRegistryWatcher, poll_registry
+from quaestor_actors.operations.queries.service_health import check_services, collect_tls_files, read_tls_files
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
 from quaestor_actors.operations.views.registry import (
     RegistryContents,
     RegistryEntryChange,
     RegistryRow,
     build_registry_listing,
-    format_registry_change,
-    format_registry_change_as_json,
+    encode_change,
+    format_change,
 )
-from quaestor_actors.operations.views.status import IN_MEMORY_STORE_NAME, list_registry_warnings
+from quaestor_actors.operations.views.status import MEMORY_STORE, list_registry_warnings
 from quaestor_actors.operations.views.text import escape_unprintable
 
 etcd_config_dir_option = declare_config_directory_option(
@@ -58,20 +54,11 @@ etcd_config_dir_option = declare_config_directory_option(
 
 
 RegistrySource = RunningCluster | tuple[StoreSpec, ...]
-"""Where to read the registry from: a running cluster, or a tuple of etcd stores.
-
-Of the stores, the first that answers is used.
-"""
+"""Of several stores, the first that answers is used."""
 
 
-def _find_source_and_spec(config_directory: Path | None, name: str | None) -> tuple[RegistrySource, ClusterSpec | None]:
-    """Return the cluster or the etcd stores that `-c` and `--cluster` select, and the configuration that `-c` names.
-
-    Raises:
-        ConfigError: the configuration cannot be used.
-        NotRunningError: there is no store, and no such cluster runs.
-        OperationError: there is no store, and several clusters run.
-    """
+def _find_source(config_directory: Path | None, name: str | None) -> tuple[RegistrySource, ClusterSpec | None]:
+    """Return what `-c` and `--cluster` select, and the configuration that `-c` names."""
     if config_directory is None:
         try:
             return find_running_cluster(name), None
@@ -79,7 +66,7 @@ def _find_source_and_spec(config_directory: Path | None, name: str | None) -> tu
             raise NotRunningError(f"{error}, or name the directory of a configuration with an etcd: -c DIR") from error
     if name is not None:
         raise click.UsageError("-c names an etcd, --cluster a running cluster: give only one of them")
-    spec = ConfigurationReader(read_cluster_or_balancer_config, config_directory).wait_for_result().spec
+    spec = ConfigurationReader(read_any_config, config_directory).wait_for_result().spec
     return spec.stores or find_running_cluster(spec.name), spec
 
 
@@ -110,53 +97,45 @@ def list_(config_directory: Path | None, name: str | None, output: OutputOptions
 
     Example: quaestor registry list -c conf -o json
     """
-    output.print_or_watch_listing(_RegistryLister(*_find_source_and_spec(config_directory, name)).build_listing)
+    output.show(_RegistryLister(*_find_source(config_directory, name)).build_listing)
 
 
 class _RegistryLister:
     """Builds the output of `quaestor registry list`, reading the registry again at each refresh."""
 
     def __init__(self, source: RegistrySource, spec: ClusterSpec | None) -> None:
-        """Store the registry's source, and the TLS settings of the configuration if one was named."""
         self._source = source
-        self._tls_settings_by_service = None if spec is None else collect_tls_files_by_service(spec)
+        self._tls = None if spec is None else collect_tls_files(spec)
 
     def build_listing(self) -> OutputListing[RegistryRow]:
-        """Read the registry, check each service's health, and return the output listing."""
         source = self._source
-        contents = (
-            asyncio.run(_read_store_contents(source)) if isinstance(source, tuple) else fetch_registry_contents(source)
-        )
+        contents = asyncio.run(_read_stores(source)) if isinstance(source, tuple) else fetch_registry(source)
         locations = [entry.location for entry in contents.entries]
-        if self._tls_settings_by_service is None:
+        if self._tls is None:
             # Only now: reading the configuration forks this process, and gRPC starts threads in it.
             has_tls = any(location.use_tls for location in locations)
-            self._tls_settings_by_service = (
-                _read_tls_or_warn(source.directory) if has_tls and isinstance(source, RunningCluster) else {}
-            )
-        remarks = _describe_registry_source(source) if isinstance(source, RunningCluster) else ()
-        return build_registry_listing(
-            contents, check_services_health(locations, self._tls_settings_by_service), extra_remarks=remarks
-        )
+            self._tls = _read_tls_or_warn(source.directory) if has_tls and isinstance(source, RunningCluster) else {}
+        remarks = _describe_source(source) if isinstance(source, RunningCluster) else ()
+        return build_registry_listing(contents, check_services(locations, self._tls), extra_remarks=remarks)
 
 
 def _read_tls_or_warn(directory: Path) -> dict[str, ClientTls]:
     try:
-        return read_tls_files_of_cluster_services(directory)
+        return read_tls_files(directory)
     except ConfigError as error:
         first = str(error).splitlines()[0]
         click.echo(f"quaestor: services are asked without the certificates of the configuration ({first})", err=True)
         return {}
 
 
-async def _read_store_contents(specs: tuple[StoreSpec, ...]) -> RegistryContents:
-    async with query_first_available_store(specs, read_registry_contents) as (_, contents):
+async def _read_stores(specs: tuple[StoreSpec, ...]) -> RegistryContents:
+    async with query_store(specs, read_registry) as (_, contents):
         return contents
 
 
-def _describe_registry_source(cluster: RunningCluster) -> tuple[str, ...]:
+def _describe_source(cluster: RunningCluster) -> tuple[str, ...]:
     registry_view = cluster.fetch_tree().registry
-    if registry_view is None or registry_view.store == IN_MEMORY_STORE_NAME:
+    if registry_view is None or registry_view.store == MEMORY_STORE:
         return ()
     return (
         *list_registry_warnings(registry_view, time.time()),
@@ -184,24 +163,22 @@ def watch(config_directory: Path | None, name: str | None, form: OutputFormat) -
 
     Example: quaestor registry watch -c conf
     """
-    source, _ = _find_source_and_spec(config_directory, name)
-    line = format_registry_change_as_json if form is OutputFormat.JSON else format_registry_change
+    source, _ = _find_source(config_directory, name)
+    line = encode_change if form is OutputFormat.JSON else format_change
 
     def show(changes: Sequence[RegistryEntryChange]) -> None:
         for change in changes:
             click.echo(line(change, datetime.now().astimezone()))
 
     if isinstance(source, RunningCluster):
-        poll_and_print_registry_changes(
-            lambda: fetch_registry_contents(source), print_changes=show, report=print_with_time
-        )
+        poll_registry(lambda: fetch_registry(source), print_changes=show, report=print_with_time)
     asyncio.run(_watch_stores(source, show))
 
 
 async def _watch_stores(
     specs: tuple[StoreSpec, ...], show: Callable[[Sequence[RegistryEntryChange]], None]
 ) -> NoReturn:
-    async with query_first_available_store(specs, read_lease_owners) as (store, owners):
+    async with query_store(specs, read_lease_owners) as (store, owners):
         await EtcdRegistryWatcher(store, print_changes=show, report=print_with_time).run(owners)
     raise AssertionError("only an error ends a watch")
 
@@ -232,25 +209,22 @@ def remove_(
 
     Example: quaestor registry remove Worker 10.0.0.7:5161 -c conf
     """
-    target = _parse_removal_target(what, scope=scope, use_tls=use_tls)
-    source, _ = _find_source_and_spec(config_directory, name)
+    target = _parse_target(what, scope=scope, use_tls=use_tls)
+    source, _ = _find_source(config_directory, name)
     if isinstance(source, RunningCluster):
-        raise ConflictError(_explain_impossible_removal(source))
+        raise ConflictError(_explain_refusal(source))
     key = asyncio.run(_remove_from_stores(source, target, is_forced=force))
     click.echo(f"removed {escape_unprintable(key)}")
 
 
-async def _remove_from_stores(specs: tuple[StoreSpec, ...], target: RegistryEntryToRemove, *, is_forced: bool) -> str:
-    async with query_first_available_store(specs, lambda store: find_entries_to_remove(store, target)) as (
-        store,
-        found,
-    ):
+async def _remove_from_stores(specs: tuple[StoreSpec, ...], target: RemovalTarget, *, is_forced: bool) -> str:
+    async with query_store(specs, lambda store: find_entries(store, target)) as (store, found):
         return await remove_entry(store, target, found, is_forced=is_forced)
 
 
-def _explain_impossible_removal(cluster: RunningCluster) -> str:
+def _explain_refusal(cluster: RunningCluster) -> str:
     registry_view = cluster.fetch_tree().registry
-    if registry_view is None or registry_view.store == IN_MEMORY_STORE_NAME:
+    if registry_view is None or registry_view.store == MEMORY_STORE:
         return (
             f"the registry of {cluster.name} is in the cluster's own memory, and has only members that serve: to "
             "remove one, stop the member or change the configuration"
@@ -258,14 +232,14 @@ def _explain_impossible_removal(cluster: RunningCluster) -> str:
     return f"the registry of {cluster.name} is in {registry_view.store}: name its configuration directory with -c"
 
 
-def _parse_removal_target(what: tuple[str, ...], *, scope: str | None, use_tls: bool | None) -> RegistryEntryToRemove:
+def _parse_target(what: tuple[str, ...], *, scope: str | None, use_tls: bool | None) -> RemovalTarget:
     match what:
         case (key,) if key.startswith(store_keys.LOCATION_KEY_PREFIX):
             if scope is not None or use_tls is not None:
                 raise click.UsageError("a key needs no --scope, --tls or --no-tls")
-            return build_removal_target_for_key(key)
+            return target_key(key)
         case (service, address):
-            return build_removal_target_for_location(_parse_location(service, address, scope or ""), use_tls=use_tls)
+            return target_location(_parse_location(service, address, scope or ""), use_tls=use_tls)
         case _:
             raise click.UsageError(
                 f"name SERVICE and HOST:PORT, or a key that begins with {store_keys.LOCATION_KEY_PREFIX}"

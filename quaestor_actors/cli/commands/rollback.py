@@ -8,16 +8,16 @@ import click
 
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.adapters.machine.user_name import find_user_name
-from quaestor_actors.cli.commands.apply import change_local_configuration, yes_option
+from quaestor_actors.cli.commands.apply import change_own_host, yes_option
 from quaestor_actors.cli.commands.control import add_wait_options
 from quaestor_actors.cli.commands.host_by_host import ChangeOptions, run_rollout
 from quaestor_actors.cli.options import cluster_option, hosts_option
 from quaestor_actors.core.changes.history import HistoryEntry
-from quaestor_actors.operations.actions.release_rollout import begin_host_rollout
+from quaestor_actors.operations.actions.release_rollout import plan_rollout
 from quaestor_actors.operations.queries.history import (
     list_changed_files,
-    load_cluster_history,
-    require_history_entry,
+    load_history,
+    require_entry,
     require_rollback_entry,
 )
 from quaestor_actors.operations.queries.hosts import find_running_cluster
@@ -44,21 +44,19 @@ def rollback(
     Example: quaestor rollback 7
     """
     cluster = find_running_cluster(name)
-    options = ChangeOptions(
-        command_name="rollback", skips_confirmation=yes, skips_waiting_for_completion=no_wait, timeout_s=timeout_s
-    )
+    options = ChangeOptions(command="rollback", yes=yes, no_wait=no_wait, timeout_s=timeout_s)
     if hosts is not None:
         if no_wait or (number is not None and hosts != "all"):
             raise click.UsageError("--hosts takes no --no-wait, and a NUMBER only with `all`")
         request = ConfigurationRequest(request_id="", by=find_user_name(), goes_back=True, entry=number or 0)
-        run_rollout(begin_host_rollout(cluster, hosts, request), options)
+        run_rollout(plan_rollout(cluster, hosts, request), options)
         return
-    _, past = load_cluster_history(cluster.name)
-    entry = require_rollback_entry(past) if number is None else require_history_entry(past, number)
+    _, past = load_history(cluster.name)
+    entry = require_rollback_entry(past) if number is None else require_entry(past, number)
     if number is not None or not past.has_rolled_back:
         click.echo(f"the rollback returns to configuration {entry.number} ({entry.how} by {entry.by})", err=True)
     request = ConfigurationRequest(request_id="", by=find_user_name(), entry=entry.number)
-    change_local_configuration(cluster, request, options, previous=entry.configuration)
+    change_own_host(cluster, request, options, previous=entry.configuration)
     for line in _describe_changed_files(entry):
         click.echo(line, err=True)
 

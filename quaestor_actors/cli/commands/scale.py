@@ -11,10 +11,7 @@ from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.cli.shell_completion import complete_agent_names
 from quaestor_actors.cli.terminal.following import DEFAULT_WAIT_TIMEOUT_S, wait_for_change
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
-from quaestor_actors.core.states import (
-    DisplayState,
-    PlanActionKind,
-)
+from quaestor_actors.core.states import DisplayState, PlanActionKind
 from quaestor_actors.operations.actions.scaling import ScalingRefusedError, scale_agent
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
@@ -25,13 +22,9 @@ from quaestor_actors.operations.waiting.goals import GoalCheckResult, WantedStat
 
 
 class _MemberCount(click.IntRange):
-    """The click type of an argument that is a number of members."""
+    """Refuses `+1`, which could be meant as one more, but would leave one member."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Parse a number of members, and reject one with a `+` sign.
-
-        `+1` could be meant as one more, but would leave one member.
-        """
         if str(value).startswith("+"):
             self.fail(f"{value!r} is not valid; write the new total number of members", param, ctx)
         return int(super().convert(value, param, ctx))
@@ -60,10 +53,10 @@ def scale(agent: str, count: int, name: str | None, *, no_wait: bool, timeout_s:
         emit_remark(str(error))
         raise click.exceptions.Exit(ExitCode.USAGE) from error
     if not scaled.actions:
-        click.echo(f"{scaled.agent} has {_format_member_count(count)} already", err=True)
+        click.echo(f"{scaled.agent} has {_count_members(count)} already", err=True)
         return
     click.echo(
-        f"{scaled.agent} has {_format_member_count(count)} until the configuration is read again; "
+        f"{scaled.agent} has {_count_members(count)} until the configuration is read again; "
         f"`{format_advised_command('apply')}` does that",
         err=True,
     )
@@ -76,12 +69,11 @@ def scale(agent: str, count: int, name: str | None, *, no_wait: bool, timeout_s:
 
 
 def print_member_change(state: GoalCheckResult) -> None:
-    """Print the result for one member that the scaling starts, stops or replaces."""
     actions = {WantedState.GONE: PlanActionKind.STOP, WantedState.RESTARTED: PlanActionKind.REPLACE}
     is_gone = state.state == DisplayState.NOT_THERE
     action = PlanActionKind.STOP if is_gone else actions.get(state.goal.outcome, PlanActionKind.START)
     click.echo(f"{action} {state.goal.name}: {DisplayState.GONE if is_gone else format_state(state.state)}")
 
 
-def _format_member_count(count: int) -> str:
+def _count_members(count: int) -> str:
     return "1 member" if count == 1 else f"{count} members"

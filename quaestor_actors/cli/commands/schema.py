@@ -38,7 +38,6 @@ def schema(file: str) -> None:
 
 
 def build_configuration_schema(file: ConfigFile) -> JsonObject:
-    """Return the JSON schema of the cluster's or the load balancer's configuration file."""
     # Imported late: the package loads the validation library, which takes a tenth of a second.
     from quaestor_actors.config.keys.json_schema import build_json_schema
 

@@ -14,14 +14,14 @@ from quaestor_actors.operations.views.text import escape_unprintable
 from quaestor_actors.util.signal_names import SIGNAL_NUMBERS, parse_signal_name
 
 
-def _complete_signal_names(_context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+def _complete_signals(_context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     names = (name if incomplete.upper().startswith("SIG") else name.removeprefix("SIG") for name in SIGNAL_NUMBERS)
     return [name for name in names if name.startswith(incomplete.upper()) and "+" not in name]
 
 
 @click.command()
 @click.argument(
-    "signal_name", metavar="SIGNAL", callback=parse_with(parse_signal_name), shell_complete=_complete_signal_names
+    "signal_name", metavar="SIGNAL", callback=parse_with(parse_signal_name), shell_complete=_complete_signals
 )
 @selectors_argument
 @cluster_option

@@ -62,4 +62,4 @@ def silence(
     elif duration_s is not None:
         add_silences(cluster, selectors, duration_s=duration_s, comment=comment, by=find_user_name())
     status = cluster.fetch_status()
-    output.print_or_watch_listing(lambda: build_silence_listing(status.tree.cluster, status.silences, status.now))
+    output.show(lambda: build_silence_listing(status.tree.cluster, status.silences, status.now))

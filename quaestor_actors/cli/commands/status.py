@@ -16,11 +16,11 @@ from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.queries.loads import fetch_status_with_loads
 from quaestor_actors.operations.queries.peers import fetch_groups
-from quaestor_actors.operations.queries.selection import restrict_status_to_selectors
-from quaestor_actors.operations.reports.status import fetch_status_listing
+from quaestor_actors.operations.queries.selection import narrow_status
+from quaestor_actors.operations.queries.status import fetch_status_listing
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
-from quaestor_actors.operations.views.problems import format_problem_lines, wrap_text
-from quaestor_actors.operations.views.status import ClusterStatus, format_recent_failures, list_problems
+from quaestor_actors.operations.views.problems import format_problems, wrap_text
+from quaestor_actors.operations.views.status import ClusterStatus, format_failures, list_problems
 
 
 @click.command()
@@ -41,21 +41,21 @@ def status(selectors: tuple[str, ...], name: str | None, output: OutputOptions) 
 
     Example: quaestor status -o json
     """
-    output.print_or_watch_listing(lambda: _build_status_output(name, selectors, output))
+    output.show(lambda: _build_listing(name, selectors, output))
 
 
-def _build_status_output(name: str | None, selectors: tuple[str, ...], output: OutputOptions) -> OutputListing[Any]:
+def _build_listing(name: str | None, selectors: tuple[str, ...], output: OutputOptions) -> OutputListing[Any]:
     try:
         cluster = find_running_cluster(name)
-        snapshot = restrict_status_to_selectors(fetch_status_with_loads(cluster), selectors)
+        snapshot = narrow_status(fetch_status_with_loads(cluster), selectors)
     except NotRunningError as error:
         if name is None and (names := _list_group_names()):
             hint = f"services here are in groups ({', '.join(names)}), which `quaestor peers` shows"
             raise NotRunningError(f"{error}; {hint}") from error
         # Imported late: it is not needed while the cluster runs.
-        from quaestor_actors.operations.queries.past_clusters import describe_last_shutdown
+        from quaestor_actors.operations.queries.past_clusters import describe_last_end
 
-        if ending := describe_last_shutdown(name):
+        if ending := describe_last_end(name):
             raise NotRunningError(f"{error}. {ending}; see `{format_advised_command('events')}`") from error
         raise
     listing = fetch_status_listing(
@@ -70,12 +70,12 @@ def _fit_to_terminal(listing: OutputListing[Any], snapshot: ClusterStatus, outpu
     screen = output.measure_screen()
     width = None if output.output_format is OutputFormat.WIDE else screen.width
     head = tuple(line for text in listing.header_lines for line in wrap_text(text, width))
-    below = format_problem_lines(list_problems(snapshot), width)
+    below = format_problems(list_problems(snapshot), width)
     # A terminal shows only the end of a long list. Above the members are an empty line and the column titles, and the
     # prompt follows.
     lines = len(head) + 2 + len(listing.rows) + len(below) + 1
     is_long = not output.is_watch_mode and lines > (screen.height or 0)
-    recent_failures = format_recent_failures(snapshot)
+    recent_failures = format_failures(snapshot)
     repeated = ("", *head, *(wrap_text(recent_failures, width) if recent_failures else ())) if is_long else ()
     return replace(listing, header_lines=head, remarks=(*below, *repeated))
 
@@ -97,4 +97,4 @@ def tree(name: str | None, output: OutputOptions) -> None:
     # `quaestor status` does not need this.
     from quaestor_actors.operations.views.tree import build_tree_listing
 
-    output.print_or_watch_listing(lambda: build_tree_listing(fetch_status_with_loads(find_running_cluster(name))))
+    output.show(lambda: build_tree_listing(fetch_status_with_loads(find_running_cluster(name))))

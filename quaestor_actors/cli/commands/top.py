@@ -8,7 +8,7 @@ from quaestor_actors.cli.options import RenamedOption, SecondsParamType, cluster
 from quaestor_actors.cli.shell_completion import complete_selectors
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
 from quaestor_actors.operations.queries.hosts import find_running_cluster
-from quaestor_actors.operations.reports.top import fetch_top_listing
+from quaestor_actors.operations.queries.top import fetch_top_listing
 
 
 @click.command()
@@ -44,7 +44,7 @@ def top(selectors: tuple[str, ...], name: str | None, every_s: float, output: Ou
     Example: quaestor top --interval 5
     """
     if once or not (output.output_format.is_human_readable and output.measure_screen().is_terminal):
-        output.print_or_watch_listing(lambda: fetch_top_listing(find_running_cluster(name), selectors))
+        output.show(lambda: fetch_top_listing(find_running_cluster(name), selectors))
         return
     # Imported late: printing the list once does not need this.
     from quaestor_actors.cli.commands.top_terminal import TopTerminal

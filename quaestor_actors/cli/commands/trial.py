@@ -7,12 +7,7 @@ import click
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.cli.commands.apply import build_rollout, yes_option
 from quaestor_actors.cli.commands.control import add_wait_options
-from quaestor_actors.cli.commands.host_by_host import (
-    ChangeOptions,
-    ask_for_confirmation,
-    run_rollout,
-    wait_for_config_change,
-)
+from quaestor_actors.cli.commands.host_by_host import ChangeOptions, await_change, confirm, run_rollout
 from quaestor_actors.cli.options import cluster_option, copy_config_to_hosts_option
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.operations.actions.trial import prepare_abort, prepare_promotion, submit_decision
@@ -50,12 +45,12 @@ def promote(
     if hosts is not None or carry:
         if no_wait:
             raise click.UsageError("--hosts waits for each host before the next one: leave out --no-wait")
-        options = ChangeOptions(command_name="promote", skips_confirmation=yes, timeout_s=timeout_s)
+        options = ChangeOptions(command="promote", yes=yes, timeout_s=timeout_s)
         run_rollout(build_rollout(cluster, hosts, carry=carry, promotion=decision), options)
         return
-    begun = submit_decision(cluster, decision, by=find_user_name(), confirm=None if yes else ask_for_confirmation)
+    begun = submit_decision(cluster, decision, by=find_user_name(), confirm=None if yes else confirm)
     if not no_wait:
-        wait_for_config_change(begun, cluster, timeout_s)
+        await_change(begun, cluster, timeout_s)
 
 
 @click.command()
@@ -81,6 +76,6 @@ def abort(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | None
         else "no member, because none has received it yet"
     )
     click.echo(f"configuration {change.former} replaces {change.number} for {whom}")
-    begun = submit_decision(cluster, decision, by=find_user_name(), confirm=None if yes else ask_for_confirmation)
+    begun = submit_decision(cluster, decision, by=find_user_name(), confirm=None if yes else confirm)
     if not no_wait:
-        wait_for_config_change(begun, cluster, timeout_s)
+        await_change(begun, cluster, timeout_s)

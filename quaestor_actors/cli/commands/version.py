@@ -26,23 +26,19 @@ _PACKAGES = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class VersionedComponent:
-    """A component whose version is shown: quaestor, Python, a library or etcd."""
-
+class Part:
     name: str
     version: str | None
-    """The installed version; None if the component is not installed."""
+    """None if it is not installed."""
 
 
-_COLUMNS: tuple[Column[VersionedComponent], ...] = (
+_COLUMNS: tuple[Column[Part], ...] = (
     Column(title="PART", text=lambda one: one.name),
-    Column(
-        title="VERSION", text=lambda one: one.version or "not installed", format_tsv_cell=lambda one: one.version or ""
-    ),
+    Column(title="VERSION", text=lambda one: one.version or "not installed", tsv=lambda one: one.version or ""),
 )
 
 
-def _read_package_version(package: str) -> str | None:
+def _read_version(package: str) -> str | None:
     try:
         return metadata.version(package)
     except metadata.PackageNotFoundError:
@@ -62,13 +58,10 @@ def _find_etcd_version() -> str | None:
     return format_version(program.version) or "unknown"
 
 
-def build_version_listing() -> OutputListing[VersionedComponent]:
-    """Return the output listing of the versions of quaestor, Python, the libraries and etcd."""
-    first, *others = (
-        VersionedComponent(name=name, version=_read_package_version(package)) for name, package in _PACKAGES
-    )
-    python = VersionedComponent(name="python", version=platform.python_version())
-    parts = (first, python, *others, VersionedComponent(name="etcd", version=_find_etcd_version()))
+def build_version_listing() -> OutputListing[Part]:
+    first, *others = (Part(name=name, version=_read_version(package)) for name, package in _PACKAGES)
+    python = Part(name="python", version=platform.python_version())
+    parts = (first, python, *others, Part(name="etcd", version=_find_etcd_version()))
     versions = {part.name.replace(" ", "_"): part.version for part in parts}
     document: VersionsDocument = {"schemaVersion": SCHEMA_VERSION, "versions": cast("Versions", versions)}
     return OutputListing(columns=_COLUMNS, rows=parts, document=document)
@@ -81,4 +74,4 @@ def version(output: OutputOptions) -> None:
 
     Example: quaestor version -o json
     """
-    output.print_or_watch_listing(build_version_listing)
+    output.show(build_version_listing)

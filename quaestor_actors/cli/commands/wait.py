@@ -14,10 +14,10 @@ from quaestor_actors.cli.terminal.following import DEFAULT_WAIT_TIMEOUT_S, creat
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import find_running_cluster
-from quaestor_actors.operations.queries.selection import build_unknown_member_error
-from quaestor_actors.operations.waiting.goals import WaitBlocker, WantedState, format_blocker_line
+from quaestor_actors.operations.queries.selection import refuse_unknown
+from quaestor_actors.operations.waiting.goals import WaitBlocker, WantedState, format_blockers
 from quaestor_actors.operations.waiting.polling import watch_hosts
-from quaestor_actors.operations.waiting.waiting import find_wait_blockers, format_timeout_report
+from quaestor_actors.operations.waiting.waiting import find_wait_blockers, format_timeout
 from quaestor_actors.transport.running_clusters import find_orphans_of_cluster
 
 
@@ -56,23 +56,23 @@ def wait(selectors: tuple[str, ...], outcome: str, timeout_s: float, name: str |
                 cluster = next(host.tree.cluster for host in hosts.values() if host.tree is not None)
                 found = find_wait_blockers(hosts.values(), selectors, wanted, now=time.time())
                 if found.unknown_selectors:
-                    raise build_unknown_member_error(cluster, found.unknown_selectors, hosts)
+                    raise refuse_unknown(cluster, found.unknown_selectors, hosts)
                 blockers = found.blockers
             else:
-                blockers = _list_outage_blockers(outage, cluster, wanted)
+                blockers = _judge_outage(outage, cluster, wanted)
             if not blockers:
                 return
             if (left_s := deadline - time.monotonic()) > 0:
-                progress.show(format_blocker_line(blockers), left_s=left_s, next_step=blockers[0].next_step)
+                progress.show(format_blockers(blockers), left_s=left_s, next_step=blockers[0].next_step)
     finally:
         progress.clear()
     if outage is not None and not cluster:
         raise outage
-    click.echo(format_timeout_report(blockers, wanted, timeout_s), err=True)
+    click.echo(format_timeout(blockers, wanted, timeout_s), err=True)
     raise click.exceptions.Exit(ExitCode.TIMED_OUT)
 
 
-def _list_outage_blockers(outage: NotRunningError, cluster: str, wanted: WantedState) -> tuple[WaitBlocker, ...]:
+def _judge_outage(outage: NotRunningError, cluster: str, wanted: WantedState) -> tuple[WaitBlocker, ...]:
     """Return the cluster as the blocker while it does not answer, or nothing if it has stopped as wanted.
 
     A cluster that has just been launched answers in a moment. One that has answered before is waited for in any case,

@@ -8,8 +8,7 @@ from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.cli.shell_completion import complete_service_names
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.operations.queries.hosts import RunningCluster, find_running_cluster
-from quaestor_actors.operations.queries.xds_clients import list_xds_addresses
-from quaestor_actors.operations.reports.xds import fetch_xds_listing
+from quaestor_actors.operations.queries.xds_clients import fetch_xds_listing, list_xds_addresses
 from quaestor_actors.operations.views.status import ClusterStatus
 from quaestor_actors.transport.running_clusters import find_standalone_balancer
 
@@ -27,14 +26,11 @@ def xds(services: tuple[str, ...], name: str | None, output: OutputOptions) -> N
 
     Example: quaestor xds -w
     """
-    output.print_or_watch_listing(lambda: fetch_xds_listing(*_find_xds_cluster(name), services))
+    output.show(lambda: fetch_xds_listing(*_find_xds_cluster(name), services))
 
 
 def _find_xds_cluster(name: str | None) -> tuple[RunningCluster, ClusterStatus]:
-    """Return the running cluster or standalone balancer that serves xDS, and its status.
-
-    The standalone balancer is chosen only if the cluster serves no xDS.
-    """
+    """A standalone balancer is chosen only if the cluster serves no xDS."""
     cluster = find_running_cluster(name)
     status = cluster.fetch_status()
     if name is None and not list_xds_addresses(status) and (alone := find_standalone_balancer(cluster.directory)):

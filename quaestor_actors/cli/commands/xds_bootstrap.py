@@ -25,10 +25,7 @@ from quaestor_actors.core.xds.bootstrap import (
     list_tls_agents,
 )
 from quaestor_actors.errors import ConfigError, ConfigFault
-from quaestor_actors.operations.queries.configuration import (
-    ConfigurationReadResult,
-    read_for_command,
-)
+from quaestor_actors.operations.queries.configuration import ConfigurationReadResult, read_for_command
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.envoy_bootstrap import build_envoy_bootstrap
 from quaestor_actors.util.paths import make_absolute
@@ -36,12 +33,12 @@ from quaestor_actors.util.paths import make_absolute
 XDS_CONFIG_EXAMPLE = "xds: {port: 18000}"
 
 
-def _make_option_path_absolute(_context: click.Context, _parameter: click.Parameter, name: str | None) -> str | None:
+def _parse_path(_context: click.Context, _parameter: click.Parameter, name: str | None) -> str | None:
     """Make a file option's path absolute without resolving links, which may later point at a renewed file."""
     return None if name is None else make_absolute(name)
 
 
-def _add_client_tls_options(command: Callable[..., Any]) -> Callable[..., Any]:
+def _add_tls_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options for TLS files on the client's machine; the command gets them as `tls`."""
 
     @wraps(command)
@@ -58,7 +55,7 @@ def _add_client_tls_options(command: Callable[..., Any]) -> Callable[..., Any]:
         )
         return command(tls=tls, **others)
 
-    file = partial(click.option, callback=_make_option_path_absolute, type=click.Path(), metavar="FILE")
+    file = partial(click.option, callback=_parse_path, type=click.Path(), metavar="FILE")
     ca_option = file("--ca-certificate", help="PEM file with the CA certificates that the client trusts.")
     certificate = file("--client-certificate", help="PEM file with the client certificate.")
     key = file("--client-key", help="PEM file with the client's private key. Default: the certificate file.")
@@ -73,7 +70,7 @@ def _add_client_tls_options(command: Callable[..., Any]) -> Callable[..., Any]:
     metavar="HOST[:PORT]",
     help="Address at which the client reaches the balancer. Repeat it for several balancers, nearest first.",
 )
-@_add_client_tls_options
+@_add_tls_options
 @click.option("--node", metavar="NAME", help="Name of the client in `quaestor xds`. Default: this machine's name.")
 @click.option(
     "--envoy",
@@ -114,14 +111,12 @@ def xds_bootstrap(
     if is_for_envoy and is_for_java:
         raise click.UsageError("--envoy and --java exclude each other")
     reading = read_for_command(config_directory, host=host, cluster=name, allow_missing=True)
-    balancer, spec = _require_xds_specs(reading)
+    balancer, spec = _require_xds(reading)
     if balancer.enforce_mutual_tls and tls.client_certificate is None:
         raise click.UsageError("the balancer asks clients for a certificate: name it with --client-certificate")
-    _warn_about_missing_tls_files(reading.spec, tls)
-    plane = build_control_plane_target(
-        reading.spec, balancer, spec, system_roots=_find_system_ca_certificates_file, own=tls
-    )
-    servers = tuple(_parse_server_address(each, spec.port) for each in addresses) or plane.servers
+    _warn_of_tls(reading.spec, tls)
+    plane = build_control_plane_target(reading.spec, balancer, spec, system_roots=_find_system_roots, own=tls)
+    servers = tuple(_parse_server(each, spec.port) for each in addresses) or plane.servers
     plane = replace(plane, servers=servers, node=node or socket.gethostname())
     if is_for_envoy:
         # Only this form needs the library.
@@ -137,7 +132,7 @@ def xds_bootstrap(
     click.echo(json.dumps(build_grpc_bootstrap(plane, joins_servers=not is_for_java), indent=2))
 
 
-def _warn_about_missing_tls_files(spec: ClusterSpec, own: ClientTls) -> None:
+def _warn_of_tls(spec: ClusterSpec, own: ClientTls) -> None:
     """Warn if the bootstrap has no client certificate or CA file that the services' clients will need."""
     mutual_tls_agents = [
         agent.agent_type for agent in list_tls_agents(spec) if agent.tls.client_certificate is not None
@@ -155,19 +150,14 @@ def _warn_about_missing_tls_files(spec: ClusterSpec, own: ClientTls) -> None:
         )
 
 
-def _find_system_ca_certificates_file() -> str | None:
+def _find_system_roots() -> str | None:
     # This module imports gRPC, which takes long.
     from quaestor_actors.adapters.connections.tls import find_system_roots
 
     return find_system_roots()
 
 
-def _require_xds_specs(reading: ConfigurationReadResult) -> tuple[BalancerSpec, XdsSpec]:
-    """Return the balancer's settings and its xDS settings from a configuration.
-
-    Raises:
-        ConfigError: the configuration lacks one of them.
-    """
+def _require_xds(reading: ConfigurationReadResult) -> tuple[BalancerSpec, XdsSpec]:
     balancer = reading.spec.balancer
     if balancer is not None and balancer.xds is not None:
         return balancer, balancer.xds
@@ -185,7 +175,7 @@ def _require_xds_specs(reading: ConfigurationReadResult) -> tuple[BalancerSpec, 
     )
 
 
-def _parse_server_address(text: str, port: int) -> str:
+def _parse_server(text: str, port: int) -> str:
     """Return the control plane's address as the user typed it, with the default port if it has none."""
     has_port = text.rpartition(":")[2].isdigit()
     return join_address(*parse_address(text if has_port else f"{text}:{port}"))

@@ -24,7 +24,7 @@ from quaestor_actors.core.diagnosis.problems import Finding, Severity, build_kil
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.daemon.launcher.leftover_members import find_unconfigured_members
 from quaestor_actors.errors import NotRunningError, OperationError
-from quaestor_actors.operations.queries.cookies import describe_unfinished_cookie_change
+from quaestor_actors.operations.queries.cookies import describe_cookie_change
 from quaestor_actors.operations.queries.disks import find_disk_errors
 from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.queries.loads import fetch_status_with_loads
@@ -43,7 +43,7 @@ from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.directory_names import read_symlinks
 from quaestor_actors.util.secret_file import ALLOW_ALL_FLAWS_RULES, load_secret
 
-_OPEN_FILES_ALARM_FRACTION = 0.9
+_DESCRIPTOR_ALARM = 0.9
 """The fraction of its file descriptor limit at which a process is reported as a finding."""
 _BALANCER_TRIES = 5
 
@@ -66,16 +66,12 @@ def check_clusters(base: Path) -> Iterator[Finding]:
     unreachable = {each.directory: each for each in find_unreachable_clusters(base)}
     for each in unreachable.values():
         yield Finding(
-            check="folder",
-            severity=Severity.ERROR,
-            what=each.problem,
-            where=str(each.directory),
-            remedy=each.remedy,
+            check="folder", severity=Severity.ERROR, what=each.problem, where=str(each.directory), remedy=each.remedy
         )
     for directory in directories:
         if directory.absolute() in unreachable:
             continue
-        yield from _check_disks_and_logs(directory)
+        yield from _check_disks(directory)
         if is_cluster_alive(directory):
             yield from _check_running_cluster(directory)
         else:
@@ -88,7 +84,7 @@ def check_clusters(base: Path) -> Iterator[Finding]:
                 what=(f"members of {cluster} are running without a supervisor: pid {', '.join(map(str, members))}"),
                 where=str(base / cluster),
                 remedy=f"{format_launch_command(base / cluster)} adopts them; or stop them: "
-                f"{_format_down_command(base / cluster, '--members')}",
+                f"{_format_down(base / cluster, '--members')}",
             )
 
 
@@ -101,25 +97,24 @@ def check_dead_clusters(bases: Iterable[Path], name: str | None) -> Iterator[Fin
         for each in sorted(logs.iterdir()) if name is None else [logs / name]:
             is_own = each.is_dir() and each.stat().st_uid == os.geteuid()
             directories = [base / each.name for base in bases]
-            if is_own and not any(map(_is_alive_or_starting, directories)) and (death := describe_death(each)):
+            if is_own and not any(map(_may_run, directories)) and (death := describe_death(each)):
                 yield Finding(
                     check="cluster",
                     severity=Severity.ERROR,
                     what=f"{death}; it does not run",
                     where=str(each),
                     remedy="start it with `quaestor cluster`, which `quaestor install-service` does at each boot; "
-                    f"or, if it is meant to be down: {_format_down_command(each)}",
+                    f"or, if it is meant to be down: {_format_down(each)}",
                 )
 
 
-def _is_alive_or_starting(directory: Path) -> bool:
+def _may_run(directory: Path) -> bool:
     if is_cluster_alive(directory) or runtime_directory.find_launcher_pid(directory) is not None:
         return True
     return bool(find_unreachable_clusters(directory.parent, directory.name))
 
 
-def _check_disks_and_logs(directory: Path) -> Iterator[Finding]:
-    """Yield problems with the disks and output files of a cluster."""
+def _check_disks(directory: Path) -> Iterator[Finding]:
     logs = runtime_directory.find_log_directory(os.environ, directory)
     errors = find_disk_errors(directory)
     for disk_error in errors:
@@ -149,8 +144,7 @@ def _check_disks_and_logs(directory: Path) -> Iterator[Finding]:
                 )
 
 
-def _format_down_command(directory: Path, *options: str) -> str:
-    """Return the command line that stops a cluster."""
+def _format_down(directory: Path, *options: str) -> str:
     return shlex.join(("quaestor", "down", *options, "--cluster", directory.name))
 
 
@@ -164,7 +158,7 @@ def _check_stale_files(directory: Path) -> Iterator[Finding]:
         for name in (runtime_directory.ACTOR_SYSTEM_FILE_NAME, runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME)
     ]
     stale = [file for file in files if file.exists()]
-    stale += [file for file in sorted((directory / "agents").glob("*.json")) if not _has_running_process(file)]
+    stale += [file for file in sorted((directory / "agents").glob("*.json")) if not _has_process(file)]
     for file in stale:
         yield Finding(
             check="stale",
@@ -175,7 +169,7 @@ def _check_stale_files(directory: Path) -> Iterator[Finding]:
         )
 
 
-def _has_running_process(file: Path) -> bool:
+def _has_process(file: Path) -> bool:
     members = AgentStateFile(file).load().members.values()
     known = (member.process for member in members)
     return any(one is not None and read_start_ticks(one.pid) == one.start_ticks for one in known)
@@ -188,12 +182,12 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
             severity=Severity.WARNING,
             what=f"the launcher of {directory.name} was killed; its actors and members keep running",
             where=str(directory),
-            remedy=f"start it again: {format_launch_command(directory)}; or stop it: {_format_down_command(directory)}",
+            remedy=f"start it again: {format_launch_command(directory)}; or stop it: {_format_down(directory)}",
         )
     record = runtime_directory.read_system_record(directory)
     cookie = Path(record.cookie_file) if record is not None and record.cookie_file else directory / COOKIE_FILE_NAME
     digits = os.environ.get(COOKIE_VARIABLE)
-    if digits is not None and cookie.exists() and _has_different_cookie(cookie, digits):
+    if digits is not None and cookie.exists() and _has_other_cookie(cookie, digits):
         yield Finding(
             check="cookie",
             severity=Severity.ERROR,
@@ -211,7 +205,7 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
             what=f"{directory.name} does not answer: its root hangs, or the cookie has changed: {error}",
             where=str(cookie),
             remedy="restore the cookie with which it was launched; or stop the cluster, and start it again: "
-            f"{_format_down_command(directory)}",
+            f"{_format_down(directory)}",
         )
     except OperationError as error:
         yield Finding(
@@ -220,14 +214,14 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
             what=str(error),
             where=str(cookie),
             remedy="restore the cookie with which it was launched, mode 600; or stop the cluster, and start it again: "
-            f"{_format_down_command(directory)}",
+            f"{_format_down(directory)}",
         )
     else:
         tree = status.tree
         yield from _check_cookie_change(cluster, cookie)
         yield from _check_orphans(directory, tree)
-        yield from _check_descriptor_use(tree)
-        yield from _check_suspended_members(tree)
+        yield from _check_descriptors(tree)
+        yield from _check_suspended(tree)
         yield from _report_problems(status)
         if tree.xds_address is not None:
             # Most clusters serve no xDS.
@@ -269,7 +263,7 @@ def _report_problems(status: ClusterStatus) -> Iterator[Finding]:
         yield Finding(
             check="members" if problem.first.cause is None else "services",
             severity=Severity.WARNING if problem.first.is_mild else Severity.ERROR,
-            what=f"{problem.member_names_text} of {cluster} {problem.symptom}: {problem.reason}",
+            what=f"{problem.names} of {cluster} {problem.symptom}: {problem.reason}",
             where=cluster,
             remedy=f"{problem.remedy}; {explain} says more",
             is_advice=problem.first.is_harmless,
@@ -309,11 +303,8 @@ def _report_silent_hosts(status: ClusterStatus) -> Iterator[Finding]:
         )
 
 
-def _check_suspended_members(tree: TreeView) -> Iterator[Finding]:
-    """Yield a finding for each member that is suspended by SIGSTOP.
-
-    The kernel still accepts its connections, so TCP checks pass.
-    """
+def _check_suspended(tree: TreeView) -> Iterator[Finding]:
+    """The kernel still accepts the connections of a member that has got SIGSTOP, so TCP checks pass."""
     for member in tree.members:
         if member.pid is not None and is_stopped(member.pid):
             yield Finding(
@@ -332,7 +323,7 @@ def _check_cookie_change(cluster: RunningCluster, file: Path) -> Iterator[Findin
     with suppress(NotRunningError, OSError):
         keyring = KeyringFile(file, read_symlinks(file.parent), cluster=cluster.name, host=cluster.own_host)
         is_kept = keyring.overrules_cookie_file()
-        unfinished = describe_unfinished_cookie_change(cluster)
+        unfinished = describe_cookie_change(cluster)
     if not unfinished:
         yield from () if is_kept else _check_replaced_cookie(cluster.directory, file)
         return
@@ -349,7 +340,7 @@ def _check_cookie_change(cluster: RunningCluster, file: Path) -> Iterator[Findin
 def _check_replaced_cookie(directory: Path, file: Path) -> Iterator[Finding]:
     """Yield a finding if the hosts' shared cookie file no longer holds the cookie that is in use."""
     copy = directory / runtime_directory.COOKIE_COPY_FILE_NAME
-    if file.parent != directory and copy.exists() and _has_different_cookie(file, copy.read_bytes().hex()):
+    if file.parent != directory and copy.exists() and _has_other_cookie(file, copy.read_bytes().hex()):
         yield Finding(
             check="cookie",
             severity=Severity.WARNING,
@@ -362,15 +353,14 @@ def _check_replaced_cookie(directory: Path, file: Path) -> Iterator[Finding]:
         )
 
 
-def _has_different_cookie(file: Path, digits: str) -> bool:
+def _has_other_cookie(file: Path, digits: str) -> bool:
     try:
         return load_secret(file, ALLOW_ALL_FLAWS_RULES) != bytes.fromhex(digits)
     except (OSError, ValueError):
         return True
 
 
-def _check_descriptor_use(tree: TreeView) -> Iterator[Finding]:
-    """Yield a finding for each actor or member that is close to its limit of open descriptors."""
+def _check_descriptors(tree: TreeView) -> Iterator[Finding]:
     actors = [(each.name, each.pid, "") for each in tree.actors]
     members = [(each.member, each.pid, each.agent) for each in tree.members]
     # The supervisors share the process of their carrier, which has one finding.
@@ -378,7 +368,7 @@ def _check_descriptor_use(tree: TreeView) -> Iterator[Finding]:
     for name, pid, agent in (*sorted(actors, key=lambda each: each[0].startswith("agent/")), *members):
         used, most = (0, 1) if pid is None or pid in counted else _count_descriptors(pid)
         counted.add(pid)
-        if used < _OPEN_FILES_ALARM_FRACTION * most:
+        if used < _DESCRIPTOR_ALARM * most:
             continue
         yield Finding(
             check="descriptors",

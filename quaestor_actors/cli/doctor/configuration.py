@@ -1,4 +1,4 @@
-"""Checks what a configuration depends on: ports, secrets, certificates, etcd, clocks and limits."""
+"""Checks what a configuration depends on: ports and the firewall, secrets, certificates, etcd, clocks and limits."""
 
 from __future__ import annotations
 
@@ -7,20 +7,21 @@ import resource
 import shlex
 import stat
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
 import psutil
 
+from quaestor_actors.actors.messages.ports import PortProbesReply, PortProbesRequest
+from quaestor_actors.adapters.connections.port_probes import CONNECT_TIMEOUT_S, PortProber
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.members import limit_rights, membership
 from quaestor_actors.adapters.records import alert_file, runtime_directory
 from quaestor_actors.adapters.records.state_file import AgentStateFile
-from quaestor_actors.cli.doctor.etcd import check_etcd_endpoints
-from quaestor_actors.cli.doctor.etcd_risks import check_etcd_exposure_and_space, check_exposed_addresses
-from quaestor_actors.cli.doctor.firewall import check_firewall
+from quaestor_actors.cli.doctor.etcd import check_etcd_endpoints, check_etcd_risks, check_exposure
 from quaestor_actors.core.agent.known_programs import describe_second_process_risk
+from quaestor_actors.core.diagnosis.blocked_ports import PortProbe, find_blocked_ports
 from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.diagnosis.problems import Finding, Severity, check_certificate_expiry, check_descriptor_limit
 from quaestor_actors.core.environment import COOKIE_VARIABLE
@@ -28,7 +29,9 @@ from quaestor_actors.core.etcd.agent import derive_quota_settings, find_certific
 from quaestor_actors.core.etcd.exposure import find_unprotected_addresses
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.errors import OperationError
+from quaestor_actors.core.states import HostConnectionState
+from quaestor_actors.errors import NotRunningError, OperationError
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.transport.cookie import COOKIE_BYTES
 from quaestor_actors.transport.host_endpoint import build_host_endpoint
 from quaestor_actors.util import paths, ports
@@ -44,6 +47,7 @@ from quaestor_actors.util.secret_file import (
 )
 
 BALANCER_LABEL = "the balancer"
+PROBES_TIMEOUT_S = CONNECT_TIMEOUT_S + 2.0
 
 
 def check_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
@@ -52,13 +56,13 @@ def check_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
     yield from _check_ports(spec, directory)
     if spec.has_other_hosts:
         yield from _check_cookie(spec, directory)
-        yield from check_firewall(spec, directory)
+        yield from _check_firewall(spec, directory)
     yield from _check_secret_files(spec)
     yield from _check_certificates(spec)
     yield from _check_receivers(spec, directory)
-    yield from _check_resource_limits(spec, directory)
-    yield from _check_agents_unsafe_to_run_twice(spec)
-    yield from _check_configured_etcd_servers(spec, directory)
+    yield from _check_limits(spec, directory)
+    yield from _check_run_twice(spec)
+    yield from _check_etcd(spec, directory)
     members = sum(len(agent.members) for agent in (*spec.agents, *spec.static_agents))
     launcher = runtime_directory.find_launcher_pid(directory)
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -73,34 +77,28 @@ def check_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
         yield found
 
 
-def _check_configured_etcd_servers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
+def _check_etcd(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
     configured = find_unprotected_addresses(spec, os.environ)
     agent = find_etcd_agent(spec)
     # An etcd that the cluster itself runs starts with the cluster.
     if agent is not None and agent.executable and not runtime_directory.is_cluster_running(directory):
-        yield from check_exposed_addresses(configured)
+        yield from check_exposure(configured)
         return
     for store in spec.stores:
         yield from check_etcd_endpoints(store.endpoints, store.tls if store.use_tls else None)
-        yield from check_etcd_exposure_and_space(store, derive_quota_settings(spec), configured_addresses=configured)
+        yield from check_etcd_risks(store, derive_quota_settings(spec), configured_addresses=configured)
 
 
-def _check_agents_unsafe_to_run_twice(spec: ClusterSpec) -> Iterator[Finding]:
+def _check_run_twice(spec: ClusterSpec) -> Iterator[Finding]:
     """Warn of each agent, such as a database, that must not run twice but would when its process is replaced."""
     for agent in spec.agents:
         if (risk := describe_second_process_risk(agent)) is not None:
             what, remedy = risk
             where = f"agent {agent.agent_type}"
-            yield Finding(
-                check="configuration",
-                severity=Severity.WARNING,
-                what=what,
-                where=where,
-                remedy=remedy,
-            )
+            yield Finding(check="configuration", severity=Severity.WARNING, what=what, where=where, remedy=remedy)
 
 
-def _check_resource_limits(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
+def _check_limits(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
     """Yield a finding for each memory or CPU limit that is not, or would not be, applied to members."""
     if not any(agent.has_limits for agent in spec.agents):
         return
@@ -109,22 +107,18 @@ def _check_resource_limits(spec: ClusterSpec, directory: Path) -> Iterator[Findi
     hindered = limit_rights.find_unenforceable_limits(spec, rights, is_running=launcher is not None)
     for each in (*hindered, *limit_rights.find_unapplied_limits(spec, rights, agents)):
         yield Finding(
-            check="limits",
-            severity=Severity.WARNING,
-            what=each.problem,
-            where=each.where,
-            remedy=each.remedy,
+            check="limits", severity=Severity.WARNING, what=each.problem, where=each.where, remedy=each.remedy
         )
 
 
 def _check_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
-    wanted = _list_listening_ports(spec)
+    wanted = _list_ports(spec)
     if spec.has_other_hosts:
         endpoint = build_host_endpoint(spec)
         address, port = endpoint.interface.address, endpoint.choose_thespian_admin_port()
         wanted.append((f"the actors of {endpoint.name}", address, port))
     # Servers such as nginx and redis overwrite their environment, and with it the tag.
-    ports_by_pid = _find_ports_of_running_members(directory)
+    ports_by_pid = _find_member_ports(directory)
     own = {*ports_by_pid, *(process.pid for process in membership.find_tagged_processes(f"{directory}/"))}
     if (admin := runtime_directory.find_running_actor_system(directory)) is not None:
         own.add(admin.pid)
@@ -135,7 +129,7 @@ def _check_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
             continue
         holder = ports.holder_of(port, host_name=host, likely_pids=pids_by_port.get(port, actors))
         # Even root may be unable to see the sockets of a member that runs as another user.
-        if port in pids_by_port if holder.pid is None else _belongs_to_cluster(holder.pid, own):
+        if port in pids_by_port if holder.pid is None else _is_own(holder.pid, own):
             continue
         remedy = "end that process, or choose another port in the configuration"
         alone = directory.with_name(f"loadbalancer-{port}")
@@ -151,7 +145,7 @@ def _check_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
         )
 
 
-def _list_listening_ports(spec: ClusterSpec) -> list[tuple[str, str, int]]:
+def _list_ports(spec: ClusterSpec) -> list[tuple[str, str, int]]:
     """Return the owner, host name and port number of each port on which a cluster will listen."""
     wanted = [
         (name, agent.host_name, agent.ports[number - 1])
@@ -172,6 +166,39 @@ def _list_listening_ports(spec: ClusterSpec) -> list[tuple[str, str, int]]:
     return wanted
 
 
+def _check_firewall(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
+    """Yield a finding for each fixed port that this host, or another one that answers, cannot reach."""
+    try:
+        prober = PortProber(spec)
+    except OSError as error:
+        yield Finding(
+            check="ports",
+            severity=Severity.WARNING,
+            what=f"cannot try the ports of the other hosts: {error.strerror}",
+            where=f"host {spec.host}",
+            remedy="run `quaestor doctor` on the machine with that host's address",
+        )
+        return
+    with closing(prober):
+        probes, joined = _fetch_probes(directory)
+        probes[spec.host] = prober.wait()
+    yield from find_blocked_ports(probes, joined=joined)
+
+
+def _fetch_probes(directory: Path) -> tuple[dict[str, tuple[PortProbe, ...]], set[str]]:
+    """Return the attempts of the hosts that answer, and the hosts whose greetings arrive."""
+    cluster = RunningCluster(directory)
+    try:
+        if not cluster.own_host:
+            return {}, set()
+        hosts, answers = cluster.ask_hosts(PortProbesRequest(request_id=""), timeout_s=PROBES_TIMEOUT_S)
+    except (NotRunningError, OperationError):
+        # The cluster need not run, and another check reports one that does not answer.
+        return {}, set()
+    probes = {name: answer.probes for name, answer in answers.items() if isinstance(answer, PortProbesReply)}
+    return probes, {name for name, host in hosts.items() if host.state == HostConnectionState.JOINED}
+
+
 def _check_cookie(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
     """Yield a finding if the cookie that several hosts share cannot be loaded.
 
@@ -187,19 +214,13 @@ def _check_cookie(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
     except OperationError as error:
         where = endpoint.cookie_file or f"{COOKIE_VARIABLE} in the environment"
         remedy = f"give all hosts the same {COOKIE_BYTES} random bytes"
-        yield Finding(
-            check="secrets",
-            severity=Severity.ERROR,
-            what=str(error),
-            where=where,
-            remedy=remedy,
-        )
+        yield Finding(check="secrets", severity=Severity.ERROR, what=str(error), where=where, remedy=remedy)
     finally:
         if digits is not None:
             os.environ[COOKIE_VARIABLE] = digits
 
 
-def _find_ports_of_running_members(directory: Path) -> dict[int, int | None]:
+def _find_member_ports(directory: Path) -> dict[int, int | None]:
     """Return the port of each live process that the cluster has started as a member, by pid."""
     return {
         member.process.pid: member.port
@@ -219,7 +240,7 @@ def _list_family(pid: int) -> list[int]:
         return []
 
 
-def _belongs_to_cluster(pid: int, own: set[int]) -> bool:
+def _is_own(pid: int, own: set[int]) -> bool:
     """Return whether a process is one of `own`, or is in the session of one or below one."""
     # It has ended, or /proc hides its remaining ancestors (hidepid).
     with suppress(psutil.Error, ProcessLookupError):
@@ -252,17 +273,11 @@ def _check_secret_files(spec: ClusterSpec) -> Iterator[Finding]:
         # systemd's credentials and Debian's keys belong to root, who lets this user read them by an ACL or a group.
         granted = stat.S_IRGRP if file.status.st_uid == 0 != os.geteuid() else 0
         if mode & 0o077 & ~granted:
-            yield _build_secret_file_mode_finding(f"{what} can be read or replaced by others (mode {mode:03o})", name)
+            yield _report_mode(f"{what} can be read or replaced by others (mode {mode:03o})", name)
             continue
         for warning in file.warnings:
             flaw, _, remedy = warning.rpartition("; ")
-            yield Finding(
-                check="secrets",
-                severity=Severity.WARNING,
-                what=f"{what}: {flaw}",
-                where=name,
-                remedy=remedy,
-            )
+            yield Finding(check="secrets", severity=Severity.WARNING, what=f"{what}: {flaw}", where=name, remedy=remedy)
 
 
 def _list_secret_files(spec: ClusterSpec) -> Iterator[tuple[str | None, str, SecretFileRules]]:
@@ -274,55 +289,40 @@ def _list_secret_files(spec: ClusterSpec) -> Iterator[tuple[str | None, str, Sec
         yield spec.api.private_key_file, "the key of the API", PRIVATE_KEY_FILE_RULES
         yield spec.api.tokens_file, "the tokens of the API", PRIVATE_FILE_RULES
     yield from (
-        (_get_private_key_file(agent.tls), f"the key for {agent.agent_type}", PRIVATE_KEY_FILE_RULES)
-        for agent in spec.agents
+        (_get_key_file(agent.tls), f"the key for {agent.agent_type}", PRIVATE_KEY_FILE_RULES) for agent in spec.agents
     )
     for store in spec.stores:
         yield store.password_file, "the password for etcd", PASSWORD_FILE_RULES
-        yield _get_private_key_file(store.tls), "the key for etcd", PRIVATE_KEY_FILE_RULES
+        yield _get_key_file(store.tls), "the key for etcd", PRIVATE_KEY_FILE_RULES
     # The other names are those of `{env:NAME}`.
     env_files = () if spec.origin is None else (name for name in spec.origin.secrets if name.startswith("/"))
     yield from ((name, "envFile", ENV_FILE_RULES) for name in env_files)
 
 
-def _get_private_key_file(tls: ClientTls) -> str | None:
+def _get_key_file(tls: ClientTls) -> str | None:
     return tls.client_private_key_file or tls.client_certificate
 
 
-def _build_secret_file_mode_finding(what: str, file: str) -> Finding:
+def _report_mode(what: str, file: str) -> Finding:
     remedy = f"chmod 600 {shlex.quote(file)}; its owner must be the user that runs the cluster"
     return Finding(check="secrets", severity=Severity.ERROR, what=what, where=file, remedy=remedy)
 
 
 def _check_receivers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
-    """Yield a finding for each alert receiver that does not get its messages."""
     remedy = "fix that, and test it: quaestor notify --test"
     try:
         saved = alert_file.load_alerts(runtime_directory.find_log_directory(os.environ, directory))
     except OperationError as error:
-        yield Finding(
-            check="alerts",
-            severity=Severity.ERROR,
-            what=str(error),
-            where="notify",
-            remedy=remedy,
-        )
+        yield Finding(check="alerts", severity=Severity.ERROR, what=str(error), where="notify", remedy=remedy)
         return
     for receiver in spec.notify:
         if unsent := [each for each in saved.get_receiver(receiver.name).notifications if each.last_error]:
             what = f"{receiver.name} does not get its messages ({len(unsent)} wait): {unsent[-1].last_error}"
             where = f"clusterConfig.notify.{receiver.name}"
-            yield Finding(
-                check="alerts",
-                severity=Severity.ERROR,
-                what=what,
-                where=where,
-                remedy=remedy,
-            )
+            yield Finding(check="alerts", severity=Severity.ERROR, what=what, where=where, remedy=remedy)
 
 
 def _check_certificates(spec: ClusterSpec) -> Iterator[Finding]:
-    """Yield a finding for each of the cluster's certificates that is expired, expires soon, or is not yet valid."""
     for certificate, key in list_certificates(spec):
         if (times := read_validity_period(certificate, key)) is None:
             continue

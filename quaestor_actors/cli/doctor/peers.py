@@ -7,8 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.machine.package_version import get_package_version
-from quaestor_actors.cli.doctor.etcd import check_etcd_endpoints
-from quaestor_actors.cli.doctor.etcd_risks import check_database_space, check_etcd_exposure_and_space
+from quaestor_actors.cli.doctor.etcd import check_etcd_endpoints, check_etcd_risks, check_space
 from quaestor_actors.cluster.snapshot_states import PeerRole
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
@@ -16,11 +15,7 @@ from quaestor_actors.core.etcd.space import describe_built_in_space_warning, is_
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.queries.backup_etcd import build_store_spec
 from quaestor_actors.operations.queries.peers import fetch_daemon_status, get_daemon_directory
-from quaestor_actors.operations.views.peers import (
-    GroupView,
-    has_elections,
-    parse_groups,
-)
+from quaestor_actors.operations.views.peers import GroupView, has_elections, parse_groups
 from quaestor_actors.operations.views.peers_etcd import GroupEtcdView, parse_group_etcd
 from quaestor_actors.util.running_code import QuaestorInstallation
 
@@ -29,7 +24,6 @@ if TYPE_CHECKING:
 
 
 def check_peers() -> Iterator[Finding]:
-    """Yield the problems of the peers daemon, its groups, and their etcds."""
     try:
         reply = fetch_daemon_status()
     except QuaestorError as error:
@@ -48,7 +42,7 @@ def check_peers() -> Iterator[Finding]:
     yield from check_groups(groups)
     yield from check_machine_names(groups)
     for store in reply["stores"]:
-        yield from _check_etcd_of_peers_daemon(store)
+        yield from _check_etcd(store)
 
 
 def check_peers_daemon_version(reply: DaemonSnapshot, *, installed: str) -> Iterator[Finding]:
@@ -96,10 +90,7 @@ def check_groups(groups: Sequence[GroupView]) -> Iterator[Finding]:
 
 
 def check_machine_names(groups: Sequence[GroupView]) -> Iterator[Finding]:
-    """Yield a finding for each host name that several machines share.
-
-    People would confuse the members of these machines.
-    """
+    """People would confuse the members of machines that share a name."""
     boots: dict[str, dict[str, str]] = {}
     for group in groups:
         for peer in group.peers:
@@ -116,28 +107,23 @@ def check_machine_names(groups: Sequence[GroupView]) -> Iterator[Finding]:
             )
 
 
-def _check_etcd_of_peers_daemon(store_document: DaemonEtcdSnapshot) -> Iterator[Finding]:
-    """Yield a finding for each problem of one etcd that the peers daemon uses.
-
-    If the daemon already reports that this etcd does not answer, that is the finding, and the etcd is not queried.
-    """
-    if store_document["is_own"]:
-        yield from check_built_in_etcd(parse_group_etcd(store_document))
-    elif store_document["trouble"]:
+def _check_etcd(store: DaemonEtcdSnapshot) -> Iterator[Finding]:
+    """An etcd that does not answer the peers daemon is not asked again."""
+    if store["is_own"]:
+        yield from check_built_in_etcd(parse_group_etcd(store))
+    elif store["trouble"]:
         remedy = "start etcd there, or correct the firewall in between or the login; services continue by themselves"
-        yield _build_store_error_finding(parse_group_etcd(store_document), remedy)
+        yield _report_error(parse_group_etcd(store), remedy)
     else:
-        spec = build_store_spec(store_document)
+        spec = build_store_spec(store)
         yield from check_etcd_endpoints(spec.endpoints, spec.tls if spec.use_tls else None)
-        yield from check_etcd_exposure_and_space(spec, None)
+        yield from check_etcd_risks(spec, None)
 
 
 def check_built_in_etcd(store: GroupEtcdView) -> Iterator[Finding]:
     """Yield the findings for an etcd that the peers daemon runs itself, alone or with other hosts."""
-    count, missing = (
-        len(store.hosts),
-        format_address_list(each.address for each in store.lost_hosts) if store.lost_hosts else "",
-    )
+    count = len(store.hosts)
+    missing = format_address_list(each.address for each in store.lost_hosts) if store.lost_hosts else ""
     if store.last_error:
         # The file names contain the port of this host's address.
         port = next((f"-{each.address.rpartition(':')[2]}" for each in store.hosts if each.is_local), "")
@@ -146,7 +132,7 @@ def check_built_in_etcd(store: GroupEtcdView) -> Iterator[Finding]:
             if missing
             else f"{get_daemon_directory()}/etcd{port}.log may have the reason"
         )
-        yield _build_store_error_finding(store, remedy)
+        yield _report_error(store, remedy)
     elif missing:
         yield Finding(
             check="etcd",
@@ -156,7 +142,7 @@ def check_built_in_etcd(store: GroupEtcdView) -> Iterator[Finding]:
             where=store.name,
             remedy="start a service there, check the firewall, or name another host in `hosts` of all services",
         )
-    yield from check_database_space(store.space, describe_built_in_space_warning(store.space), where=store.name)
+    yield from check_space(store.space, describe_built_in_space_warning(store.space), where=store.name)
     if count and count % 2 == 0:
         yield Finding(
             check="etcd",
@@ -169,7 +155,7 @@ def check_built_in_etcd(store: GroupEtcdView) -> Iterator[Finding]:
         )
 
 
-def _build_store_error_finding(store: GroupEtcdView, remedy: str) -> Finding:
+def _report_error(store: GroupEtcdView, remedy: str) -> Finding:
     what = "etcd does not answer, so groups get no new leader"
     if is_database_full_error(store.last_error):
         what, remedy = "etcd is full, so no member can join", "make room; services continue by themselves"

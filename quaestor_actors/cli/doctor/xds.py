@@ -13,10 +13,7 @@ from quaestor_actors.operations.queries.hosts import RunningCluster
 
 
 def check_xds(cluster: RunningCluster) -> Iterator[Finding]:
-    """Ask a running local cluster for its xDS clients, and yield the findings about them.
-
-    The cluster must serve xDS, and its root must answer.
-    """
+    """The cluster must serve xDS, and its root must answer."""
     try:
         reply = cluster.ask(XdsClientsRequest(request_id=""), XdsClientsReply)
     except NotRunningError as error:
@@ -53,10 +50,4 @@ def check_xds_clients(clients: Iterable[XdsClient], cluster: str) -> Iterator[Fi
         who = f"the xDS client {addresses[0]}"
         if len(addresses) > 1:
             who += f" and {len(addresses) - 1} more: each"
-        yield Finding(
-            check="xds",
-            severity=severity,
-            what=f"{who} {what}",
-            where=cluster,
-            remedy=remedy,
-        )
+        yield Finding(check="xds", severity=severity, what=f"{who} {what}", where=cluster, remedy=remedy)

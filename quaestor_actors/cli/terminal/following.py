@@ -20,32 +20,26 @@ from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode, TimedOutError
 from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.retries import POLL_INTERVAL_S
-from quaestor_actors.operations.views.changes import describe_settle_time, describe_trial_progress
+from quaestor_actors.operations.views.changes import describe_progress, describe_settle_time
 from quaestor_actors.operations.views.text import escape_unprintable
 from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.operations.waiting.goals import (
     GoalCheckResult,
     GoalProgress,
+    count_reached,
     find_blockers,
-    format_blocker_line,
-    format_reached_goal_count,
+    format_blockers,
 )
-from quaestor_actors.operations.waiting.outcome import (
-    ChangeEvaluation,
-    RequestedChange,
-    describe_timeout,
-)
+from quaestor_actors.operations.waiting.outcome import ChangeEvaluation, RequestedChange, describe_timeout
 from quaestor_actors.operations.waiting.polling import follow_change
 from quaestor_actors.transport.running_clusters import find_orphans_of_cluster
 
 DEFAULT_WAIT_TIMEOUT_S = 60.0
-"""The default number of seconds that a command waits for members to reach their desired states."""
-CLUSTER_RESTART_GRACE_S = 5.0
+RESTART_GRACE_S = 5.0
 """The seconds to wait for a service manager to restart a cluster that has stopped."""
 
 
 def create_stderr_progress() -> ProgressReporter:
-    """Create the reporter that shows a waiting command's progress on standard error."""
     return ProgressReporter(
         sys.stderr, updates_in_place=inspect_screen(sys.stderr, ColourChoice.NEVER, os.environ).is_terminal
     )
@@ -76,13 +70,7 @@ def wait_for_change(
 ) -> None:
     """Wait until a requested change is complete, showing its progress.
 
-    Ctrl+C stops the waiting, but the cluster continues the change.
-
-    Args:
-        change: the change that the cluster has accepted.
-        cluster: that cluster.
-        timeout_s: the seconds to wait, or None for no limit.
-        on_goal_reached: called once for each goal that has been reached.
+    Ctrl+C stops the waiting, but the cluster continues the change. `on_goal_reached` is called once for each goal.
 
     Raises:
         OperationError: the cluster will not reach some goals by itself.
@@ -98,12 +86,9 @@ def wait_for_change(
                 answered_at = now
             else:
                 progress.show(f"waiting for the cluster: {look.outage}")
-            if (
-                now > answered_at + CLUSTER_RESTART_GRACE_S
-                and find_orphans_of_cluster(os.environ, cluster.name) is not None
-            ):
+            if now > answered_at + RESTART_GRACE_S and find_orphans_of_cluster(os.environ, cluster.name) is not None:
                 raise NotRunningError(f"the cluster {cluster.name!r} has stopped, and {change.display_name} with it")
-            for each in outcome.member_goal_results:
+            for each in outcome.results:
                 if on_goal_reached and each.progress is GoalProgress.REACHED and each.goal.name not in reported:
                     reported.add(each.goal.name)
                     progress.clear()
@@ -134,12 +119,10 @@ def _show_blockers(
     hosts: Collection[HostView], outcome: ChangeEvaluation, left_s: float | None, progress: ProgressReporter
 ) -> None:
     now, host = time.time(), outcome.change.reconfigured_host
-    if found := find_blockers(hosts, outcome.member_goal_results, now):
-        count = format_reached_goal_count(outcome.member_goal_results)
-        doing, next_step = (
-            f"{count} done, {format_blocker_line(found)}" if count else format_blocker_line(found),
-            found[0].next_step,
-        )
+    if found := find_blockers(hosts, outcome.results, now):
+        count = count_reached(outcome.results)
+        doing = f"{count} done, {format_blockers(found)}" if count else format_blockers(found)
+        next_step = found[0].next_step
     else:
         # All that is left is the verdict on a configuration, or its commit.
         agents = [agent for each in hosts if each.name == host and each.tree is not None for agent in each.tree.agents]
@@ -149,7 +132,7 @@ def _show_blockers(
         doing = (
             "waiting for the actors"
             if is_judged
-            else f"waiting for the verdict: {describe_trial_progress(agents) or 'no member changes'}"
+            else f"waiting for the verdict: {describe_progress(agents) or 'no member changes'}"
         )
         next_step = describe_settle_time(agents, now)
     step = "" if outcome.configuration is None else outcome.configuration.step

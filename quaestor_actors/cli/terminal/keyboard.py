@@ -13,7 +13,7 @@ import tty
 from collections.abc import Callable
 from typing import Any
 
-KEY_SEQUENCE_TIMEOUT_S = 0.02
+SEQUENCE_TIMEOUT_S = 0.02
 """The seconds to wait for more input that belongs to the same key sequence or pasted text.
 
 A serial line needs 1 ms between two characters, and a user far more.
@@ -22,10 +22,10 @@ _READ_BYTES = 4096
 _MAX_KEY_LENGTH = 16
 
 _PASTE_START = "\x1b[200~"
-_PASTE_PATTERN = re.compile(r"\x1b\[200~.*?\x1b\[201~", re.DOTALL)
-_KEY_PATTERN = re.compile(r"\x1b(?:\[[0-9;?]*(?:[@-~]|$)|O(?:[@-~]|$)|[^\[O\x1b]|)|.", re.DOTALL)
+_PASTE = re.compile(r"\x1b\[200~.*?\x1b\[201~", re.DOTALL)
+_KEY = re.compile(r"\x1b(?:\[[0-9;?]*(?:[@-~]|$)|O(?:[@-~]|$)|[^\[O\x1b]|)|.", re.DOTALL)
 """The pattern of one key: a character, an ECMA-48 sequence, or a character with Alt."""
-_PARTIAL_ESCAPE_PATTERN = re.compile(r"\x1b(?:\[[0-9;?]*|O)?")
+_PARTIAL_ESCAPE = re.compile(r"\x1b(?:\[[0-9;?]*|O)?")
 _KEY_NAMES = {
     **dict.fromkeys(("\x1b[A", "\x1bOA"), "up"),
     **dict.fromkeys(("\x1b[B", "\x1bOB"), "down"),
@@ -42,71 +42,65 @@ _KEY_NAMES = {
 def parse_keys(text: str, read_more: Callable[[], str]) -> tuple[list[str], str]:
     """Split terminal input into keys (characters, or names of special keys) and the unparsed rest.
 
-    Different characters that arrive at once are pasted text, which must not trigger a command.
-
-    Args:
-        text: what has come.
-        read_more: waits for a moment, and returns what has come meanwhile, which may be empty.
+    Different characters that arrive at once are pasted text, which must not trigger a command. `read_more` waits for a
+    moment, and returns what has come meanwhile, which may be empty.
     """
-    while _may_be_incomplete_key(text) and (added := read_more()):
+    while _may_continue(text) and (added := read_more()):
         text += added
-    text = _PASTE_PATTERN.sub("", text)
+    text = _PASTE.sub("", text)
     text, begin, pasted = text.partition(_PASTE_START)
-    keys = _KEY_PATTERN.findall(text)
+    keys = _KEY.findall(text)
     is_text = len({key for key in keys if key.isprintable()}) > 1
     # The end of a pasted text may come in pieces, too.
     return [] if is_text else [_KEY_NAMES.get(key, key) for key in keys], begin + pasted[-len(_PASTE_START) :]
 
 
-def _may_be_incomplete_key(text: str) -> bool:
+def _may_continue(text: str) -> bool:
     """Return whether the input's last key may be the start of an escape sequence or of pasted text."""
     end = text[-_MAX_KEY_LENGTH:]
-    last = _KEY_PATTERN.findall(end)[-1]
+    last = _KEY.findall(end)[-1]
     # A key that is held down comes again and again.
     is_held_down = len(end) > 1 and len(set(end)) == 1
-    return (len(last) == 1 or _PARTIAL_ESCAPE_PATTERN.fullmatch(last) is not None) and not is_held_down
+    return (len(last) == 1 or _PARTIAL_ESCAPE.fullmatch(last) is not None) and not is_held_down
 
 
 class Keyboard:
     """Reads single key presses from standard input, without line buffering or echo.
 
-    Ctrl+C still interrupts.
-
-    If standard input is no terminal there are no keys.
+    Ctrl+C still interrupts. If standard input is no terminal, there are no keys.
     """
 
     def __init__(self) -> None:
-        """Create the keyboard without reading anything yet."""
         self._input_fd = sys.stdin.fileno()
         self.is_terminal = os.isatty(self._input_fd)
         self._saved_attributes: list[Any] | None = None
-        self._unparsed_input = ""
+        self._rest = ""
         self._wake_read_fd, self._wake_write_fd = os.pipe()
         os.set_blocking(self._wake_write_fd, False)
 
-    def enter_cbreak_mode(self) -> None:
+    def begin(self) -> None:
         """Switch the terminal to unbuffered key input, and watch for changes of its size."""
-        self._previous_resize_handler = signal.signal(signal.SIGWINCH, lambda *_: self.interrupt_wait_for_keys())
+        self._resize_handler = signal.signal(signal.SIGWINCH, lambda *_: self.wake())
         if self.is_terminal:
             self._saved_attributes = termios.tcgetattr(self._input_fd)
             tty.setcbreak(self._input_fd, termios.TCSADRAIN)
 
     def end(self) -> None:
         """Restore the terminal's settings and the previous resize handler."""
-        signal.signal(signal.SIGWINCH, self._previous_resize_handler)
+        signal.signal(signal.SIGWINCH, self._resize_handler)
         if self._saved_attributes is not None:
             # A terminal that was closed needs no restoring.
             with contextlib.suppress(termios.error):
                 termios.tcsetattr(self._input_fd, termios.TCSADRAIN, self._saved_attributes)
 
-    def interrupt_wait_for_keys(self) -> None:
+    def wake(self) -> None:
         """Interrupt the current call of `wait_for_keys`, or the next one. Any thread may call this."""
         # A full pipe wakes the reader as well.
         with contextlib.suppress(BlockingIOError):
             os.write(self._wake_write_fd, b"!")
 
     def wait_for_keys(self, timeout_s: float) -> list[str]:
-        """Wait for key presses and return them, or none after a timeout, a resize or `interrupt_wait_for_keys`.
+        """Wait for key presses and return them, or none after a timeout, a resize or `wake`.
 
         Raises:
             SystemExit: the terminal was closed.
@@ -117,11 +111,11 @@ class Keyboard:
             os.read(self._wake_read_fd, _READ_BYTES)
         if self._input_fd not in ready:
             return []
-        keys, self._unparsed_input = parse_keys(self._unparsed_input + self._read(), self._read_rest_of_key_sequence)
+        keys, self._rest = parse_keys(self._rest + self._read(), self._read_more)
         return keys
 
-    def _read_rest_of_key_sequence(self) -> str:
-        return self._read() if select.select([self._input_fd], [], [], KEY_SEQUENCE_TIMEOUT_S)[0] else ""
+    def _read_more(self) -> str:
+        return self._read() if select.select([self._input_fd], [], [], SEQUENCE_TIMEOUT_S)[0] else ""
 
     def _read(self) -> str:
         # The buffer of a text stream would hide keys from the next select.

@@ -17,7 +17,7 @@ from quaestor_actors.util.data_classes import dataclass
 
 Row = TypeVar("Row")
 
-LEGACY_NAME_OF_TABLE_FORMAT = "text"
+OLD_TABLE_NAME = "text"
 """The previous name of the format `table`; `-o` still accepts it."""
 
 
@@ -28,27 +28,18 @@ class OutputFormatType(click.Choice):  # type: ignore[type-arg]  # generic only 
         super().__init__([form.value for form in forms], case_sensitive=False)
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> OutputFormat:
-        """Parse the name of an output format."""
-        return OutputFormat(
-            super().convert(OutputFormat.TABLE.value if value == LEGACY_NAME_OF_TABLE_FORMAT else value, param, ctx)
-        )
+        return OutputFormat(super().convert(OutputFormat.TABLE.value if value == OLD_TABLE_NAME else value, param, ctx))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutputOptions:
-    """The values of the output options, with the methods that print according to them."""
-
     output_format: OutputFormat
     colour_choice: ColourChoice
     is_watch_mode: bool = False
     interval_s: float = 0.0
 
-    def print_or_watch_listing(self, fetch_listing: Callable[[], OutputListing[Row]]) -> OutputListing[Row]:
-        """Print a listing once and return it; with --watch, refresh it until Ctrl+C.
-
-        Raises:
-            QuaestorError: from `fetch_listing`.
-        """
+    def show(self, fetch_listing: Callable[[], OutputListing[Row]]) -> OutputListing[Row]:
+        """Print a listing once and return it; with --watch, refresh it until Ctrl+C."""
         if self.is_watch_mode:
             # Only --watch needs this module.
             from quaestor_actors.cli.terminal.watch_mode import watch_listing
@@ -71,17 +62,17 @@ class OutputOptions:
 
 def add_output_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the output options to a command, which gets their values as the argument `output`."""
-    return _add_format_options(_add_watch_options(_combine_options_into_output_arg(command)))
+    return _add_format_options(_add_watch_options(_pass_as_output(command)))
 
 
 def add_static_output_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the output options except --watch, for a command that prints once or refreshes by itself."""
-    return _add_format_options(_combine_options_into_output_arg(command))
+    return _add_format_options(_pass_as_output(command))
 
 
-def _combine_options_into_output_arg(command: Callable[..., Any]) -> Callable[..., Any]:
+def _pass_as_output(command: Callable[..., Any]) -> Callable[..., Any]:
     @wraps(command)
-    def call_with_output_options(
+    def call(
         *arguments: Any,
         form: OutputFormat,
         color: str,
@@ -94,7 +85,7 @@ def _combine_options_into_output_arg(command: Callable[..., Any]) -> Callable[..
         )
         return command(*arguments, output=output, **others)
 
-    return call_with_output_options
+    return call
 
 
 def _add_format_options(command: Callable[..., Any]) -> Callable[..., Any]:

@@ -12,10 +12,8 @@ _CLEAR_LINE = "\r\x1b[K"
 
 
 class ProgressReporter:
-    """Reports progress on standard error."""
-
     def __init__(self, stream: TextIO, *, updates_in_place: bool) -> None:
-        """Store the output stream, and whether it is a terminal on which the line can be overwritten."""
+        """`updates_in_place` is for a terminal, on which the line can be overwritten."""
         self._stream = stream
         self._updates_in_place = updates_in_place
         self._last_message = ""
@@ -42,7 +40,6 @@ class ProgressReporter:
         self._last_message = change
 
     def clear(self) -> None:
-        """Erase the progress line, so that other output can follow."""
         if self._has_line_to_clear:
             self._has_line_to_clear = False
             self._write(_CLEAR_LINE)

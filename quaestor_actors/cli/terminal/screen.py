@@ -18,14 +18,14 @@ if TYPE_CHECKING:
 
 _DEFAULT_SIZE = os.terminal_size((80, 24))
 
-_ENTER_ALTERNATE_SCREEN = "\x1b[?1049h\x1b[H\x1b[J\x1b[?25l\x1b[?7l"
+_ENTER_SCREEN = "\x1b[?1049h\x1b[H\x1b[J\x1b[?25l\x1b[?7l"
 """The escape sequence that switches to the alternate screen, so that the main screen stays as it was.
 
 It also clears the screen, as some terminals have only one, hides the cursor, and clips long lines.
 """
-_LEAVE_ALTERNATE_SCREEN = "\x1b[H\x1b[J\x1b[?7h\x1b[?25h\x1b[?1049l"
-"""The sequence that undoes `_ENTER_ALTERNATE_SCREEN`. It clears the frame, for terminals with only one screen."""
-_BRACKETED_PASTE_ON, _BRACKETED_PASTE_OFF = "\x1b[?2004h", "\x1b[?2004l"
+_LEAVE_SCREEN = "\x1b[H\x1b[J\x1b[?7h\x1b[?25h\x1b[?1049l"
+"""The sequence that undoes `_ENTER_SCREEN`. It clears the frame, for terminals with only one screen."""
+_PASTE_ON, _PASTE_OFF = "\x1b[?2004h", "\x1b[?2004l"
 """The sequences that turn bracketed paste on and off, so that pasted text triggers no command.
 
 Terminals without bracketed paste ignore them.
@@ -36,8 +36,6 @@ _CLEAR_BELOW = "\x1b[J"
 
 
 class ColourChoice(StrEnum):
-    """The values that `--color` can choose."""
-
     AUTO = "auto"
     """Colours on a terminal, unless the environment has NO_COLOR or TERM is `dumb`."""
     ALWAYS = "always"
@@ -46,8 +44,6 @@ class ColourChoice(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TerminalProperties:
-    """The size and the capabilities of a command's output stream."""
-
     is_terminal: bool
     width: int | None
     """The terminal's width in cells, or None if the stream is not a terminal and lines are not truncated."""
@@ -56,10 +52,7 @@ class TerminalProperties:
 
 
 def inspect_screen(stream: TextIO, colour: ColourChoice, environ: Mapping[str, str]) -> TerminalProperties:
-    """Return a stream's current terminal size and colour support.
-
-    The size of a terminal may change at any time.
-    """
+    """The size of a terminal may change at any time."""
     is_terminal = stream.isatty()
     size = _read_terminal_size(stream) if is_terminal else None
     is_dumb = environ.get("TERM", "dumb") == "dumb"
@@ -86,19 +79,13 @@ class FullScreenDisplay:
     """
 
     def __init__(self, stream: TextIO, keyboard: Keyboard | None = None) -> None:
-        """Create the canvas without drawing anything yet.
-
-        Args:
-            stream: the terminal.
-            keyboard: the keyboard, which reads single key presses while a frame is shown.
-        """
         self._stream = stream
         self._keyboard = keyboard
-        self._render_text_to_leave_on_exit: Callable[[], str] = str
+        self._render_final: Callable[[], str] = str
         self._frame = ""
         self._previous_handlers: dict[int, Any] = {}
 
-    def draw_full_screen_lines(self, lines: Sequence[str], *, render_final_text: Callable[[], str]) -> None:
+    def draw_lines(self, lines: Sequence[str], *, render_final_text: Callable[[], str]) -> None:
         """Draw lines that fill the whole terminal as the new frame.
 
         On exit, the result of `render_final_text` replaces them.
@@ -106,7 +93,7 @@ class FullScreenDisplay:
         # Clearing after a line that fills the terminal would erase its last character.
         self._draw(_CURSOR_HOME + "\n".join(_CLEAR_LINE + line for line in lines), render_final_text)
 
-    def draw_text_with_heading(self, text: str, *, height: int, heading: str = "") -> None:
+    def draw_text(self, text: str, *, height: int, heading: str = "") -> None:
         """Draw a text below an optional heading as the new frame, leaving out lines that do not fit.
 
         On exit, the text stays on the screen without the heading.
@@ -118,19 +105,19 @@ class FullScreenDisplay:
         self._draw(_CURSOR_HOME + "\n".join(line + _CLEAR_LINE for line in lines) + _CLEAR_BELOW, lambda: text)
 
     def _draw(self, frame: str, render_final_text: Callable[[], str]) -> None:
-        self._frame, self._render_text_to_leave_on_exit = frame, render_final_text
+        self._frame, self._render_final = frame, render_final_text
         self._write(frame)
 
     def __enter__(self) -> Self:
         handlers = {
             signal.SIGTERM: _exit_on_signal,
             signal.SIGQUIT: _exit_on_signal,
-            signal.SIGTSTP: self._on_suspend_signal,
+            signal.SIGTSTP: self._on_suspend,
         }
         self._previous_handlers = {number: signal.signal(number, handler) for number, handler in handlers.items()}
         if self._keyboard is not None:
-            self._keyboard.enter_cbreak_mode()
-        self._write(self._escape_codes_to_enter_full_screen)
+            self._keyboard.begin()
+        self._write(self._enter_codes)
         return self
 
     def __exit__(
@@ -139,36 +126,36 @@ class FullScreenDisplay:
         # Users press Ctrl+C more than once. And a terminal that was closed shows nothing any more.
         previous_sigint_handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
         with contextlib.suppress(OSError):
-            self._write(self._escape_codes_to_leave_full_screen)
+            self._write(self._leave_codes)
         if self._keyboard is not None:
             self._keyboard.end()
         with contextlib.suppress(OSError):
-            self._write(f"{final_text}\n" if (final_text := self._render_text_to_leave_on_exit()) else "")
+            self._write(f"{final_text}\n" if (final_text := self._render_final()) else "")
         for number, handler in {**self._previous_handlers, signal.SIGINT: previous_sigint_handler}.items():
             signal.signal(number, handler)
 
     @property
-    def _escape_codes_to_enter_full_screen(self) -> str:
-        return _ENTER_ALTERNATE_SCREEN if self._keyboard is None else _ENTER_ALTERNATE_SCREEN + _BRACKETED_PASTE_ON
+    def _enter_codes(self) -> str:
+        return _ENTER_SCREEN if self._keyboard is None else _ENTER_SCREEN + _PASTE_ON
 
     @property
-    def _escape_codes_to_leave_full_screen(self) -> str:
-        return _LEAVE_ALTERNATE_SCREEN if self._keyboard is None else _BRACKETED_PASTE_OFF + _LEAVE_ALTERNATE_SCREEN
+    def _leave_codes(self) -> str:
+        return _LEAVE_SCREEN if self._keyboard is None else _PASTE_OFF + _LEAVE_SCREEN
 
-    def _on_suspend_signal(self, number: int, _frame: FrameType | None) -> None:
+    def _on_suspend(self, number: int, _frame: FrameType | None) -> None:
         """Give the terminal back to the shell, and stop this process until the user continues it."""
         # The signal may have come while the stream was writing, which must not begin again meanwhile.
         descriptor = self._stream.fileno()
-        os.write(descriptor, self._escape_codes_to_leave_full_screen.encode())
+        os.write(descriptor, self._leave_codes.encode())
         if self._keyboard is not None:
             self._keyboard.end()
         signal.signal(number, signal.SIG_DFL)
         os.kill(os.getpid(), number)
-        signal.signal(number, self._on_suspend_signal)
+        signal.signal(number, self._on_suspend)
         if self._keyboard is not None:
-            self._keyboard.enter_cbreak_mode()
-            self._keyboard.interrupt_wait_for_keys()
-        os.write(descriptor, (self._escape_codes_to_enter_full_screen + self._frame).encode())
+            self._keyboard.begin()
+            self._keyboard.wake()
+        os.write(descriptor, (self._enter_codes + self._frame).encode())
 
     def _write(self, text: str) -> None:
         self._stream.write(text)

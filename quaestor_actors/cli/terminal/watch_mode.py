@@ -21,30 +21,22 @@ ListingFetcher = Callable[[], OutputListing[Any]]
 def watch_listing(
     fetch_listing: ListingFetcher, form: OutputFormat, *, interval_s: float, screen: Callable[[], TerminalProperties]
 ) -> NoReturn:
-    """Print a listing repeatedly, redrawing it in place on a terminal and appending it elsewhere.
+    """Print a listing again and again: in place on a terminal, if it is for people, and otherwise appended.
 
-    Args:
-        fetch_listing: returns the list.
-        form: the output format; only the human-readable ones are drawn in place.
-        interval_s: the seconds from the end of one poll to the next.
-        screen: returns the current size and colours of the output.
-
-    Raises:
-        QuaestorError: the first poll failed. After a later failure, it tries again until a poll succeeds.
-        KeyboardInterrupt: Ctrl+C.
+    The interval counts from the end of a poll. Only the error of the first poll is raised.
     """
     if screen().is_terminal and form.is_human_readable:
-        _watch_by_redrawing_screen(fetch_listing, form, interval_s=interval_s, screen=screen)
+        _watch_in_place(fetch_listing, form, interval_s=interval_s, screen=screen)
     for listing in OutageReporter(lambda: "it", print_with_time).poll(fetch_listing, interval_s):
         size = screen()
         text = render_listing(listing, form, width=size.width, has_colours=size.has_colours, is_compact=True)
         if form.is_human_readable:
-            text = _append_listing_remarks_to_text(text, listing, size.width)
-        click.echo(_add_separator_between_refreshes(text, form), color=size.has_colours)
+            text = _add_remarks(text, listing, size.width)
+        click.echo(_add_separator(text, form), color=size.has_colours)
     raise AssertionError("only a signal ends the loop")
 
 
-def _watch_by_redrawing_screen(
+def _watch_in_place(
     fetch_listing: ListingFetcher, form: OutputFormat, *, interval_s: float, screen: Callable[[], TerminalProperties]
 ) -> NoReturn:
     listing, last_error = fetch_listing(), ""
@@ -53,12 +45,12 @@ def _watch_by_redrawing_screen(
             size = screen()
             # A terminal with a character in its last column would clear that character with the rest of the line.
             width = None if size.width is None else size.width - 1
-            frame = _append_listing_remarks_to_text(
+            frame = _add_remarks(
                 render_listing(listing, form, width=width, has_colours=size.has_colours), listing, width
             )
             remark = last_error or f"every {interval_s:g} s, Ctrl+C ends this"
-            heading = render_line(((f"{_format_current_time()}  {remark}", None),), width=width, has_colours=False)
-            canvas.draw_text_with_heading(frame, heading=heading, height=size.height or 0)
+            heading = render_line(((f"{_format_now()}  {remark}", None),), width=width, has_colours=False)
+            canvas.draw_text(frame, heading=heading, height=size.height or 0)
             time.sleep(interval_s)
             try:
                 listing, last_error = fetch_listing(), ""
@@ -67,25 +59,21 @@ def _watch_by_redrawing_screen(
     raise AssertionError("only a signal ends the loop")
 
 
-def _append_listing_remarks_to_text(text: str, listing: OutputListing[Any], width: int | None) -> str:
+def _add_remarks(text: str, listing: OutputListing[Any], width: int | None) -> str:
     remarks = (render_line(((remark, None),), width=width, has_colours=False) for remark in listing.remarks)
     return "\n".join((*([text] if text else []), *remarks))
 
 
-def _add_separator_between_refreshes(text: str, form: OutputFormat) -> str:
-    """Add a separator to a repeated listing: a timestamp for tables, and an empty line for TSV.
-
-    Other formats get none.
-    """
+def _add_separator(text: str, form: OutputFormat) -> str:
     if form.is_human_readable:
         return f"{datetime.now().astimezone().isoformat(timespec='seconds')}\n{text}\n"
     return f"{text}\n" if form is OutputFormat.TSV else text
 
 
-def _format_current_time() -> str:
+def _format_now() -> str:
     return f"{datetime.now().astimezone():%H:%M:%S}"
 
 
 def print_with_time(text: str) -> None:
     """Print a line on standard error, after the time of day."""
-    click.echo(f"{_format_current_time()} {text}", err=True)
+    click.echo(f"{_format_now()} {text}", err=True)

@@ -27,7 +27,7 @@ from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME
 from quaestor_actors.core.etcd.voters import EtcdVoter
 from quaestor_actors.core.states import HostConnectionState, MemberState
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
-from quaestor_actors.operations.actions.members import send_member_command_to_hosts
+from quaestor_actors.operations.actions.members import send_command
 from quaestor_actors.operations.exit_codes import TimedOutError
 from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters, move_etcd_leader_away
 from quaestor_actors.operations.queries.hosts import RunningCluster
@@ -35,13 +35,13 @@ from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.retries import poll_until
 from quaestor_actors.transport.cookie_exchange import encrypt_cookie
 
-LAUNCHER_REPLY_TIMEOUT_S = 10.0
+REPLY_TIMEOUT_S = 10.0
 SILENT_WAIT_S = 5.0
 """The seconds for which the command waits before it says why, or refuses to begin."""
 RESTART_REPEAT_S = 30.0
 """The seconds after which a restart of etcd that has had no effect counts as lost."""
 
-_TEXT_BY_PHASE = {
+_PHASE_TEXTS = {
     CookiePhase.ACCEPTING: "accepts both cookies",
     CookiePhase.USING: "uses the new cookie",
     CookiePhase.RETIRING: "retires the old cookie",
@@ -59,11 +59,7 @@ def rotate_cookie(
     etcd reads its CAs only at its start. So each of its members restarts twice: to accept the new certificates, and
     to refuse the old ones. On a single machine they do not come from the cookie, and nothing restarts.
 
-    Args:
-        cluster: the running cluster.
-        supplied: the new cookie, or None for a random one.
-        timeout_s: the time for the whole change.
-        report: gets a line about each step.
+    Without a `supplied` cookie, it is a random one. `report` gets a line about each step.
 
     Raises:
         ConflictError: the change is refused.
@@ -116,21 +112,20 @@ class _Rotation:
         if resumed:
             self._report("resuming an unfinished change of the cookie")
         if count := sum(each.has_etcd for each in statuses.values()):
-            self._may_interrupt_etcd = (count if resumed else self._count_ready_voters()) < MIN_VOTERS_TO_SPARE_ONE
+            self._may_interrupt_etcd = (count if resumed else self._count_voters()) < MIN_VOTERS_TO_SPARE_ONE
         if self._may_interrupt_etcd:
             emit_remark(_OUTAGE_WARNING)
         return True
 
-    def _count_ready_voters(self) -> int:
+    def _count_voters(self) -> int:
         for _ in poll_until(time.monotonic() + SILENT_WAIT_S):
             try:
-                return len(self._require_safe_restarts()[0])
+                return len(self._require_safe()[0])
             except OperationError as error:
                 reason = str(error)
         raise OperationError(f"each member of etcd must restart, but {reason}")
 
     def run(self, deadline: float) -> None:
-        """Take steps until the change is finished."""
         reported, stepped_at = "", time.monotonic()
         for _ in poll_until(deadline):
             try:
@@ -160,7 +155,7 @@ class _Rotation:
             case EnterPhase(host, phase):
                 if statuses[host].has_etcd:
                     # A member that is still starting may have read the certificates of either phase.
-                    self._require_safe_restarts()
+                    self._require_safe()
                 self._restarting_host = ""
                 self._enter_phase(host, phase, statuses[host])
         return step is not None
@@ -175,12 +170,12 @@ class _Rotation:
         written = self._ask(request, host)[host].written_files
         files = "".join(f"; wrote {each}" for each in written if (host, each) not in self._reported_files)
         self._reported_files.update((host, each) for each in written)
-        self._report(f"{host or 'this host'} {_TEXT_BY_PHASE[phase]}{files}")
+        self._report(f"{host or 'this host'} {_PHASE_TEXTS[phase]}{files}")
 
     def _restart_etcd(self, outdated: Sequence[str]) -> None:
         if self._restarting_host in outdated and time.monotonic() < self._restart_lost_at:
             raise OperationError(f"etcd has not started again on {self._restarting_host}")
-        voters, drained = self._require_safe_restarts()
+        voters, drained = self._require_safe()
         if len(voters) < MIN_VOTERS_TO_SPARE_ONE and not self._may_interrupt_etcd:
             raise ConflictError(f"a host has left, and {_OUTAGE_WARNING}")
         # The leader comes last, so that it changes only once.
@@ -190,10 +185,10 @@ class _Rotation:
             return
         self._restarting_host, self._restart_lost_at = host, time.monotonic() + RESTART_REPEAT_S
         members = {host: (ETCD_MEMBER_NAME,)}
-        send_member_command_to_hosts(self._cluster, MemberCommand.RESTART, members, by="a change of the cookie")
+        send_command(self._cluster, MemberCommand.RESTART, members, by="a change of the cookie")
         self._report(f"{host} restarts its etcd")
 
-    def _require_safe_restarts(self) -> tuple[tuple[EtcdVoter, ...], list[str]]:
+    def _require_safe(self) -> tuple[tuple[EtcdVoter, ...], list[str]]:
         """Return etcd's members and the drained hosts, if any one member may restart now."""
         hosts, drained = self._cluster.fetch_hosts(), []
         for name, host in hosts.items():
@@ -216,7 +211,7 @@ class _Rotation:
     def _ask(self, request: CookieRequest, host: str | None = None) -> Mapping[str, CookieReply]:
         """Return the replies of one host, or of all."""
         hosts, answers = self._cluster.ask_hosts(
-            request if host is None else {host: request}, timeout_s=LAUNCHER_REPLY_TIMEOUT_S
+            request if host is None else {host: request}, timeout_s=REPLY_TIMEOUT_S
         )
         for name in hosts if host is None else (host,):
             if (reply := answers.get(name)) is None:

@@ -22,7 +22,7 @@ from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.views.text import format_state
 from quaestor_actors.operations.waiting.command_run import CommandRun
-from quaestor_actors.operations.waiting.host_drain import HostsSnapshot, explain_floating_trial, plan_rebalance_moves
+from quaestor_actors.operations.waiting.drain_rules import HostsSnapshot, explain_floating_trial, plan_spread
 from quaestor_actors.util.data_classes import dataclass
 
 RECOVERY_TIME_S = 5.0
@@ -37,7 +37,7 @@ class _Move:
     target: str
 
 
-class FloatingMemberMover:
+class Mover:
     """Moves one member of an agent at a time, and the next one when clients have that one again.
 
     A job finishes its run first. A member that is stopped or drained by hand arrives in that state, and one that was
@@ -45,7 +45,7 @@ class FloatingMemberMover:
     """
 
     def __init__(self, cluster: RunningCluster, run: CommandRun, *, force: bool = False) -> None:
-        """Begin without moves. With `force`, a member that fails does not stop the others."""
+        """With `force`, a member that fails does not stop the others."""
         self._cluster, self._run = cluster, run
         self._force = force
         self._moves: dict[Slot, _Move] = {}
@@ -60,14 +60,14 @@ class FloatingMemberMover:
         Raises:
             OperationError: a member fails on its new host.
         """
-        blockers = {slot: self._follow_move(hosts, slot, move) for slot, move in self._moves.items()}
+        blockers = {slot: self._follow(hosts, slot, move) for slot, move in self._moves.items()}
         self._moves = {slot: move for slot, move in self._moves.items() if blockers[slot]}
         for slot, target in wanted.items():
             if not any(blocker and each.agent == slot.agent for each, blocker in blockers.items()):
-                blockers[slot] = self._begin_move(hosts, slot, target)
+                blockers[slot] = self._begin(hosts, slot, target)
         return list(filter(None, blockers.values()))
 
-    def _begin_move(self, hosts: HostsSnapshot, slot: Slot, target: str) -> str:
+    def _begin(self, hosts: HostsSnapshot, slot: Slot, target: str) -> str:
         source, member = hosts.places[slot].host, hosts.find_member(slot)
         # An earlier run of the command may have moved one of these.
         others = (each for each, place in hosts.places.items() if each.agent == slot.agent and place.host != source)
@@ -78,7 +78,7 @@ class FloatingMemberMover:
         if member is not None and member.state in {*_FAILING_STATES, MemberState.PENDING}:
             self._unhealthy_before.add(slot)
         self._moves[slot] = _Move(source=source, target=target)
-        return self._follow_move(hosts, slot, self._moves[slot])
+        return self._follow(hosts, slot, self._moves[slot])
 
     def _check_offers(self, hosts: HostsSnapshot, source: str, member: MemberView) -> str:
         """Return why a balancer that offers a member does not offer one of its agent on another host, or ""."""
@@ -100,13 +100,13 @@ class FloatingMemberMover:
         found = {host: answers[host].objections if host in answers else ["does not answer"] for host in hosts.agents}
         return next((f"{host}: {each}" for host, objections in found.items() for each in objections if each), "")
 
-    def _follow_move(self, hosts: HostsSnapshot, slot: Slot, move: _Move) -> str:
+    def _follow(self, hosts: HostsSnapshot, slot: Slot, move: _Move) -> str:
         """Return what a move waits for, or "" if it is over or has become impossible."""
         if (place := hosts.places.get(slot)) is None:
             return ""
         name, member = place.member, hosts.find_member(slot)
         if place.host == move.source:
-            if move.target not in hosts.list_eligible_hosts(slot):
+            if move.target not in hosts.list_eligible(slot):
                 return ""
             request = DrainRequest(request_id="", moves=((name, move.target),))
             silence = send_drain_request(self._cluster, move.source, request)
@@ -149,17 +149,17 @@ def rebalance_hosts(cluster: RunningCluster, run: CommandRun) -> None:
         OperationError: a member fails on its new host, or the time is over.
     """
     own = cluster.own_host
-    hosts = wait_for_hosts(cluster, run, own, _list_unknown_places)
-    moves = plan_rebalance_moves(hosts)
+    hosts = wait_for_hosts(cluster, run, own, _list_unplaced)
+    moves = plan_spread(hosts)
     for slot in moves:
         if trial := explain_floating_trial(hosts, hosts.places[slot].host):
             raise ConflictError(f"{trial}; nothing was moved")
-    mover = FloatingMemberMover(cluster, run)
+    mover = Mover(cluster, run)
 
     def move_member(slot: Slot, target: str) -> None:
         def advance(now: HostsSnapshot) -> list[str]:
             is_open = slot in now.places and now.places[slot].host == hosts.places[slot].host
-            if is_open and target not in now.list_eligible_hosts(slot):
+            if is_open and target not in now.list_eligible(slot):
                 return [f"{target} cannot take {slot.member_name} at the moment"]
             return mover.advance(now, {slot: target} if is_open else {})
 
@@ -170,7 +170,7 @@ def rebalance_hosts(cluster: RunningCluster, run: CommandRun) -> None:
     run.report("the floating members are balanced" if hosts.places else "there are no floating members")
 
 
-def _list_unknown_places(hosts: HostsSnapshot) -> list[str]:
+def _list_unplaced(hosts: HostsSnapshot) -> list[str]:
     view = hosts.coordination
     if hosts.tree.floating and (view is None or view.trouble or not view.coordinator):
         return [view.trouble if view is not None and view.trouble else "no host coordinates"]

@@ -22,9 +22,9 @@ from quaestor_actors.operations.actions.host_list import (
     fetch_settled_hosts,
     is_reachable,
 )
-from quaestor_actors.operations.actions.join_files import read_cluster_setting
+from quaestor_actors.operations.actions.join_files import read_setting
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.cookies import require_no_cookie_change
+from quaestor_actors.operations.queries.cookies import refuse_cookie_change
 from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.transport.running_clusters import load_cluster_cookie
@@ -53,9 +53,9 @@ def admit_host(cluster: RunningCluster, options: AdmissionOptions, run: CommandR
         OperationError: a step has failed. Calling this again continues.
     """
     hosts = fetch_settled_hosts(cluster, run)
-    require_no_cookie_change(cluster)
+    refuse_cookie_change(cluster)
     if cluster.own_host:
-        new = _describe_new_host(hosts, cluster.own_host, options)
+        new = _describe_new(hosts, cluster.own_host, options)
         if new.name in hosts and is_reachable(hosts[new.name]):
             return None
         edit = HostListEdit(added=(new,), cookie_file=COOKIE_FILE)
@@ -63,7 +63,7 @@ def admit_host(cluster: RunningCluster, options: AdmissionOptions, run: CommandR
         for name in change.check():
             ask_launcher(cluster, name, JoinTokenRequest(request_id="", host=new.name))
         change.apply()
-        for lost in (each for each in hosts.values() if each.name != new.name and _is_lost_with_etcd(each)):
+        for lost in (each for each in hosts.values() if each.name != new.name and _is_lost_voter(each)):
             run.report(
                 f"etcd takes no new member while one is lost: start {lost.name}, or run "
                 f"`{format_advised_command('hosts', 'remove', lost.name)}`, before {new.name} joins"
@@ -75,12 +75,12 @@ def admit_host(cluster: RunningCluster, options: AdmissionOptions, run: CommandR
     return str(ask_launcher(cluster, cluster.own_host, request).token)
 
 
-def _is_lost_with_etcd(host: HostView) -> bool:
+def _is_lost_voter(host: HostView) -> bool:
     members = () if is_reachable(host) or host.tree is None else host.tree.members
     return any(each.member == ETCD_MEMBER_NAME for each in members)
 
 
-def _describe_new_host(hosts: Mapping[str, HostView], own: str, options: AdmissionOptions) -> ListedHost:
+def _describe_new(hosts: Mapping[str, HostView], own: str, options: AdmissionOptions) -> ListedHost:
     listed = next((each for each in hosts.values() if each.name.lower() == options.name.lower()), None)
     port = options.admin_port or split_address((listed or hosts[own]).address)[1]
     if listed and listed.address != f"{options.address}:{port}" and listed.state != HostConnectionState.AWAITED:
@@ -96,13 +96,13 @@ def _add_second_host(cluster: RunningCluster, options: AdmissionOptions, run: Co
     if record.configuration is None:
         raise ConflictError("this cluster was started from Python, and has no configuration files")
     new = ListedHost(name=options.name, address=options.address, admin_port=options.admin_port or ADMIN_PORT)
-    own = [] if record.configured_host_name else [_describe_this_machine(new, options)]
+    own = [] if record.configured_host_name else [_describe_own(new, options)]
     own_name = record.configured_host_name or own[0].name
     if own_name.lower() == new.name.lower():
         raise ConflictError(f"{own_name} is the name of this machine; give the new host another one")
     edit = HostListEdit(added=(*own, new), cookie_file=COOKIE_FILE)
     change = HostListChange(cluster=cluster, edit=edit, subject=new.name, run=run, own_name=own_name)
-    created = _create_cookie_file(Path(record.configuration), load_cluster_cookie(cluster.directory, record))
+    created = _write_cookie(Path(record.configuration), load_cluster_cookie(cluster.directory, record))
     try:
         (reply,) = change.check().values()
     except ConflictError:
@@ -119,7 +119,7 @@ def _add_second_host(cluster: RunningCluster, options: AdmissionOptions, run: Co
     change.apply()
 
 
-def _describe_this_machine(new: ListedHost, options: AdmissionOptions) -> ListedHost:
+def _describe_own(new: ListedHost, options: AdmissionOptions) -> ListedHost:
     name = options.own_name or socket.gethostname().partition(".")[0]
     if not name[:1].isalpha():
         raise ConflictError(f"this machine's name {name!r} does not begin with a letter; choose one with --own-name")
@@ -139,10 +139,10 @@ def _describe_this_machine(new: ListedHost, options: AdmissionOptions) -> Listed
     return ListedHost(name=name, address=address, admin_port=new.admin_port)
 
 
-def _create_cookie_file(main: Path, cookie: bytes) -> Path | None:
+def _write_cookie(main: Path, cookie: bytes) -> Path | None:
     """Write the cookie where the configuration will name it, and return that file; None: it exists already."""
     try:
-        name = read_cluster_setting(main, main.read_bytes(), "cookieFile", os.environ) or COOKIE_FILE
+        name = read_setting(main, main.read_bytes(), "cookieFile", os.environ) or COOKIE_FILE
         file = Path(make_absolute(main.parent / name))
         if os.path.lexists(file):
             return None

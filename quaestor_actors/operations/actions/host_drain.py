@@ -6,19 +6,25 @@ continues where the first one has ended.
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from pathlib import Path
 
 from quaestor_actors.actors.messages.host_drain import DrainRequest, RunningCallsRequest
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
+from quaestor_actors.adapters.records import store_file
 from quaestor_actors.core.etcd.voters import explain_lost_majority
 from quaestor_actors.core.hosts.selector import match_name_ignoring_case
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.peers.group import GroupState
+from quaestor_actors.core.peers import keys
+from quaestor_actors.core.peers.group import GroupState, apply_group_events
+from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.states import ActorState
+from quaestor_actors.core.store import KeyValue
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.operations.actions.floating_moves import FloatingMemberMover
+from quaestor_actors.operations.actions.floating_moves import Mover
 from quaestor_actors.operations.actions.host_maintenance import (
     CLIENT_UPDATE_DELAY_S,
     SLOW_REPLY_TIMEOUT_S,
@@ -26,17 +32,17 @@ from quaestor_actors.operations.actions.host_maintenance import (
     wait_for_hosts,
 )
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.etcd_groups import fetch_cluster_groups
 from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters, move_etcd_leader_away
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
+from quaestor_actors.operations.queries.registry_store import query_store
 from quaestor_actors.operations.waiting.command_run import CommandRun
-from quaestor_actors.operations.waiting.host_drain import (
+from quaestor_actors.operations.waiting.drain_rules import (
     HostsSnapshot,
-    iter_drain_objections,
-    iter_group_blockers,
-    iter_run_blockers,
+    find_group_blockers,
+    find_objections,
+    find_run_blockers,
     list_own_peers,
-    plan_drain_moves,
+    plan_drain,
 )
 
 OBJECTION_TIMEOUT_S = 3.0
@@ -48,13 +54,8 @@ def drain_host(
 ) -> None:
     """Drain a host, and return when it may be switched off.
 
-    Args:
-        cluster: the running cluster.
-        run: the timeout and the output.
-        name: the host.
-        force: drain it even if the cluster needs it, and give running calls at most `drainSeconds`.
-        is_removal: the caller then removes the host, and checks etcd's majority itself.
-        by: the name of an API client.
+    `force` drains it even if the cluster needs it, and gives running calls at most `drainSeconds`. With `is_removal`,
+    the caller then removes the host, and checks etcd's majority itself. `by` is the name of an API client.
 
     Raises:
         ConflictError: the cluster needs the host, or it cannot be drained. Nothing was changed.
@@ -64,7 +65,7 @@ def drain_host(
     views = cluster.fetch_hosts()
     if LOCAL_HOST_PLACEHOLDER in views:
         raise ConflictError(f"the cluster {cluster.name!r} runs on this machine alone, so no host can take over")
-    _HostDrain(cluster, run, match_name_ignoring_case(name, views), force=force, is_removal=is_removal).perform(by)
+    _Drain(cluster, run, match_name_ignoring_case(name, views), force=force, is_removal=is_removal).perform(by)
 
 
 def undrain_host(cluster: RunningCluster, run: CommandRun, name: str, *, by: str = "") -> None:
@@ -82,7 +83,7 @@ def undrain_host(cluster: RunningCluster, run: CommandRun, name: str, *, by: str
             yield f"{view.host} is undrained, but etcd does not list it yet" + (view.trouble and f": {view.trouble}")
             return
         try:
-            peers = list_own_peers(hosts, fetch_cluster_groups(cluster.directory))
+            peers = list_own_peers(hosts, _fetch_groups(cluster.directory))
         except OperationError as error:
             yield str(error)
         else:
@@ -97,13 +98,13 @@ def undrain_host(cluster: RunningCluster, run: CommandRun, name: str, *, by: str
         run.report(f"{host or 'this machine'} is no longer drained")
 
 
-class _HostDrain:
+class _Drain:
     def __init__(self, cluster: RunningCluster, run: CommandRun, host: str, *, force: bool, is_removal: bool) -> None:
         self._cluster, self._run = cluster, run
         self._host = host
         self._force = force
         self._is_removal = is_removal
-        self._mover = FloatingMemberMover(cluster, run, force=force)
+        self._mover = Mover(cluster, run, force=force)
         self._groups: Mapping[str, GroupState] = {}
         self._is_etcd_down = False
         """Whether etcd has failed at the last check for objections, so that a forced drain does without it."""
@@ -112,23 +113,23 @@ class _HostDrain:
 
     def perform(self, by: str) -> None:
         run, host = self._run, self._host
-        if (objections := self._collect_objections()) and not self._force:
+        if (objections := self._find_objections()) and not self._force:
             send_drain_request(self._cluster, host, DrainRequest(request_id="", is_announced=False))
             raise ConflictError(f"{objections}; nothing was changed. To drain {host} anyway, add --force")
         request = DrainRequest(request_id="", is_drained=True, is_announced=False, by=by)
         wait_for_hosts(self._cluster, run, host, lambda _: send_drain_request(self._cluster, host, request))
         if not self._is_etcd_down:
             self._hand_over_groups()
-        self._wait(self._iter_discovery_blockers)
+        self._wait(self._check_discovery)
         left_discovery_at = time.monotonic()
         run.report(f"the members that do not float keep running on {host}, but are out of discovery")
         if not self._is_etcd_down:
-            self._wait(self._move_floating_members)
-        self._wait(lambda hosts: (*self._iter_call_blockers(hosts, left_discovery_at), *iter_run_blockers(hosts.tree)))
+            self._wait(self._move_members)
+        self._wait(lambda hosts: (*self._check_calls(hosts, left_discovery_at), *find_run_blockers(hosts.tree)))
         if not self._is_etcd_down:
             self._wait(self._hand_over_etcd)
         # Another host may have been lost or drained meanwhile.
-        objections = self._collect_objections()
+        objections = self._find_objections()
         if objections and not self._force:
             undo = format_advised_command("hosts", "undrain", host)
             raise OperationError(f"{host} is drained, but must not be switched off: {objections}; `{undo}` undoes it")
@@ -139,19 +140,19 @@ class _HostDrain:
         def check(hosts: HostsSnapshot) -> Iterable[str]:
             if hosts.tree.drain is None:
                 raise OperationError(f"{self._host} was undrained meanwhile")
-            return list(_iter_start_blockers(hosts)) or list_blockers(hosts)
+            return list(_check_actors(hosts)) or list_blockers(hosts)
 
         return wait_for_hosts(self._cluster, self._run, self._host, check)
 
-    def _collect_objections(self) -> str:
+    def _find_objections(self) -> str:
         found: list[str] = []
         first_at: float | None = None
 
         def check(hosts: HostsSnapshot) -> list[str]:
             nonlocal first_at
-            if blockers := list(_iter_start_blockers(hosts)) or self._announce_drain(hosts):
+            if blockers := list(_check_actors(hosts)) or self._announce(hosts):
                 return blockers
-            found[:] = filter(None, (self._check_etcd(hosts), *iter_drain_objections(hosts, self._groups)))
+            found[:] = filter(None, (self._check_etcd(hosts), *find_objections(hosts, self._groups)))
             first_at = first_at or time.monotonic()
             timeout_s = 0.0 if self._force and not self._is_etcd_down else OBJECTION_TIMEOUT_S
             is_final = time.monotonic() >= min(first_at + timeout_s, self._run.deadline)
@@ -160,7 +161,7 @@ class _HostDrain:
         wait_for_hosts(self._cluster, self._run, self._host, check)
         return "; ".join(found)
 
-    def _announce_drain(self, hosts: HostsSnapshot) -> list[str]:
+    def _announce(self, hosts: HostsSnapshot) -> list[str]:
         """Return blockers until this drain is the only one in its checks. Two might each count on the other's host.
 
         Each announces itself before it polls, so one of two sees the other. The later name then gives way.
@@ -168,10 +169,8 @@ class _HostDrain:
         if hosts.tree.drain is not None:
             return []
         others = sorted(hosts.announced - {self._host})
-        was_announced, is_first = (
-            self._has_announced and self._host in hosts.announced,
-            all(self._host < each for each in others),
-        )
+        was_announced = self._has_announced and self._host in hosts.announced
+        is_first = all(self._host < each for each in others)
         silence = send_drain_request(self._cluster, self._host, DrainRequest(request_id="", is_announced=is_first))
         self._has_announced = is_first and not silence
         if others:
@@ -183,7 +182,7 @@ class _HostDrain:
         if hosts.coordination is not None and hosts.coordination.trouble:
             return f"{self._host} cannot hand anything over without etcd: {hosts.coordination.trouble}"
         try:
-            self._groups = fetch_cluster_groups(self._cluster.directory)
+            self._groups = _fetch_groups(self._cluster.directory)
             voters = () if self._is_removal else fetch_etcd_voters(self._cluster.directory, hosts.views.values())
         except OperationError as error:
             return str(error)
@@ -193,10 +192,10 @@ class _HostDrain:
     def _hand_over_groups(self) -> None:
         def list_blockers(hosts: HostsSnapshot) -> Iterable[str]:
             try:
-                self._groups = fetch_cluster_groups(self._cluster.directory)
+                self._groups = _fetch_groups(self._cluster.directory)
             except OperationError as error:
                 return [str(error)]
-            return iter_group_blockers(hosts, self._groups)
+            return find_group_blockers(hosts, self._groups)
 
         before = {name: each.leader.value for name, each in self._groups.items() if each.leader is not None}
         hosts = self._wait(list_blockers)
@@ -207,7 +206,7 @@ class _HostDrain:
             elif group.leader is not None and before.get(name) in own:
                 self._run.report(f"{group.leader.value} now leads {name}")
 
-    def _iter_discovery_blockers(self, hosts: HostsSnapshot) -> Iterator[str]:
+    def _check_discovery(self, hosts: HostsSnapshot) -> Iterator[str]:
         names = _index_servers(hosts)
         if not self._is_etcd_down:
             names |= {
@@ -237,11 +236,11 @@ class _HostDrain:
         slots = Counter(names[address] for each in reports for address, *_ in each["holders"] if address in names)
         return None if None in replies.values() else slots
 
-    def _move_floating_members(self, hosts: HostsSnapshot) -> list[str]:
+    def _move_members(self, hosts: HostsSnapshot) -> list[str]:
         host, view = self._host, hosts.coordination
         if view is None:
             return []
-        if blockers := [view.trouble] if view.trouble else self._mover.advance(hosts, plan_drain_moves(hosts)):
+        if blockers := [view.trouble] if view.trouble else self._mover.advance(hosts, plan_drain(hosts)):
             return blockers
         if view.coordinator == host:
             return [f"{host} still coordinates"]
@@ -250,12 +249,12 @@ class _HostDrain:
         stopping = [f"{each.member} stops on {host}" for each in hosts.places.values() if each.claimed_by == host]
         return stopping or ([f"{host} may still get floating members"] if host in view.hosts else [])
 
-    def _iter_call_blockers(self, hosts: HostsSnapshot, left_discovery_at: float) -> Iterator[str]:
+    def _check_calls(self, hosts: HostsSnapshot, left_discovery_at: float) -> Iterator[str]:
         out_s, agents = time.monotonic() - left_discovery_at, hosts.agents[self._host]
         if out_s < CLIENT_UPDATE_DELAY_S:
             yield "clients follow the change"
             return
-        servers = {m.member: m.agent for m in hosts.list_staying_servers() if m.member not in self._idle_members}
+        servers = {m.member: m.agent for m in hosts.list_servers() if m.member not in self._idle_members}
         request = RunningCallsRequest(request_id="", members=tuple(servers))
         _, answers = self._cluster.ask_hosts({self._host: request}, timeout_s=SLOW_REPLY_TIMEOUT_S)
         if self._host not in answers:
@@ -290,12 +289,27 @@ class _HostDrain:
 
 def _index_servers(hosts: HostsSnapshot) -> dict[str, str]:
     """Return the members that stay on the drained host, by their addresses."""
-    return {join_address(each.host, each.port): each.member for each in hosts.list_staying_servers() if each.port}
+    return {join_address(each.host, each.port): each.member for each in hosts.list_servers() if each.port}
 
 
-def _iter_start_blockers(hosts: HostsSnapshot) -> Iterator[str]:
+def _check_actors(hosts: HostsSnapshot) -> Iterator[str]:
     """Yield why the status of a host that has just started, or whose actors hang, may lack members."""
     for actor in hosts.tree.actors:
         is_needed = actor.name == "coordinator" or actor.name.startswith("agent/")
         if is_needed and actor.state != ActorState.RUNNING:
             yield f"the actor {actor.name} of {hosts.host} is {actor.state}"
+
+
+def _fetch_groups(directory: Path) -> dict[str, GroupState]:
+    """Return the groups in the cluster's etcd, whichever users' peers daemons their members have joined through."""
+    found = store_file.read_cluster_etcd_settings(directory)
+    by_group: dict[str, list[KeyValue]] = {}
+    for entry in asyncio.run(_read_keys(found.stores[0])) if found is not None and found.stores else ():
+        if (key := keys.parse_group_key(entry.key)) is not None:
+            by_group.setdefault(key.group, []).append(entry)
+    return {name: apply_group_events(GroupState(), entries)[0] for name, entries in by_group.items()}
+
+
+async def _read_keys(spec: StoreSpec) -> tuple[KeyValue, ...]:
+    async with query_store([spec], lambda store: store.range(keys.GROUP_KEYS_PREFIX)) as (_, listing):
+        return listing.entries

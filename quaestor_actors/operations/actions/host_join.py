@@ -31,15 +31,10 @@ from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import HostConnectionState, MemberState
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.actions.host_list import explain_unready_etcd
-from quaestor_actors.operations.actions.join_files import (
-    JoinRecord,
-    choose_unused_path,
-    load_or_create_join_record,
-    write_fetched_files,
-)
+from quaestor_actors.operations.actions.join_files import JoinRecord, choose_unused_path, open_record, write_files
 from quaestor_actors.operations.exit_codes import TimedOutError
 from quaestor_actors.operations.queries.hosts import RunningCluster
-from quaestor_actors.operations.queries.registry_store import query_first_available_store
+from quaestor_actors.operations.queries.registry_store import query_store
 from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.transport.routing import open_routed_connection
 from quaestor_actors.transport.running_clusters import find_live_cluster
@@ -59,12 +54,12 @@ def join_cluster(token: JoinToken, directory: Path, run: CommandRun, *, should_s
         ConflictError: the token is refused, or something on this machine is in the way.
         OperationError: a step has failed.
     """
-    _require_own_address(token)
+    _check_address(token)
     try:
-        record = load_or_create_join_record(directory, derive_token_id(token.secret).hex())
+        record = open_record(directory, derive_token_id(token.secret).hex())
         runtime = _find_cluster(record.checked_cluster) if record.checked_cluster else None
         if runtime is None or runtime_directory.find_launcher_pid(runtime) is None:
-            spec = _prepare_machine(token, directory, record, run)
+            spec = _prepare(token, directory, record, run)
             arguments = ["-c", str(directory), "--host", spec.host]
             if not should_start:
                 words = shlex.join(arguments)
@@ -77,11 +72,11 @@ def join_cluster(token: JoinToken, directory: Path, run: CommandRun, *, should_s
             f"cannot use {error.filename or directory}: {error.strerror}; fix that, {_AGAIN}"
         ) from error
     cluster = RunningCluster(runtime)
-    run.wait(cluster, lambda: _explain_unfinished_join(cluster))
+    run.wait(cluster, lambda: _find_blocker(cluster))
     run.report(f"{cluster.own_host} has joined {cluster.name}")
 
 
-def _require_own_address(token: JoinToken) -> None:
+def _check_address(token: JoinToken) -> None:
     try:
         ports.try_to_bind(socket.AF_INET, token.address, 0)
     except OSError as error:
@@ -98,23 +93,23 @@ def _find_cluster(name: str) -> Path | None:
         return None
 
 
-def _prepare_machine(token: JoinToken, directory: Path, record: JoinRecord, run: CommandRun) -> ClusterSpec:
-    answer = _ask_admitting_host(token, record)
+def _prepare(token: JoinToken, directory: Path, record: JoinRecord, run: CommandRun) -> ClusterSpec:
+    answer = _ask_host(token, record)
     if not record.checked_cluster and _find_cluster(name := answer["cluster"]) is not None:
         raise ConflictError(
             f"a cluster {name} runs here already; stop it with `quaestor down --members --cluster {name}`, {_AGAIN}"
         )
-    write_fetched_files(directory, answer, environ=os.environ, report=run.report)
-    spec = _check_configuration(directory, answer, run)
+    write_files(directory, answer, environ=os.environ, report=run.report)
+    spec = _check_files(directory, answer, run)
     if not record.checked_cluster:
         _check_ports(token, record, spec, run)
-        asyncio.run(_require_shared_etcd(spec))
-        _forget_previous_membership(spec, directory, answer, run)
+        asyncio.run(_check_etcd(spec))
+        _forget_past(spec, directory, answer, run)
         replace(record, checked_cluster=spec.name).save(directory)
     return spec
 
 
-async def _require_shared_etcd(spec: ClusterSpec) -> None:
+async def _check_etcd(spec: ClusterSpec) -> None:
     """Check that an external etcd is that of the other hosts. With another one, floating members would run twice."""
     agent = find_etcd_agent(spec)
     if not spec.stores or manages_etcd(spec) or (agent is not None and agent.process_count):
@@ -122,7 +117,7 @@ async def _require_shared_etcd(spec: ClusterSpec) -> None:
     key = build_agreement_key(spec.name)
     remedy = f"nothing was started. Give the cluster an address of its etcd that all hosts reach, {_AGAIN}"
     try:
-        async with query_first_available_store(spec.stores[:1], lambda store: store.range(key)) as (_, found):
+        async with query_store(spec.stores[:1], lambda store: store.range(key)) as (_, found):
             if not found.entries:
                 raise ConflictError(
                     f"the etcd that this machine reaches lacks {key}, so it is probably another one; {remedy}"
@@ -131,7 +126,7 @@ async def _require_shared_etcd(spec: ClusterSpec) -> None:
         raise OperationError(f"this machine cannot use the cluster's etcd ({error}); {remedy}") from error
 
 
-def _forget_previous_membership(spec: ClusterSpec, directory: Path, answer: JoinAnswerJson, run: CommandRun) -> None:
+def _forget_past(spec: ClusterSpec, directory: Path, answer: JoinAnswerJson, run: CommandRun) -> None:
     """Clear the records of a machine that was removed from the cluster. etcd moves its own old data aside."""
     logs = runtime_directory.find_default_log_directory(os.environ, spec.name)
     if logs.exists():
@@ -147,7 +142,7 @@ def _forget_previous_membership(spec: ClusterSpec, directory: Path, answer: Join
         run.report(f"moved the previous history to {history.rename(choose_unused_path(history))}")
 
 
-def _ask_admitting_host(token: JoinToken, record: JoinRecord, *, tries_ports: bool = False) -> JoinAnswerJson:
+def _ask_host(token: JoinToken, record: JoinRecord, *, tries_ports: bool = False) -> JoinAnswerJson:
     where = "{}:{}".format(*token.admitting_host)
     try:
         with open_routed_connection(
@@ -173,7 +168,7 @@ def _ask_admitting_host(token: JoinToken, record: JoinRecord, *, tries_ports: bo
     return answer
 
 
-def _check_configuration(directory: Path, answer: JoinAnswerJson, run: CommandRun) -> ClusterSpec:
+def _check_files(directory: Path, answer: JoinAnswerJson, run: CommandRun) -> ClusterSpec:
     try:
         loaded = load_cluster(directory, environ=os.environ, host=answer["host"])
     except ConfigError:
@@ -200,7 +195,7 @@ def _check_ports(token: JoinToken, record: JoinRecord, spec: ClusterSpec, run: C
                 is_taken = error.errno == errno.EADDRINUSE
                 why = f"it is taken by {ports.holder_of(port, host_name=token.address)}" if is_taken else error.strerror
                 raise ConflictError(f"cannot listen at {token.address}:{port}: {why}; free it, {_AGAIN}") from error
-        answer = _ask_admitting_host(token, record, tries_ports=True)
+        answer = _ask_host(token, record, tries_ports=True)
     other, blocked = answer["admitting_host"], []
     with closing(PortProber(spec)) as prober:
         probes = [(spec.host, each) for each in prober.wait() if each.host == other]
@@ -229,7 +224,7 @@ def _start_cluster(arguments: list[str], run: CommandRun) -> None:
         raise OperationError(f"the cluster has not started; fix the error above, {_AGAIN}")
 
 
-def _explain_unfinished_join(cluster: RunningCluster) -> str:
+def _find_blocker(cluster: RunningCluster) -> str:
     hosts = cluster.fetch_hosts()
     if not any(each.state == HostConnectionState.JOINED and each.is_current for each in hosts.values()):
         return "no other host answers yet, see `quaestor hosts`"

@@ -27,7 +27,6 @@ RETURN_TIMEOUT_S = 5.0
 
 
 def is_reachable(host: HostView) -> bool:
-    """Return whether a host is this one, or greets it."""
     return host.state in {HostConnectionState.HERE, HostConnectionState.JOINED}
 
 
@@ -55,19 +54,13 @@ def _is_on_trial(change: ConfigurationView) -> bool:
 
 
 def describe_operator(cluster: RunningCluster) -> str:
-    """Return the user's name with that of this host."""
     return "@".join(filter(None, (find_user_name(), cluster.own_host)))
 
 
 def ask_launcher(
     cluster: RunningCluster, host: str, request: LauncherRequest, *, timeout_s: float = REPLY_TIMEOUT_S
 ) -> Any:
-    """Return the reply of a host's launcher.
-
-    Raises:
-        ConflictError: it refuses.
-        OperationError: it does not answer.
-    """
+    """A refusal is a `ConflictError`, and silence an `OperationError`."""
     key = LOCAL_HOST_PLACEHOLDER if host == cluster.own_host else host
     views, answers = cluster.ask_hosts({key: request}, timeout_s=timeout_s)
     if key not in answers:
@@ -101,14 +94,14 @@ class HostListChange:
     def check(self) -> dict[str, HostListReply]:
         """Return what each reachable host would do, and raise an error if one cannot make the edit."""
         try:
-            return {name: self._send(name, only_plans=True) for name in self._list_pending_hosts()}
+            return {name: self._send(name, only_plans=True) for name in self._list_pending()}
         except (ConflictError, OperationError) as error:
             raise ConflictError(f"{error}\nnothing was changed") from error
 
     def apply(self) -> None:
         """Make the edit, and report the files. This host comes last, so that its list shows an unfinished edit."""
         # Hosts may come back meanwhile.
-        while pending := self._list_pending_hosts():
+        while pending := self._list_pending():
             name = pending[0]
             is_own = name == self.cluster.own_host
             self.run.show_progress(f"{name or 'this host'} changes its list of hosts")
@@ -125,7 +118,7 @@ class HostListChange:
         for name in sorted(self.cluster.fetch_hosts().keys() - self._done - {self.subject}):
             self.run.report(f"{name}: cannot be reached; it makes the change when it is back")
 
-    def _list_pending_hosts(self) -> list[str]:
+    def _list_pending(self) -> list[str]:
         hosts = sorted(self.cluster.fetch_hosts().values(), key=lambda each: each.state == HostConnectionState.HERE)
         return [each.name for each in hosts if is_reachable(each) and each.name not in {self.subject, *self._done}]
 

@@ -12,7 +12,7 @@ from quaestor_actors.errors import ConflictError, NotRunningError, OperationErro
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.waiting.command_run import CommandRun
-from quaestor_actors.operations.waiting.host_drain import HostsSnapshot
+from quaestor_actors.operations.waiting.drain_rules import HostsSnapshot
 
 SLOW_REPLY_TIMEOUT_S = 5.0
 """The time for a reply that waits for a disk, or for members."""
@@ -25,12 +25,7 @@ CLIENT_UPDATE_DELAY_S = 1.0
 def wait_for_hosts(
     cluster: RunningCluster, run: CommandRun, host: str, list_blockers: Callable[[HostsSnapshot], Iterable[str]]
 ) -> HostsSnapshot:
-    """Poll the hosts until there is no blocker, and return the last poll.
-
-    Raises:
-        NotRunningError: this host or `host` stays silent.
-        TimedOutError: the command's time is over.
-    """
+    """Poll until there is no blocker, and return the last poll. If this host or `host` stays silent, give up."""
     cluster.require_recent_launcher()
     hosts, answered_at = HostsSnapshot(host=host, views={}, agents={}), time.monotonic()
 
@@ -49,11 +44,7 @@ def wait_for_hosts(
 
 
 def send_drain_request(cluster: RunningCluster, host: str, request: DrainRequest) -> list[str]:
-    """Send a request to a host, and return a blocker if it does not confirm it.
-
-    Raises:
-        OperationError: it refuses.
-    """
+    """Return a blocker if the host does not confirm the request. A refusal is an `OperationError`."""
     views, answers = cluster.ask_hosts({host: request}, timeout_s=SLOW_REPLY_TIMEOUT_S)
     if host not in answers:
         return [f"{host}: {views[host].reason if host in views else 'is no longer listed'}"]

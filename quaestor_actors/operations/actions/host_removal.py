@@ -45,7 +45,7 @@ def remove_host(cluster: RunningCluster, name: str, run: CommandRun, *, force: b
     hosts = fetch_settled_hosts(cluster, run)
     host = next((each for each in hosts.values() if each.name.lower() == name.lower()), None)
     if host is None:
-        _report_unlisted_name(cluster, name, list(hosts), run)
+        _report_unlisted(cluster, name, list(hosts), run)
         return
     name, by = host.name, describe_operator(cluster)
     if host.state == HostConnectionState.HERE:
@@ -75,7 +75,7 @@ def remove_host(cluster: RunningCluster, name: str, run: CommandRun, *, force: b
     )
 
 
-def _report_unlisted_name(cluster: RunningCluster, name: str, hosts: list[str], run: CommandRun) -> None:
+def _report_unlisted(cluster: RunningCluster, name: str, hosts: list[str], run: CommandRun) -> None:
     """Report that no host lists a name, or refuse if only this host lacks it: it cannot reach that machine."""
     _, answers = cluster.ask_hosts(HostVersionsRequest(request_id=""))
     for other, reply in answers.items():

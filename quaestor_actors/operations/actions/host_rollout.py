@@ -29,20 +29,17 @@ from quaestor_actors.core.changes.verdict import try_parse_canary
 from quaestor_actors.core.hosts.grants import FinishedDeploy
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.core.states import (
-    ConfigurationOutcome,
-    PlanActionKind,
-)
+from quaestor_actors.core.states import ConfigurationOutcome, PlanActionKind
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
-from quaestor_actors.operations.actions.trial import PromoteOrAbortDecision, submit_decision
+from quaestor_actors.operations.actions.trial import Decision, submit_decision
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.waiting.goals import build_plan_goals
 from quaestor_actors.operations.waiting.outcome import (
-    FAILED_CONFIG_OUTCOMES,
+    FAILED_OUTCOMES,
     AwaitedConfiguration,
     RequestedChange,
-    explain_why_canary_is_too_late,
+    explain_late_canary,
 )
 from quaestor_actors.operations.waiting.polling import watch_hosts
 from quaestor_actors.util.data_classes import dataclass
@@ -53,11 +50,8 @@ RECORD_TIMEOUT_S = 15.0
 """The seconds for which a deploy waits until etcd names its release."""
 OTHER_CLAIM_GRACE_S = 1.0
 """The seconds for which a deploy waits for the claim of another, which may just have ended."""
-MAX_CHANGE_REQUEST_ATTEMPTS = 3
-"""The maximum number of attempts to start a change on a host that keeps answering that its plan is outdated.
-
-Another attempt is made only if the host's new plan is still covered by what the operator has confirmed.
-"""
+MAX_ATTEMPTS = 3
+"""At a host that keeps answering that its plan is outdated, while the operator's confirmation covers the new one."""
 
 
 class ConfigurationRefusedError(ConflictError):
@@ -68,7 +62,6 @@ class OutdatedPlanError(ConflictError):
     """A host's plan has changed since the operator confirmed it."""
 
     def __init__(self, plans: Mapping[str, ChangePlan], host: str, reason: str) -> None:
-        """Store the current plans by host, and build the message from the host whose plan changed and the reason."""
         super().__init__(f"the plan{f' of {host}' if host else ''} has changed: {reason}")
         self.plans = plans
 
@@ -79,18 +72,16 @@ class HostRollout:
 
     cluster: RunningCluster
     request: ConfigurationRequest
-    """The request to change the configuration, which is sent to each host."""
     host_order: tuple[str, ...] = (LOCAL_HOST_PLACEHOLDER,)
-    """The hosts that get the request, in order."""
     skipped_hosts: Mapping[str, str] = field(default_factory=dict)
-    """The hosts that are skipped, each with the reason."""
+    """Each with the reason."""
     histories: Histories = field(default_factory=dict)
     """Those of the hosts at the start, if the rollout is for all hosts."""
     entries: Mapping[str, int] = field(default_factory=dict)
     """In a rollback of all hosts: each host's number for the release, or 0 if it has never run that."""
     base_release: str = ""
     """In a deploy to all hosts: the release to which they return if it fails."""
-    promotion: PromoteOrAbortDecision | None = None
+    promotion: Decision | None = None
     """What the first host does instead of the request."""
     wanted_release: str = ""
     """The one that etcd named at the start, if any."""
@@ -102,16 +93,11 @@ class HostRollout:
 
 
 def ask_for_plans(rollout: HostRollout) -> dict[str, ConfigurationReply]:
-    """Return each host's reply to the request for a plan."""
-    return _send_config_request_to_hosts(rollout, rollout.host_order, replace(rollout.request, only_plans=True))
+    return _ask_hosts(rollout, rollout.host_order, replace(rollout.request, only_plans=True))
 
 
 def fetch_plans(rollout: HostRollout, replies: Mapping[str, ConfigurationReply] | None = None) -> dict[str, ChangePlan]:
-    """Return the changes that each host of a rollout would make, from the `replies` of `ask_for_plans` if given.
-
-    Raises:
-        ConfigurationRefusedError: a host cannot use the configuration.
-    """
+    """Return each host's plan, from the `replies` of `ask_for_plans` if given, or raise `ConfigurationRefusedError`."""
     replies = replies or ask_for_plans(rollout)
     if LOCAL_HOST_PLACEHOLDER in replies and replies[LOCAL_HOST_PLACEHOLDER].refusal:
         raise ConfigurationRefusedError(f"{replies[LOCAL_HOST_PLACEHOLDER].refusal}\nnothing was done")
@@ -120,12 +106,8 @@ def fetch_plans(rollout: HostRollout, replies: Mapping[str, ConfigurationReply] 
     return {host: reply.plan or ChangePlan() for host, reply in replies.items()}
 
 
-def check_confirmed_plan_digest(rollout: HostRollout, plans: Mapping[str, ChangePlan], digest: str) -> None:
-    """Check that the digest of a previously confirmed plan matches the current plans of a rollout.
-
-    Raises:
-        OutdatedPlanError: the digest does not match.
-    """
+def check_digest(rollout: HostRollout, plans: Mapping[str, ChangePlan], digest: str) -> None:
+    """Raise an `OutdatedPlanError` unless the digest of a confirmed plan matches the current plans."""
     if rollout.request.canary:
         # `plan` shows the whole change, of which a canary is a part. That plan is the later one here, so the launcher
         # refuses the canary's own digest if something has changed between the two.
@@ -188,16 +170,16 @@ def roll_out(rollout: HostRollout, begin: Callable[[str], RequestedChange]) -> I
     for host in rollout.host_order:
         changes.append(begin(host))
         # A member that is broken in every release must not keep the other hosts from going back.
-        yield ignore_untouched_members(changes[-1]) if rollout.entries else changes[-1]
+        yield ignore_untouched(changes[-1]) if rollout.entries else changes[-1]
     # A later host may be the coordinator, and have placed new floating members on an earlier one.
     for change in changes if rollout.entries else changes[:-1]:
         yield replace(change, configuration=change.configuration and replace(change.configuration, has_remarks=False))
 
 
-def ignore_untouched_members(change: RequestedChange) -> RequestedChange:
+def ignore_untouched(change: RequestedChange) -> RequestedChange:
     """Return a change that is complete even if members that it does not replace fail."""
     wanted = change.configuration
-    return replace(change, configuration=wanted and replace(wanted, must_untouched_members_serve=False))
+    return replace(change, configuration=wanted and replace(wanted, needs_untouched=False))
 
 
 def finish_rollout(rollout: HostRollout) -> None:
@@ -233,17 +215,12 @@ def _record_release(rollout: HostRollout) -> bool:
     return False
 
 
-def request_host_config_change(
-    rollout: HostRollout, host: str, confirmed_plan: ChangePlan, command: str, *, is_binding: bool = True
+def change_host(
+    rollout: HostRollout, host: str, confirmed: ChangePlan, command: str, *, is_binding: bool = True
 ) -> RequestedChange:
-    """Ask one host to apply the new configuration, and return a `RequestedChange` that callers can wait for.
+    """Ask one host to apply the configuration. `command` is `apply` or `rollback`.
 
-    Args:
-        rollout: the rollout.
-        host: the host to change now.
-        confirmed_plan: the plan that was displayed for this host.
-        command: `apply` or `rollback`.
-        is_binding: an operator has confirmed the plan, so no other one may run.
+    `confirmed` is the plan that was displayed for it. If that `is_binding`, no other one may run.
 
     Raises:
         ConfigurationRefusedError: the host cannot use the configuration.
@@ -252,55 +229,51 @@ def request_host_config_change(
     """
     if rollout.promotion is not None and host == rollout.host_order[0]:
         return submit_decision(rollout.cluster, rollout.promotion, by=rollout.request.by)
-    plan = confirmed_plan
+    plan = confirmed
     if is_binding and rollout.request.canary:
         # A canary must know whether the change has begun meanwhile.
-        plan = _fetch_plan_and_check_unchanged(rollout, host, confirmed_plan)
-    for _ in range(MAX_CHANGE_REQUEST_ATTEMPTS):
+        plan = _recheck_plan(rollout, host, confirmed)
+    for _ in range(MAX_ATTEMPTS):
         before = rollout.cluster.fetch_hosts(only_here=not host, timeout_s=CONFIG_READ_TIMEOUT_S)[host].tree
-        _reject_canary_if_rollout_is_ahead(rollout.request, plan, before)
-        reply = _send_config_request_to_hosts(
-            rollout, (host,), replace(rollout.request, digest=plan.digest if is_binding else "")
-        )[host]
+        _refuse_late_canary(rollout.request, plan, before)
+        reply = _ask_hosts(rollout, (host,), replace(rollout.request, digest=plan.digest if is_binding else ""))[host]
         if not reply.is_outdated:
             break
-        plan = _fetch_plan_and_check_unchanged(rollout, host, confirmed_plan)
+        plan = _recheck_plan(rollout, host, confirmed)
     else:
-        raise OutdatedPlanError({host: plan}, host, f"it differed in each of {MAX_CHANGE_REQUEST_ATTEMPTS} attempts")
+        raise OutdatedPlanError({host: plan}, host, f"it differed in each of {MAX_ATTEMPTS} attempts")
     if reply.refusal:
         raise ConfigurationRefusedError(reply.refusal)
     return RequestedChange(
         display_name=f"{command} on {host}" if host else command,
         reconfigured_host=host,
         goals=() if before is None else build_plan_goals(plan, ClusterSpec(name=before.cluster), before, host=host),
-        configuration=_build_configuration_to_wait_for(rollout.request, plan, before, reply.number),
+        configuration=_expect(rollout.request, plan, before, reply.number),
     )
 
 
-def _fetch_plan_and_check_unchanged(rollout: HostRollout, host: str, confirmed_plan: ChangePlan) -> ChangePlan:
+def _recheck_plan(rollout: HostRollout, host: str, confirmed: ChangePlan) -> ChangePlan:
     """Fetch a host's current plan, and raise an error unless the operator's confirmation still holds for it."""
-    reply = _send_config_request_to_hosts(rollout, (host,), replace(rollout.request, only_plans=True))[host]
+    reply = _ask_hosts(rollout, (host,), replace(rollout.request, only_plans=True))[host]
     if reply.refusal or reply.plan is None:
         raise ConfigurationRefusedError(reply.refusal)
-    if reason := explain_digest_mismatch(reply.plan, compute_plan_digest(confirmed_plan)):
+    if reason := explain_digest_mismatch(reply.plan, compute_plan_digest(confirmed)):
         raise OutdatedPlanError({host: reply.plan}, host, reason)
     return reply.plan
 
 
-def _reject_canary_if_rollout_is_ahead(
-    request: ConfigurationRequest, plan: ChangePlan, before: TreeView | None
-) -> None:
+def _refuse_late_canary(request: ConfigurationRequest, plan: ChangePlan, before: TreeView | None) -> None:
     """Refuse `--canary` if the change has already begun, and has reached more members than the canary allows."""
     canary = try_parse_canary(request.canary)
     # Another number of canaries is no new configuration. An agent named `canary` has `changes` in its action.
     is_new = any(each.subject != CANARY_ACTION_SUBJECT or each.changes for each in plan.actions)
     if canary is None or is_new or before is None or before.change is None:
         return
-    if _can_canary_apply_to_last_config(before.change) and (reason := explain_why_canary_is_too_late(before, canary)):
+    if _is_open_to_canary(before.change) and (reason := explain_late_canary(before, canary)):
         raise ConflictError(reason)
 
 
-def _can_canary_apply_to_last_config(last: ConfigurationView) -> bool:
+def _is_open_to_canary(last: ConfigurationView) -> bool:
     """Return whether a canary request with no new changes still applies to the cluster's latest configuration.
 
     It does not if an operator has applied that configuration and it has passed its trial: nothing is left to try out.
@@ -308,7 +281,7 @@ def _can_canary_apply_to_last_config(last: ConfigurationView) -> bool:
     return last.result != ConfigurationOutcome.GOOD or last.how == ChangeOrigin.WATCHER
 
 
-def _build_configuration_to_wait_for(
+def _expect(
     request: ConfigurationRequest, plan: ChangePlan, before: TreeView | None, number: int
 ) -> AwaitedConfiguration:
     """Return which configuration the command must wait for, and whether that must pass a trial.
@@ -318,27 +291,22 @@ def _build_configuration_to_wait_for(
     wanted = AwaitedConfiguration(
         number=number,
         canary=try_parse_canary(request.canary),
-        added_agent_names=frozenset(action.subject for action in plan.actions if action.verb == PlanActionKind.START),
+        added_agents=frozenset(action.subject for action in plan.actions if action.verb == PlanActionKind.START),
     )
     last = None if before is None else before.change
     if last is None or last.number != number:
         return wanted
     # The first configuration has no trial. After one that was rolled back, the last good one is in force.
     is_tried = last.former is not None and (
-        last.result not in FAILED_CONFIG_OUTCOMES or last.result == ConfigurationOutcome.PAUSED
+        last.result not in FAILED_OUTCOMES or last.result == ConfigurationOutcome.PAUSED
     )
-    return replace(
-        wanted, must_pass_trial=is_tried, was_on_trial_at_canary_request=_can_canary_apply_to_last_config(last)
-    )
+    return replace(wanted, must_pass_trial=is_tried, was_on_trial=_is_open_to_canary(last))
 
 
-def _send_config_request_to_hosts(
+def _ask_hosts(
     rollout: HostRollout, hosts: tuple[str, ...], request: ConfigurationRequest
 ) -> dict[str, ConfigurationReply]:
-    """Send a configuration request to hosts, and return each host's reply.
-
-    If a host refuses or does not answer, the field `refusal` of its reply says why.
-    """
+    """If a host refuses or does not answer, the `refusal` of its reply says why."""
     requests = {host: replace(request, entry=rollout.entries.get(host, request.entry)) for host in hosts}
     views, replies = rollout.cluster.ask_hosts(requests, timeout_s=CONFIG_READ_TIMEOUT_S)
     for host in hosts:

@@ -29,7 +29,7 @@ from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.directory_names import read_symlinks
 from quaestor_actors.util.paths import make_absolute
 
-_RECORD_FILE_NAME: Final = ".quaestor-join"
+_RECORD_FILE: Final = ".quaestor-join"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,16 +43,15 @@ class JoinRecord:
     """The cluster's name, once all checks have passed, and the cluster may have started."""
 
     def save(self, directory: Path) -> None:
-        """Write the record, or raise `OSError`."""
         make_directories(directory)
-        write_atomically(directory / _RECORD_FILE_NAME, json.dumps(asdict(self)), is_synced=True)
+        write_atomically(directory / _RECORD_FILE, json.dumps(asdict(self)), is_synced=True)
         sync_directory(directory)
 
 
-def load_or_create_join_record(directory: Path, token_id: str) -> JoinRecord:
-    """Return the record of the join with a token, or raise `OSError`. A damaged one is replaced."""
+def open_record(directory: Path, token_id: str) -> JoinRecord:
+    """Return the record of the join with a token. A missing or damaged one is created anew."""
     with suppress(FileNotFoundError, ValueError, TypeError):
-        record = JoinRecord(**json.loads((directory / _RECORD_FILE_NAME).read_bytes()))
+        record = JoinRecord(**json.loads((directory / _RECORD_FILE).read_bytes()))
         if record.token_id == token_id:
             return record
     record = JoinRecord(token_id=token_id, join_id=os.urandom(16).hex())
@@ -60,7 +59,7 @@ def load_or_create_join_record(directory: Path, token_id: str) -> JoinRecord:
     return record
 
 
-def write_fetched_files(
+def write_files(
     directory: Path, answer: JoinAnswerJson, *, environ: Mapping[str, str], report: Callable[[str], None]
 ) -> None:
     """Write the files that are missing or differ. Only files of the same cluster are replaced, and copies stay.
@@ -79,13 +78,11 @@ def write_fetched_files(
     if (existing := select_main_config_file(directory, CLUSTER_FILE)).exists():
         main = existing
     files = dict([(main, content), *others])
-    is_same_cluster = (
-        main.is_file() and read_cluster_setting(main, main.read_bytes(), "name", environ) == answer["cluster"]
-    )
+    is_same_cluster = main.is_file() and read_setting(main, main.read_bytes(), "name", environ) == answer["cluster"]
     replaceable = {file for file in files if is_same_cluster and file.is_file()}
     if environ.get(COOKIE_VARIABLE, answer["cookie"]).strip().lower() != answer["cookie"]:
         raise ConflictError(f"{COOKIE_VARIABLE} is not the cookie of {answer['cluster']}; unset it")
-    if name := read_cluster_setting(main, content, "cookieFile", environ):
+    if name := read_setting(main, content, "cookieFile", environ):
         files[file := Path(make_absolute(directory / name))] = bytes.fromhex(answer["cookie"])
         if is_same_cluster and file.is_file() and file.stat().st_size == COOKIE_BYTES:
             replaceable.add(file)
@@ -120,7 +117,7 @@ def choose_unused_path(path: Path) -> Path:
     return next(each for number in count(1) if not (each := Path(f"{path}.unused-{number}")).exists())
 
 
-def read_cluster_setting(file: Path, content: bytes, key: str, environ: Mapping[str, str]) -> str:
+def read_setting(file: Path, content: bytes, key: str, environ: Mapping[str, str]) -> str:
     """Return the text of a key of `clusterConfig`, or "" if there is none."""
     node = find_value(find_value(parse_document(content, ConfigReport(file=str(file))), "clusterConfig"), key)
     if not isinstance(node, yaml.ScalarNode):

@@ -8,22 +8,18 @@ from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.operator import CommandReply, CommandRequest
 from quaestor_actors.actors.messages.view import HostView, TreeView
 from quaestor_actors.core.dependencies import skips_dependencies
-from quaestor_actors.core.hosts.selector import (
-    MembersKnownOnHost,
-    MultiHostMemberSelection,
-    select_members_on_hosts,
-)
+from quaestor_actors.core.hosts.selector import MembersKnownOnHost, MultiHostMemberSelection, select_members_on_hosts
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster, explain_unreachable_host
-from quaestor_actors.operations.queries.selection import build_unknown_member_error
+from quaestor_actors.operations.queries.selection import refuse_unknown
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.changes import mention_waiting_files
 from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, build_goals
 from quaestor_actors.operations.waiting.outcome import RequestedChange
 
-WANTED_STATE_BY_COMMAND = {
+WANTED_STATES = {
     MemberCommand.START: WantedState.SERVING,
     MemberCommand.STOP: WantedState.STOPPED,
     MemberCommand.RESTART: WantedState.RESTARTED,
@@ -39,23 +35,17 @@ def run_member_command(
     """Send a command to the selected members on their hosts, and return the change to wait for.
 
     Nothing is done unless every selector names a member. If a host fails to carry the command out, a remark says why,
-    and the change has an error.
-
-    Args:
-        cluster: the running cluster.
-        command: the command.
-        selectors: as on a command line.
-        by: a name for the reasons of the members, or empty for `by hand`.
+    and the change has an error. `by` is a name for the members' reasons; empty means `by hand`.
 
     Raises:
         ConflictError: a selector names no member, or a service where a job is needed.
         OperationError: a selector names only members of a host that cannot be reached.
     """
     hosts = cluster.fetch_hosts()
-    chosen = select_reachable_members(hosts, selectors, cluster.name)
+    chosen = select_reachable(hosts, selectors, cluster.name)
     if command is MemberCommand.RUN_NOW:
-        _require_only_jobs(hosts, chosen)
-    answers = send_member_command_to_hosts(cluster, command, chosen.members_by_host, by=by)
+        _require_jobs(hosts, chosen)
+    answers = send_command(cluster, command, chosen.members_by_host, by=by)
     for host in chosen.skipped_hosts:
         emit_remark(f"left out: {explain_unreachable_host(hosts[host])}")
     goals: list[MemberGoal] = []
@@ -69,16 +59,14 @@ def run_member_command(
             for remark in _list_remarks(command, tree, answers[host].members):
                 emit_remark(f"{host}: {remark}" if host else remark)
             is_rolling = command is MemberCommand.RESTART_ROLLING
-            goals += build_goals(
-                tree, answers[host].members, WANTED_STATE_BY_COMMAND[command], host=host, is_rolling=is_rolling
-            )
+            goals += build_goals(tree, answers[host].members, WANTED_STATES[command], host=host, is_rolling=is_rolling)
     return RequestedChange(
         display_name=f"{name_command(command)} {' '.join(selectors)}", goals=tuple(goals), error=error
     )
 
 
 def _list_remarks(command: MemberCommand, tree: TreeView, members: Iterable[str]) -> Iterator[str]:
-    if WANTED_STATE_BY_COMMAND[command] not in {WantedState.STOPPED, WantedState.DRAINED}:
+    if WANTED_STATES[command] not in {WantedState.STOPPED, WantedState.DRAINED}:
         yield from mention_waiting_files(tree.change)
     named = {MemberName.parse(each).agent for each in members} - {each.agent for each in tree.members if each.job}
     for agent in tree.agents if command is MemberCommand.START else ():
@@ -91,7 +79,7 @@ def name_command(command: MemberCommand) -> str:
     return "restart" if command is MemberCommand.RESTART_ROLLING else command.value.replace("_", "-")
 
 
-def _require_only_jobs(hosts: Mapping[str, HostView], chosen: MultiHostMemberSelection) -> None:
+def _require_jobs(hosts: Mapping[str, HostView], chosen: MultiHostMemberSelection) -> None:
     for host, names in chosen.members_by_host.items():
         tree = hosts[host].tree
         for member in () if tree is None else tree.members:
@@ -101,15 +89,8 @@ def _require_only_jobs(hosts: Mapping[str, HostView], chosen: MultiHostMemberSel
                 raise ConflictError(f"{agent} has no schedule, so it is no job; nothing was done; {remedy}")
 
 
-def select_reachable_members(
-    hosts: Mapping[str, HostView], selectors: Iterable[str], cluster: str
-) -> MultiHostMemberSelection:
-    """Resolve selectors to the members on the reachable hosts.
-
-    Raises:
-        ConflictError: a selector names no member.
-        OperationError: a selector names only members of a host that cannot be reached.
-    """
+def select_reachable(hosts: Mapping[str, HostView], selectors: Iterable[str], cluster: str) -> MultiHostMemberSelection:
+    """Raise a `ConflictError` if a selector names no member, and an `OperationError` if only unreachable ones."""
     known = {
         name: MembersKnownOnHost(
             members=None if host.tree is None else tuple(member.member for member in host.tree.members),
@@ -120,14 +101,14 @@ def select_reachable_members(
     }
     chosen = select_members_on_hosts(selectors, known)
     if chosen.unknown_selectors:
-        raise build_unknown_member_error(cluster, chosen.unknown_selectors, hosts, effect="; nothing was done")
+        raise refuse_unknown(cluster, chosen.unknown_selectors, hosts, effect="; nothing was done")
     if chosen.unreachable_selectors:
         text, host = chosen.unreachable_selectors[0]
         raise OperationError(f"{text!r} is on {explain_unreachable_host(hosts[host])}; nothing was done")
     return chosen
 
 
-def send_member_command_to_hosts(
+def send_command(
     cluster: RunningCluster, command: MemberCommand, members: Mapping[str, tuple[str, ...]], *, by: str = ""
 ) -> dict[str, CommandReply]:
     """Send a command to the hosts of the given members, and return the replies by host.
@@ -150,7 +131,6 @@ def send_member_command_to_hosts(
 
 
 def _explain_failure(reply: CommandReply | None) -> str:
-    """Return why a host did not carry out a command, or an empty string if it did."""
     if reply is None:
         return "does not answer, so the command may or may not have arrived"
     # The configuration may have changed a moment ago.

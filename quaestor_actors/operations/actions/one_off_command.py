@@ -23,7 +23,7 @@ from quaestor_actors.transport.running_clusters import find_live_cluster
 from quaestor_actors.util.directory_names import find_current_directory
 
 
-def find_member_settings(selector: str, *, cluster: str | None, config_directory: Path | None) -> MemberSettings:
+def find_settings(selector: str, *, cluster: str | None, config_directory: Path | None) -> MemberSettings:
     """Return what a member is started with: from its running cluster, or else from the configuration files.
 
     Args:
@@ -46,9 +46,9 @@ def find_member_settings(selector: str, *, cluster: str | None, config_directory
                 raise
         else:
             if cluster is None:
-                _reject_files_of_other_cluster(directory)
-            return _fetch_member_settings(directory, selector)
-    return _read_member_settings(config_directory, selector, cluster)
+                _refuse_other_files(directory)
+            return _fetch_settings(directory, selector)
+    return _read_settings(config_directory, selector, cluster)
 
 
 def _has_cluster_file(directory: Path) -> bool:
@@ -59,7 +59,7 @@ def _has_cluster_file(directory: Path) -> bool:
     return bool(find_files_in_any_spelling(directory, CLUSTER_FILE))
 
 
-def _reject_files_of_other_cluster(running: Path) -> None:
+def _refuse_other_files(running: Path) -> None:
     """Refuse to guess between the running cluster and another one here: a migration could reach the wrong database."""
     here, record = find_current_directory(), read_system_record(running)
     launched_from = None if record is None or record.configuration is None else Path(record.configuration).parent
@@ -81,7 +81,7 @@ def _reject_files_of_other_cluster(running: Path) -> None:
     )
 
 
-def _fetch_member_settings(directory: Path, selector: str) -> MemberSettings:
+def _fetch_settings(directory: Path, selector: str) -> MemberSettings:
     cluster = RunningCluster(directory)
     cluster.require_recent_launcher()
     reply = cluster.ask(MemberSettingsRequest(request_id="", selector=selector), MemberSettingsReply)
@@ -92,7 +92,7 @@ def _fetch_member_settings(directory: Path, selector: str) -> MemberSettings:
     return reply.settings
 
 
-def _read_member_settings(config_directory: Path, selector: str, cluster: str | None) -> MemberSettings:
+def _read_settings(config_directory: Path, selector: str, cluster: str | None) -> MemberSettings:
     from quaestor_actors.operations.queries.configuration import ConfigurationReader, read_cluster_config
 
     # Other agents may lack their programs, and the command may be the one that installs them.
@@ -107,15 +107,11 @@ def _read_member_settings(config_directory: Path, selector: str, cluster: str | 
         emit_remark(f"the cluster {spec.name!r} does not run: using its files, and this shell's environment")
         environment = tuple((name, value) for name, value in os.environ.items() if name != COOKIE_VARIABLE)
         return MemberSettings(agent=agent, number=number, environment=environment)
-    return _fetch_member_settings(directory, selector)
+    return _fetch_settings(directory, selector)
 
 
-def run_one_off_command(settings: MemberSettings, words: Sequence[str]) -> NoReturn:
-    """Replace this process by a command that has a member's settings.
-
-    Raises:
-        OperationError: the member's secrets are missing.
-    """
+def run_as_member(settings: MemberSettings, words: Sequence[str]) -> NoReturn:
+    """Replace this process by the command."""
     if settings.agent.missing_env_file is not None:
         raise OperationError(f"there is no envFile {settings.agent.missing_env_file}; nothing was run")
     launch = build_launch_spec(settings.agent, settings.number)

@@ -22,14 +22,14 @@ from quaestor_actors.operations.actions.host_rollout import (
     ConfigurationRefusedError,
     HostRollout,
     ask_for_plans,
+    change_host,
     fetch_plans,
-    ignore_untouched_members,
-    request_host_config_change,
+    ignore_untouched,
 )
-from quaestor_actors.operations.actions.trial import PromoteOrAbortDecision
+from quaestor_actors.operations.actions.trial import Decision
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.history import remark_on_repeated_rollback, require_history_entry
-from quaestor_actors.operations.queries.history_of_hosts import fetch_history_of_host
+from quaestor_actors.operations.queries.history import remark_on_repeat, require_entry
+from quaestor_actors.operations.queries.history_of_hosts import fetch_history
 from quaestor_actors.operations.queries.hosts import RunningCluster, explain_unreachable_host
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.waiting.outcome import RequestedChange
@@ -37,19 +37,15 @@ from quaestor_actors.operations.waiting.outcome import RequestedChange
 _NOTHING_DONE = "nothing was done on any host"
 
 
-def begin_host_rollout(
+def plan_rollout(
     cluster: RunningCluster,
     host_names: str,
     request: ConfigurationRequest,
-    promotion: PromoteOrAbortDecision | None = None,
+    promotion: Decision | None = None,
 ) -> HostRollout:
-    """Return a rollout to the hosts that an operator has named.
+    """Return a rollout to the hosts that an operator has named, with commas between them, or to `all`.
 
-    Args:
-        cluster: the running cluster.
-        host_names: the hosts with commas between them, or `all`.
-        request: the request for each host. Its `entry` is a number of this host's history.
-        promotion: that of the canary whose release the other hosts then get.
+    The request's `entry` is a number of this host's history. With a `promotion`, the others get the canary's release.
 
     Raises:
         ConflictError: there is no such host, or no release for all.
@@ -74,16 +70,16 @@ def begin_host_rollout(
         wanted_release="".join(record.releases[-1:]) if (record := find_release_record(trees.values())) else "",
     )
     histories = {host: _fetch_history(cluster, host) for host in rollout.host_order if chosen.is_for_all}
-    if not (request.files or request.entry) and (other := _find_host_with_own_files(histories, own)):
+    if not (request.files or request.entry) and (other := _find_own_files(histories, own)):
         emit_remark(f"{other} has never had the same files as {own}, so each host goes by its own")
         return rollout
     rollout = replace(rollout, histories=histories)
     if request.goes_back:
-        return _choose_earlier_release(rollout, trees) if histories else rollout
-    return _choose_own_release(rollout, trees) if histories or request.files else rollout
+        return _choose_earlier(rollout, trees) if histories else rollout
+    return _choose_own(rollout, trees) if histories or request.files else rollout
 
 
-def _find_host_with_own_files(histories: Histories, own: str) -> str:
+def _find_own_files(histories: Histories, own: str) -> str:
     """Return a host whose settings have always differed from this one's, as 0.3.0 has allowed, or an empty string."""
     digests = {host: {entry.configuration.digest for entry in each.entries} for host, each in histories.items()}
     if any(parse_release_name(each.release) for each in histories.values()):
@@ -92,10 +88,10 @@ def _find_host_with_own_files(histories: Histories, own: str) -> str:
 
 
 def _fetch_history(cluster: RunningCluster, host: str) -> ConfigurationHistory:
-    return fetch_history_of_host(cluster, host, is_brief=True, timeout_s=CONFIG_READ_TIMEOUT_S)
+    return fetch_history(cluster, host, is_brief=True, timeout_s=CONFIG_READ_TIMEOUT_S)
 
 
-def _select_current_hosts(rollout: HostRollout, record: CoordinationView | None) -> Histories:
+def _select_current(rollout: HostRollout, record: CoordinationView | None) -> Histories:
     """Return the histories of the hosts that are not behind, or of all if no other answers."""
     behind = record.behind if record else ()
     return {host: each for host, each in rollout.histories.items() if host not in behind} or rollout.histories
@@ -108,13 +104,13 @@ def _ask_for_release(rollout: HostRollout, host: str) -> str:
     return replies[host].release
 
 
-def _choose_own_release(rollout: HostRollout, trees: Mapping[str, TreeView]) -> HostRollout:
+def _choose_own(rollout: HostRollout, trees: Mapping[str, TreeView]) -> HostRollout:
     """Return the rollout of the release that the files of this host have, or of the canary's."""
     own, record = rollout.host_order[0], find_release_record(trees.values())
     release, releases = _ask_for_release(rollout, own), record.releases if record else ()
     if rollout.promotion is not None and release != trees[own].release:
         raise ConflictError(f"the canary is release {trees[own].release}, but the files now have {release}")
-    name, current = parse_release_name(release), _select_current_hosts(rollout, record)
+    name, current = parse_release_name(release), _select_current(rollout, record)
     for host, history in current.items():
         has_left_it = history.find_release(release) and parse_release_name(history.release) != name
         is_backwards = has_left_it and not history.has_rolled_back and release == trees[own].release
@@ -127,7 +123,7 @@ def _choose_own_release(rollout: HostRollout, trees: Mapping[str, TreeView]) -> 
             )
     for host in rollout.host_order:
         if name and not trees[host].release:
-            _check_link_of_earlier_version(rollout, host, name)
+            _check_old_link(rollout, host, name)
     base = rollback_target.find_base_release(current, releases) if current and release else ""
     return replace(rollout, request=replace(rollout.request, release=release), base_release=base)
 
@@ -137,7 +133,7 @@ def _would_run_step(rollout: HostRollout, host: str, release: str) -> bool:
     return any(each.rpartition("; ")[2].startswith(ChangeStepKind.RUN) for each in plans[host].steps)
 
 
-def _check_link_of_earlier_version(rollout: HostRollout, host: str, name: str) -> None:
+def _check_old_link(rollout: HostRollout, host: str, name: str) -> None:
     """Refuse unless the link of a host of 0.3.0 leads to the release. Only its plan shows where that has moved."""
     actions = fetch_plans(replace(rollout, host_order=(host,)))[host].actions
     moved = next((str(new) for each in actions for key, _, new in each.changes if key == "release"), "")
@@ -147,15 +143,15 @@ def _check_link_of_earlier_version(rollout: HostRollout, host: str, name: str) -
         )
 
 
-def _choose_earlier_release(rollout: HostRollout, trees: Mapping[str, TreeView]) -> HostRollout:
+def _choose_earlier(rollout: HostRollout, trees: Mapping[str, TreeView]) -> HostRollout:
     """Return the rollout that takes all hosts back to the same release."""
     own, record, histories = rollout.cluster.own_host, find_release_record(trees.values()), rollout.histories
-    current, releases = _select_current_hosts(rollout, record), record.releases if record else ()
+    current, releases = _select_current(rollout, record), record.releases if record else ()
     chosen = {}
     if number := rollout.request.entry:
-        release, chosen = require_history_entry(histories[own], number).configuration.release, {own: number}
+        release, chosen = require_entry(histories[own], number).configuration.release, {own: number}
     elif rollback_target.has_gone_back(current):
-        remark_on_repeated_rollback("--hosts", "all")
+        remark_on_repeat("--hosts", "all")
         release = rollback_target.find_base_release(current, releases)
     elif not (release := rollback_target.choose_rollback_release(current, releases)):
         raise ConflictError(f"there is no good release before the current one; {_NOTHING_DONE}")
@@ -199,7 +195,7 @@ def take_back(rollout: HostRollout) -> Iterator[RequestedChange]:
             else:
                 continue
             one = HostRollout(cluster=rollout.cluster, request=back)
-            change = request_host_config_change(one, host, ChangePlan(), "rollback", is_binding=False)
+            change = change_host(one, host, ChangePlan(), "rollback", is_binding=False)
         except ConflictError as error:
             change = RequestedChange(display_name=f"rollback on {host}", reconfigured_host=host, error=str(error))
-        yield ignore_untouched_members(change)
+        yield ignore_untouched(change)

@@ -23,8 +23,6 @@ class ScalingRefusedError(ConflictError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScaleOutcome:
-    """What the scaling of an agent does."""
-
     agent: str
     """The agent's name, with its host if there are several: `Worker@a3`."""
     host: str
@@ -37,11 +35,7 @@ class ScaleOutcome:
 def scale_agent(cluster: RunningCluster, agent: str, count: int, *, by: str = "") -> ScaleOutcome:
     """Set an agent's number of members, until the cluster reads its configuration again.
 
-    Args:
-        cluster: the running cluster.
-        agent: its name, on this host; or `Worker@a3`.
-        count: the number of members.
-        by: a name for the events, or empty for `by hand`.
+    `agent` is on this host, unless it is written as `Worker@a3`. An empty `by` means `by hand`.
 
     Raises:
         ConflictError: there is no such agent or host.
@@ -50,12 +44,12 @@ def scale_agent(cluster: RunningCluster, agent: str, count: int, *, by: str = ""
     """
     cluster.require_recent_launcher(since=(0, 2))
     here = cluster.own_host
-    agent, host = _split_agent_and_host(agent, here)
+    agent, host = _split_host(agent, here)
     other_host = "" if host.lower() == here.lower() else host
-    other_host, before = _find_agent_host(cluster, other_host, agent)
+    other_host, before = _find_host(cluster, other_host, agent)
     agents = [each.agent for each in before.agents]
     agent = match_name_ignoring_case(agent, agents)
-    reply = _send_scale_request(cluster, other_host, ScaleRequest(request_id="", agent=agent, count=count, by=by))
+    reply = _ask_host(cluster, other_host, ScaleRequest(request_id="", agent=agent, count=count, by=by))
     if (refused := reply.refused) is not None:
         if refused.is_unknown:
             # Only a wrong name needs this.
@@ -75,32 +69,15 @@ def scale_agent(cluster: RunningCluster, agent: str, count: int, *, by: str = ""
     return ScaleOutcome(agent=name, host=other_host, actions=reply.plan.actions, change=change)
 
 
-def _split_agent_and_host(text: str, here: str) -> tuple[str, str]:
-    """Split a text such as `Worker@a3` into agent and host, with this host as the default.
-
-    On a single machine the host is empty.
-    """
+def _split_host(text: str, here: str) -> tuple[str, str]:
     agent, at, host = text.rpartition("@")
     if not here or not at:
         return text, here
     return agent, host
 
 
-def _find_agent_host(cluster: RunningCluster, other_host: str, agent: str) -> tuple[str, TreeView]:
-    """Return the name and supervision tree of the host on which an agent is to be scaled.
-
-    The name is returned in the cluster's own spelling, even if the user typed it in another case.
-
-    Args:
-        cluster: the running cluster.
-        other_host: the name of another host, or empty for this one.
-        agent: for the message if the host cannot be reached.
-
-    Raises:
-        ConflictError: there is no such host.
-        OperationError: the host cannot be reached.
-        NotRunningError: this host's root has ended, or does not answer.
-    """
+def _find_host(cluster: RunningCluster, other_host: str, agent: str) -> tuple[str, TreeView]:
+    """Return a host's name as the cluster spells it, and its tree. An empty `other_host` means this one."""
     hosts = cluster.fetch_hosts(only_here=not other_host)
     host = next((each for each in hosts.values() if each.name.lower() == other_host.lower()), None)
     if host is None:
@@ -114,13 +91,7 @@ def _find_agent_host(cluster: RunningCluster, other_host: str, agent: str) -> tu
     return host.name, host.tree
 
 
-def _send_scale_request(cluster: RunningCluster, host: str, request: ScaleRequest) -> ScaleReply:
-    """Send a scale request to a host, and return its reply.
-
-    Raises:
-        OperationError: the host does not answer.
-        NotRunningError: this host's root has ended, or does not answer.
-    """
+def _ask_host(cluster: RunningCluster, host: str, request: ScaleRequest) -> ScaleReply:
     _, answers = cluster.ask_hosts({host: request}, timeout_s=ROOT_REPLY_TIMEOUT_S)
     reply = answers.get(host)
     if not isinstance(reply, ScaleReply):

@@ -5,24 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 
 from quaestor_actors.actors.messages.signals import SUPERVISOR_SIGNAL_TIMEOUT_S, SignalRequest
-from quaestor_actors.core.hosts.selector import (
-    append_host_to_member_name,
-)
+from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.member.signals import SignalOutcome, SignalResult
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.operations.actions.members import select_reachable_members
+from quaestor_actors.operations.actions.members import select_reachable
 from quaestor_actors.operations.queries.hosts import RunningCluster, explain_unreachable_host
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.util.data_classes import dataclass
 
-HOST_SIGNAL_TIMEOUT_S = SUPERVISOR_SIGNAL_TIMEOUT_S + 1.0
+REPLY_TIMEOUT_S = SUPERVISOR_SIGNAL_TIMEOUT_S + 1.0
 """The seconds within which a host must answer, which first waits for its supervisors."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SignalReport:
-    """What became of one command's signal."""
-
     signal: str
     results_by_host: Mapping[str, Sequence[SignalResult]]
     """The result for each selected member. It is empty for an unreachable host whose members are not known."""
@@ -36,7 +32,6 @@ class SignalReport:
         )
 
     def format_result(self, host: str, result: SignalResult) -> str:
-        """Return the line that tells an operator the result for one member."""
         outcome = {
             SignalOutcome.SENT: f"sent to pid {result.pid}",
             SignalOutcome.NOT_SENT: "not sent",
@@ -47,24 +42,10 @@ class SignalReport:
 
 
 def send_signal(cluster: RunningCluster, signal: str, selectors: Sequence[str], *, by: str) -> SignalReport:
-    """Send a signal once to the main process of each selected member.
-
-    If this raises an error, no signal was sent.
-
-    Args:
-        cluster: the running cluster.
-        signal: its full name, such as `SIGHUP`.
-        selectors: as on a command line.
-        by: who asks, for the events.
-
-    Raises:
-        ConflictError: a selector names no member, or the launcher is too old.
-        NotRunningError: the cluster does not answer.
-        OperationError: a selector names only members of a host that cannot be reached.
-    """
+    """Send a signal, such as `SIGHUP`, once to each selected member's main process. After an error, none was sent."""
     cluster.require_recent_launcher()
     hosts, own = cluster.fetch_hosts(), cluster.own_host
-    chosen = select_reachable_members(hosts, selectors, cluster.name)
+    chosen = select_reachable(hosts, selectors, cluster.name)
     requests = {
         host: SignalRequest(request_id="", signal=signal, members=members, by=by if host == own else f"{by} on {own}")
         for host, members in chosen.members_by_host.items()
@@ -81,7 +62,7 @@ def send_signal(cluster: RunningCluster, signal: str, selectors: Sequence[str], 
 
 def _ask_hosts(cluster: RunningCluster, requests: Mapping[str, SignalRequest]) -> dict[str, tuple[SignalResult, ...]]:
     try:
-        _, replies = cluster.ask_hosts(requests, timeout_s=HOST_SIGNAL_TIMEOUT_S)
+        _, replies = cluster.ask_hosts(requests, timeout_s=REPLY_TIMEOUT_S)
     except NotRunningError as error:
         # As an error, this would invite the operator or a client to send the signal again.
         replies, silence = {}, str(error).removesuffix("; try again")

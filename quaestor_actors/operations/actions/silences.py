@@ -26,17 +26,7 @@ def add_silences(
 ) -> tuple[SilenceView, ...]:
     """Silence agents or hosts, and return the new silences. Each replaces an earlier one of the same target.
 
-    Args:
-        cluster: the running cluster.
-        selectors: each is `Agent`, `Agent@host`, `@host` or `all`.
-        duration_s: how long they hold.
-        comment: why, for other people.
-        by: who asks.
-
-    Raises:
-        ConflictError: a value is wrong. Nothing was done.
-        NotRunningError: the cluster does not answer.
-        OperationError: this host cannot store them. Nothing was done.
+    A selector is `Agent`, `Agent@host`, `@host` or `all`. After a `ConflictError` or `OperationError`, nothing is done.
     """
     if not 0 < duration_s <= MAX_SILENCE_S:
         raise ConflictError("a silence must last longer than 0 seconds, and at most 366 days")
@@ -47,29 +37,18 @@ def add_silences(
         SilenceView(agent=agent, host=host, until=at + duration_s, by=by, comment=comment)
         for agent, host in dict.fromkeys(_resolve_target(text, hosts) for text in selectors)
     ]
-    silences = _send_to_hosts(cluster, hosts, wanted, at=at)
+    silences = _publish(cluster, hosts, wanted, at=at)
     if not any(actor.name == "notifier" for host in hosts.values() if host.tree for actor in host.tree.actors):
         emit_remark("the cluster has no `notify`, so it sends no alerts anyway; the silence holds if you add receivers")
     return silences
 
 
 def end_silences(cluster: RunningCluster, selectors: Sequence[str], *, by: str) -> tuple[SilenceView, ...]:
-    """End silences early, and return them as they were.
-
-    Args:
-        cluster: the running cluster.
-        selectors: the targets of the silences, as in `add_silences`. `all` ends every silence.
-        by: who asks.
-
-    Raises:
-        ConflictError: a target has no silence. Nothing was done.
-        NotRunningError: the cluster does not answer.
-        OperationError: this host cannot store the change. Nothing was done.
-    """
+    """End silences early, and return them as they were. `all` ends every silence; the rest is as in `add_silences`."""
     hosts, at = cluster.fetch_hosts(), time.time()
     in_force = list_silences_in_force(collect_silence_versions(hosts.values()), at=at)
     ended = tuple(dict.fromkeys(each for text in selectors for each in _select_silences(text, in_force)))
-    _send_to_hosts(cluster, hosts, [replace(each, until=0.0, by=by) for each in ended], at=at)
+    _publish(cluster, hosts, [replace(each, until=0.0, by=by) for each in ended], at=at)
     return ended
 
 
@@ -78,7 +57,7 @@ def _resolve_target(text: str, hosts: Mapping[str, HostView]) -> tuple[str, str]
     name, host = split_selector(text, hosts)
     if host is not None and host not in hosts:
         raise ConflictError(f"there is no host {host!r}: there are {format_name_list(list(hosts))}")
-    known = _list_agents_and_actors(hosts)
+    known = _list_names(hosts)
     agent = match_name_ignoring_case(name.removesuffix("/*"), known)
     if agent in known:
         return agent, host or ""
@@ -86,10 +65,10 @@ def _resolve_target(text: str, hosts: Mapping[str, HostView]) -> tuple[str, str]
         return "", host or ""
     unheard = [each.name for each in hosts.values() if each.tree is None and host in {None, each.name}]
     hint = f". The agents of {format_name_list(unheard)} are not known; write @{unheard[0]}" if unheard else ""
-    raise ConflictError(_explain_unknown_agent(name, known) + hint)
+    raise ConflictError(_explain_unknown(name, known) + hint)
 
 
-def _list_agents_and_actors(hosts: Mapping[str, HostView]) -> list[str]:
+def _list_names(hosts: Mapping[str, HostView]) -> list[str]:
     """Return the agents and actors of all hosts, by the names that their incidents have."""
     trees = [host.tree for host in hosts.values() if host.tree is not None]
     names = [agent.agent for tree in trees for agent in tree.agents]
@@ -98,7 +77,7 @@ def _list_agents_and_actors(hosts: Mapping[str, HostView]) -> list[str]:
     return [name for name in dict.fromkeys(names) if not name.startswith("agent/")]
 
 
-def _explain_unknown_agent(name: str, known: Sequence[str]) -> str:
+def _explain_unknown(name: str, known: Sequence[str]) -> str:
     if "@" in name:
         return f"{name!r} names a host, and this cluster has only one machine; write an agent's name, or `all`"
     if (agent := match_name_ignoring_case(MemberName.parse(name).agent, known)) in known:
@@ -124,7 +103,7 @@ def _select_silences(text: str, in_force: Sequence[SilenceView]) -> Sequence[Sil
     return [each for each in in_force if each.target == target]
 
 
-def _send_to_hosts(
+def _publish(
     cluster: RunningCluster, hosts: Mapping[str, HostView], wanted: Sequence[SilenceView], *, at: float
 ) -> tuple[SilenceView, ...]:
     """Have this host store the next versions of silences, pass them to the others, and return them."""

@@ -9,11 +9,7 @@ from dataclasses import replace
 from quaestor_actors.actors.messages.launcher import ConfigurationAction
 from quaestor_actors.actors.messages.operator import ReloadReply, ReloadRequest
 from quaestor_actors.actors.messages.view import ConfigurationView, MemberView, TreeView, collect_current_trees
-from quaestor_actors.core.states import (
-    CONFIG_OUTCOMES_DURING_TRIAL,
-    ConfigurationOutcome,
-    MemberState,
-)
+from quaestor_actors.core.states import CONFIG_OUTCOMES_DURING_TRIAL, ConfigurationOutcome, MemberState
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
@@ -24,25 +20,21 @@ from quaestor_actors.operations.waiting.outcome import AwaitedConfiguration, Req
 from quaestor_actors.operations.waiting.polling import watch_hosts
 from quaestor_actors.util.data_classes import dataclass
 
-LAUNCHER_RELOAD_TIMEOUT_S = 35.0
+RELOAD_TIMEOUT_S = 35.0
 """The seconds that a command waits for the launcher to reread the configuration and pass it to the root."""
-_ABORTED_OR_ROLLED_BACK_OUTCOMES = frozenset({ConfigurationOutcome.ABORTED, ConfigurationOutcome.ROLLED_BACK})
+_UNDONE = frozenset({ConfigurationOutcome.ABORTED, ConfigurationOutcome.ROLLED_BACK})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PromoteOrAbortDecision:
+class Decision:
     """A decision to promote or abort a configuration on trial, and what it changes."""
 
     action: ConfigurationAction
     change: ConfigurationView
-    """The status of the configuration on trial that is to be promoted or aborted."""
     affected_members: tuple[str, ...]
     """The members that get another configuration."""
-    member_states_to_wait_for: tuple[MemberGoal, ...]
-    """The states that members must reach before the promotion or abort is complete.
-
-    A member that an operator has stopped has no entry, because it stays stopped.
-    """
+    goals: tuple[MemberGoal, ...]
+    """A member that an operator has stopped has none, because it stays stopped."""
     added_members: tuple[str, ...] = ()
     removed_members: tuple[str, ...] = ()
     """The members that the new configuration no longer has, which keep running until it is promoted.
@@ -52,34 +44,22 @@ class PromoteOrAbortDecision:
     host: str = LOCAL_HOST_PLACEHOLDER
 
 
-def prepare_promotion(cluster: RunningCluster, *, on_any_host: bool = False) -> PromoteOrAbortDecision:
-    """Return the decision to give all members the configuration that the canaries have.
-
-    Raises:
-        ConflictError: there is no canary.
-    """
+def prepare_promotion(cluster: RunningCluster, *, on_any_host: bool = False) -> Decision:
+    """Decide to give all members the configuration of the canaries. Without one, raise a `ConflictError`."""
     host, before, change = _find_canary(cluster)
     if host and not on_any_host:
         everywhere = format_advised_command("promote", "--hosts", "all")
         raise ConflictError(f"the canary runs on {host}; run this there, or `{everywhere}` here")
-    others = [
-        each for each in _list_affected_members(before) if not each.is_changed and each.member not in before.to_remove
-    ]
+    others = [each for each in _list_affected(before) if not each.is_changed and each.member not in before.to_remove]
     removed_members = tuple(each.member for each in sort_members(before) if each.member in before.to_remove)
     decision = _build_decision(ConfigurationAction.PROMOTE, before, change, others)
     goals = (
-        *decision.member_states_to_wait_for,
+        *decision.goals,
         *build_goals(before, before.to_add, WantedState.REPLACED),
         *build_goals(before, removed_members, WantedState.GONE),
     )
     goals = tuple(replace(each, host=host) for each in goals)
-    return replace(
-        decision,
-        member_states_to_wait_for=goals,
-        added_members=before.to_add,
-        removed_members=removed_members,
-        host=host,
-    )
+    return replace(decision, goals=goals, added_members=before.to_add, removed_members=removed_members, host=host)
 
 
 def _find_canary(cluster: RunningCluster) -> tuple[str, TreeView, ConfigurationView]:
@@ -96,12 +76,8 @@ def _can_promote(change: ConfigurationView) -> bool:
     return bool(change.canary) and change.result in CONFIG_OUTCOMES_DURING_TRIAL
 
 
-def prepare_abort(cluster: RunningCluster) -> PromoteOrAbortDecision:
-    """Return the decision to restore the last good configuration.
-
-    Raises:
-        ConflictError: no configuration is on trial, or paused after a failure.
-    """
+def prepare_abort(cluster: RunningCluster) -> Decision:
+    """Decide to restore the last good configuration. Raise a `ConflictError` unless one is on trial or paused."""
     before = cluster.fetch_tree()
     change = before.change
     if (
@@ -112,38 +88,32 @@ def prepare_abort(cluster: RunningCluster) -> PromoteOrAbortDecision:
         back = f"`{format_advised_command('rollback')}` restores a previous one"
         raise ConflictError(f"no configuration is on trial in the cluster {cluster.name!r}; {back}")
     return _build_decision(
-        ConfigurationAction.ABORT, before, change, [each for each in _list_affected_members(before) if each.is_changed]
+        ConfigurationAction.ABORT, before, change, [each for each in _list_affected(before) if each.is_changed]
     )
 
 
-def _list_affected_members(tree: TreeView) -> list[MemberView]:
+def _list_affected(tree: TreeView) -> list[MemberView]:
     agents = {agent.agent for agent in tree.agents if agent.affected}
     return [each for each in sort_members(tree) if each.agent in agents]
 
 
 def _build_decision(
     step: ConfigurationAction, before: TreeView, change: ConfigurationView, affected_members: Iterable[MemberView]
-) -> PromoteOrAbortDecision:
+) -> Decision:
     members = tuple(affected_members)
     restarted = [each.member for each in members if each.state != MemberState.STOPPED or each.completed]
-    return PromoteOrAbortDecision(
+    return Decision(
         action=step,
         change=change,
         affected_members=tuple(each.member for each in members),
-        member_states_to_wait_for=build_goals(before, restarted, WantedState.RESTARTED),
+        goals=build_goals(before, restarted, WantedState.RESTARTED),
     )
 
 
 def submit_decision(
-    cluster: RunningCluster, decision: PromoteOrAbortDecision, *, by: str, confirm: Callable[[], None] | None = None
+    cluster: RunningCluster, decision: Decision, *, by: str, confirm: Callable[[], None] | None = None
 ) -> RequestedChange:
-    """Send a promote or abort decision to the launcher, and return the change to wait for once it is accepted.
-
-    Args:
-        cluster: the running cluster.
-        decision: the decision.
-        by: the name of the user.
-        confirm: asks whether to continue, and raises an exception if not. With None, nothing is asked.
+    """Send a decision to the launcher, and return the change to wait for. `confirm` may ask the user, and raise.
 
     Raises:
         ConflictError: the configuration that it is about is no longer undecided.
@@ -155,30 +125,27 @@ def submit_decision(
     step, number = decision.action, decision.change.number
     # The trial may have ended while the user was asked.
     tree = cluster.fetch_hosts(only_here=not decision.host)[decision.host].tree
-    if not _is_trial_still_undecided(decision, now := tree.change if tree else None):
-        raise _build_conflict_error(decision, now)
+    if not _is_undecided(decision, now := tree.change if tree else None):
+        raise _build_conflict(decision, now)
     request = ReloadRequest(request_id="", step=step, by=by, entry=number)
     if decision.host:
         cluster.ask_hosts({decision.host: request})
     else:
         cluster.ask(request, ReloadReply)
-    now = _wait_until_decided(cluster, decision)
+    now = _await_decision(cluster, decision)
     is_promotion = step is ConfigurationAction.PROMOTE
-    if now is None or now.number != number or not (is_promotion or now.result in _ABORTED_OR_ROLLED_BACK_OUTCOMES):
-        raise _build_conflict_error(decision, now)
-    wanted = AwaitedConfiguration(
-        number=number, must_pass_trial=is_promotion, must_untouched_members_serve=is_promotion
-    )
+    if now is None or now.number != number or not (is_promotion or now.result in _UNDONE):
+        raise _build_conflict(decision, now)
+    wanted = AwaitedConfiguration(number=number, must_pass_trial=is_promotion, needs_untouched=is_promotion)
     return RequestedChange(
         display_name=step.value,
         reconfigured_host=decision.host,
-        goals=decision.member_states_to_wait_for,
+        goals=decision.goals,
         configuration=wanted,
     )
 
 
-def _is_trial_still_undecided(decision: PromoteOrAbortDecision, now: ConfigurationView | None) -> bool:
-    """Return whether the configuration that `decision` is about still awaits that promotion or abort."""
+def _is_undecided(decision: Decision, now: ConfigurationView | None) -> bool:
     if now is None or now.number != decision.change.number:
         return False
     return (
@@ -188,25 +155,17 @@ def _is_trial_still_undecided(decision: PromoteOrAbortDecision, now: Configurati
     )
 
 
-def _build_conflict_error(decision: PromoteOrAbortDecision, now: ConfigurationView | None) -> ConflictError:
+def _build_conflict(decision: Decision, now: ConfigurationView | None) -> ConflictError:
     current = (
         "" if now is None else f": configuration {now.number} is {format_state(now.result)} ({now.how} by {now.by})"
     )
     return ConflictError(f"configuration {decision.change.number} no longer waits for {decision.action.value}{current}")
 
 
-def _wait_until_decided(cluster: RunningCluster, decision: PromoteOrAbortDecision) -> ConfigurationView | None:
-    """Wait until the launcher has acted on a decision, and return the change that the tree then shows.
-
-    Raises:
-        OperationError: the launcher has not done it in time.
-    """
-    for look in watch_hosts(lambda: cluster, time.monotonic() + LAUNCHER_RELOAD_TIMEOUT_S, only_here=not decision.host):
-        if (
-            look.hosts
-            and (tree := look.hosts[decision.host].tree)
-            and not _is_trial_still_undecided(decision, tree.change)
-        ):
+def _await_decision(cluster: RunningCluster, decision: Decision) -> ConfigurationView | None:
+    """Wait until the launcher has acted on a decision, and return the change that the tree then shows."""
+    for look in watch_hosts(lambda: cluster, time.monotonic() + RELOAD_TIMEOUT_S, only_here=not decision.host):
+        if look.hosts and (tree := look.hosts[decision.host].tree) and not _is_undecided(decision, tree.change):
             return tree.change
     raise OperationError(
         f"the launcher of {cluster.name!r} has not taken the new configuration: its own output says why"

@@ -11,7 +11,7 @@ from quaestor_actors.core.backup.contents import Backup, JobHistoryKey, select_g
 from quaestor_actors.core.job.record import JobHistory, parse_job_record
 from quaestor_actors.core.peers import keys
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
-from quaestor_actors.operations.queries.backup_etcd import EtcdToBackUpOrRestore, find_cluster_etcd, list_daemon_etcds
+from quaestor_actors.operations.queries.backup_etcd import BackupEtcd, find_cluster_etcd, list_daemon_etcds
 from quaestor_actors.operations.queries.hosts import RunningCluster, explain_unreachable_host, find_running_cluster
 from quaestor_actors.operations.remarks import emit_remark
 
@@ -29,27 +29,25 @@ def collect_backup(cluster: str | None, group: str | None) -> Backup:
     """
     etcds = list_daemon_etcds()
     if group is not None:
-        found = _read_backup_from_etcd(_find_group_etcd(group, etcds), keys.build_backup_source_key("", group))
+        found = _read_etcd(_find_group_etcd(group, etcds), keys.build_backup_source_key("", group))
         return replace(select_group(found, group), source_id=found.source_id)
     try:
         running = find_running_cluster(cluster)
     except NotRunningError as error:
         if cluster is not None:
             raise
-        return _read_backup_from_etcd(_find_only_etcd(etcds, error), keys.build_backup_source_key("", ""))
+        return _read_etcd(_find_only_etcd(etcds, error), keys.build_backup_source_key("", ""))
     etcd = find_cluster_etcd(running.directory, etcds) or min(
-        etcds.values(), key=lambda each: not each.is_single_machine_etcd, default=None
+        etcds.values(), key=lambda each: not each.is_local, default=None
     )
     for name in sorted(name for each in etcds.values() if etcd and each.name != etcd.name for name in each.group_names):
         emit_remark(f"left out: the group {name} uses another etcd, so it needs a backup with --group")
     backup = (
         Backup(taken_at=time.time())
         if etcd is None
-        else _read_backup_from_etcd(etcd, keys.build_backup_source_key(running.name, ""))
+        else _read_etcd(etcd, keys.build_backup_source_key(running.name, ""))
     )
-    return replace(
-        backup, cluster=running.name, job_histories={**_collect_job_records(running), **backup.job_histories}
-    )
+    return replace(backup, cluster=running.name, job_histories={**_collect_jobs(running), **backup.job_histories})
 
 
 def list_floating_members(hosts: Mapping[str, HostView]) -> set[str]:
@@ -60,10 +58,8 @@ def list_floating_members(hosts: Mapping[str, HostView]) -> set[str]:
 
 def list_members(hosts: Mapping[str, HostView]) -> list[tuple[JobHistoryKey, MemberView, bool]]:
     """Return a tuple for each member: its agent and host, its last reported view, and whether it floats."""
-    trees, floating = (
-        {name: host.tree for name, host in hosts.items() if host.tree is not None},
-        list_floating_members(hosts),
-    )
+    trees = {name: host.tree for name, host in hosts.items() if host.tree is not None}
+    floating = list_floating_members(hosts)
     return [
         (JobHistoryKey(each.agent, host), each, each.member in floating)
         for host, tree in trees.items()
@@ -71,7 +67,7 @@ def list_members(hosts: Mapping[str, HostView]) -> list[tuple[JobHistoryKey, Mem
     ]
 
 
-def _find_group_etcd(group: str, etcds: Mapping[str, EtcdToBackUpOrRestore]) -> EtcdToBackUpOrRestore:
+def _find_group_etcd(group: str, etcds: Mapping[str, BackupEtcd]) -> BackupEtcd:
     if not etcds:
         raise NotRunningError(f"no process here has joined a group: run this on a machine with a member of {group}")
     for etcd in etcds.values():
@@ -80,7 +76,7 @@ def _find_group_etcd(group: str, etcds: Mapping[str, EtcdToBackUpOrRestore]) -> 
     raise ConflictError(f"there is no group {group!r} (`quaestor peers` shows the groups here)")
 
 
-def _find_only_etcd(etcds: Mapping[str, EtcdToBackUpOrRestore], no_cluster: NotRunningError) -> EtcdToBackUpOrRestore:
+def _find_only_etcd(etcds: Mapping[str, BackupEtcd], no_cluster: NotRunningError) -> BackupEtcd:
     used = [each for each in etcds.values() if each.group_names] or list(etcds.values())
     if not used:
         raise NotRunningError(f"no process here has joined a group, and {no_cluster}")
@@ -90,13 +86,13 @@ def _find_only_etcd(etcds: Mapping[str, EtcdToBackUpOrRestore], no_cluster: NotR
     return used[0]
 
 
-def _read_backup_from_etcd(etcd: EtcdToBackUpOrRestore, source_key: str) -> Backup:
+def _read_etcd(etcd: BackupEtcd, source_key: str) -> Backup:
     # The backup of a cluster without etcd needs no gRPC.
     from quaestor_actors.adapters.etcd.backup import ensure_backup_source_id, read_snapshot
 
-    if refusal := etcd.connect_and_run(lambda store: ensure_backup_source_id(store, source_key)):
+    if refusal := etcd.run(lambda store: ensure_backup_source_id(store, source_key)):
         emit_remark(f"replacing this backup may need --force, because its source cannot be noted in etcd: {refusal}")
-    stored = etcd.connect_and_run(lambda store: read_snapshot(store, etcd.cluster))
+    stored = etcd.run(lambda store: read_snapshot(store, etcd.cluster))
     jobs = {}
     for agent, text in stored.job_records.items():
         try:
@@ -107,7 +103,7 @@ def _read_backup_from_etcd(etcd: EtcdToBackUpOrRestore, source_key: str) -> Back
     return Backup(
         taken_at=time.time(),
         source_id=stored.data_set_ids_by_key.get(source_key, ""),
-        is_from_local_etcd=etcd.is_single_machine_etcd,
+        is_from_local_etcd=etcd.is_local,
         highest_revision=stored.highest_revision,
         groups=frozenset(joined | {name.group for name in stored.values}),
         values=stored.values,
@@ -116,7 +112,7 @@ def _read_backup_from_etcd(etcd: EtcdToBackUpOrRestore, source_key: str) -> Back
     )
 
 
-def _collect_job_records(cluster: RunningCluster) -> dict[JobHistoryKey, JobHistory]:
+def _collect_jobs(cluster: RunningCluster) -> dict[JobHistoryKey, JobHistory]:
     """Return the history of each job that does not float, built from the status that its host reports.
 
     Hosts keep these histories in files, but their status includes all that a restore needs.
@@ -131,10 +127,10 @@ def _collect_job_records(cluster: RunningCluster) -> dict[JobHistoryKey, JobHist
     jobs = {name: each.job for name, each, floats in list_members(hosts) if each.job is not None and not floats}
     if unknown := [str(name) for name, job in jobs.items() if job.awaits_record]:
         raise OperationError(f"the record of {', '.join(unknown)} cannot be read now; `quaestor status` shows why")
-    return {name: _build_job_record(job) for name, job in jobs.items()}
+    return {name: _build_history(job) for name, job in jobs.items()}
 
 
-def _build_job_record(job: JobView) -> JobHistory:
+def _build_history(job: JobView) -> JobHistory:
     return JobHistory(
         runs=job.runs,
         paused="stopped before the backup" if job.paused else "",

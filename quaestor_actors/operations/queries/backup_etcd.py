@@ -30,60 +30,50 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EtcdToBackUpOrRestore:
-    """An etcd to back up or restore, with its connection settings and the cluster and groups that use it."""
-
+class BackupEtcd:
     name: str
-    """The etcd's name as shown in messages."""
     spec: StoreSpec
-    """The connection settings. A Unix socket in them is relative to the peers daemon's directory."""
+    """A Unix socket in it is relative to the peers daemon's directory."""
     cluster: str = ""
-    """The name of the cluster whose records this etcd holds, or an empty string if only groups use it."""
-    is_single_machine_etcd: bool = False
+    """The cluster whose records it holds, or an empty string if only groups use it."""
+    is_local: bool = False
     """Whether this is the peers daemon's own etcd, for this machine alone."""
     group_names: frozenset[str] = frozenset()
-    """The names of the groups that the local peers daemon reports as using this etcd."""
-    outdated_peers_daemon_pid: int = 0
+    old_daemon_pid: int = 0
     """The pid of the peers daemon, if it uses this etcd and is too old to support restores."""
 
-    def connect_and_run(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
-        """Connect to the etcd, call `work` with the store, and return its result."""
-        return asyncio.run(self._connect_and_run_async(work))
+    def run(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
+        return asyncio.run(self._run(work))
 
-    def read_database_usage(self) -> DatabaseSpace | None:
-        """Return the database usage of the fullest etcd server, or None if no server reports it.
+    def read_space(self) -> DatabaseSpace | None:
+        """Return that of the fullest server, or None if none reports it. The quota is 0 if it is not known."""
+        return asyncio.run(self._read_space())
 
-        The quota is 0 if it is not known.
-        """
-        return asyncio.run(self._read_database_usage())
-
-    async def _connect_and_run_async(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
+    async def _run(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
         # The backup of a cluster without etcd needs no gRPC.
         from quaestor_actors.adapters.etcd.store import EtcdStore
 
         # The adapter logs its errors, and a command raises them.
         log = logging.getLogger("quaestor.backup")
         log.addHandler(logging.NullHandler())
-        with self._open_spec_with_usable_socket_path() as spec:
+        with self._open_spec() as spec:
             store = EtcdStore(spec, environ=os.environ, log=log, readable_key=keys.GROUP_KEYS_PREFIX)
             try:
                 return await work(store)
             finally:
                 await store.close()
 
-    async def _read_database_usage(self) -> DatabaseSpace | None:
+    async def _read_space(self) -> DatabaseSpace | None:
         # This import needs gRPC, too.
         from quaestor_actors.adapters.etcd.space import DatabaseSizeReader
 
-        rules = EtcdQuotaSettings(
-            is_managed=True, quota_bytes=DEFAULT_QUOTA_BYTES if self.is_single_machine_etcd else 0
-        )
-        with self._open_spec_with_usable_socket_path() as spec:
+        rules = EtcdQuotaSettings(is_managed=True, quota_bytes=DEFAULT_QUOTA_BYTES if self.is_local else 0)
+        with self._open_spec() as spec:
             async with aclosing(DatabaseSizeReader([spec], rules, environ=os.environ)) as reader:
                 return await reader.read()
 
     @contextmanager
-    def _open_spec_with_usable_socket_path(self) -> Iterator[StoreSpec]:
+    def _open_spec(self) -> Iterator[StoreSpec]:
         host = self.spec.endpoints[0][0]
         if not host.startswith(UNIX_SOCKET_PREFIX):
             yield self.spec
@@ -92,37 +82,28 @@ class EtcdToBackUpOrRestore:
             yield replace(self.spec, endpoints=((UNIX_SOCKET_PREFIX + quote(os.fsencode(path), safe="/:"), 0),))
 
 
-def find_cluster_etcd(
-    directory: Path, daemon_etcds: Mapping[str, EtcdToBackUpOrRestore]
-) -> EtcdToBackUpOrRestore | None:
+def find_cluster_etcd(directory: Path, daemon_etcds: Mapping[str, BackupEtcd]) -> BackupEtcd | None:
     """Return the etcd of the running cluster with this runtime directory, or None if it has none."""
     found = store_file.read_cluster_etcd_settings(directory)
     if found is None or not found.stores:
         return None
     spec = found.stores[0]
     name = ", ".join(join_address(*each) for each in spec.endpoints)
-    return replace(
-        daemon_etcds.get(name) or EtcdToBackUpOrRestore(name=name, spec=spec), spec=spec, cluster=directory.name
-    )
+    return replace(daemon_etcds.get(name) or BackupEtcd(name=name, spec=spec), spec=spec, cluster=directory.name)
 
 
-def list_daemon_etcds() -> dict[str, EtcdToBackUpOrRestore]:
-    """Return each etcd that this user's peers daemon uses, keyed by its name; empty if no daemon runs.
-
-    Raises:
-        NotRunningError: it does not answer.
-        OperationError: it belongs to another user.
-    """
+def list_daemon_etcds() -> dict[str, BackupEtcd]:
+    """Return each etcd that this user's peers daemon uses, by name. There is none if no daemon runs."""
     if (daemon_status := fetch_daemon_status()) is None:
         return {}
     # Members with different leases have a store each, in the same etcd.
     return {
-        store["etcd"]: EtcdToBackUpOrRestore(
+        store["etcd"]: BackupEtcd(
             name=store["etcd"],
             spec=build_store_spec(store),
-            is_single_machine_etcd=store["is_own"] and not store["hosts"],
+            is_local=store["is_own"] and not store["hosts"],
             group_names=frozenset(each["group"] for each in store["groups"]),
-            outdated_peers_daemon_pid=0 if "offset" in store else daemon_status["pid"],
+            old_daemon_pid=0 if "offset" in store else daemon_status["pid"],
         )
         for store in daemon_status["stores"]
     }

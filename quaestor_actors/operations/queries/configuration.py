@@ -38,31 +38,23 @@ if TYPE_CHECKING:
     from quaestor_actors.config.loaded import LoadedClusterConfig
 
 REAP_TIMEOUT_S = 1.0
-FILE_OR_NAME_LOOKUP_TIMEOUT_S = 4.0
+LOOKUP_TIMEOUT_S = 4.0
 """The seconds that the process which reads the configuration waits for one file access or name lookup.
 
 The limit is generous, because a file system may have to be mounted first, and no agent is delayed meanwhile.
 """
 CRASH_EXIT_CODE = 1
-"""Exit code of a child process after an unexpected error."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationReadResult:
-    """The result of reading a configuration: the parsed settings (`spec`), the files, and the warnings."""
-
     spec: ClusterSpec
     watched_files: tuple[Path, ...]
-    """The configuration files to watch for changes, with the main file first.
-
-    Some may not exist yet.
-    """
+    """The main file comes first. Some may not exist yet."""
     loaded_file_paths: tuple[Path, ...] = ()
-    """The files that were read."""
     warnings: tuple[str, ...]
-    """Warnings about settings that may not do what the user expects."""
     configuration: Configuration
-    """The raw contents of the configuration files, for the configuration history."""
+    """The raw contents of the files, for the history."""
     prerequisite_error: ConfigError | None = None
     """The error that lists what the configuration needs and this machine lacks, such as a program, or None.
 
@@ -95,7 +87,7 @@ class ConfigurationReader:
             sys.stdout.flush()
             self._pid = os.fork()
             if not self._pid:
-                _read_config_and_exit(child_end, partial(_read_difference, read, known_agents), directory)
+                _run_child(child_end, partial(_read_difference, read, known_agents), directory)
             self._pidfd = system_calls.pidfd_open(self._pid)
         except OSError as error:
             raise OperationError(f"the configuration's reader does not start: {error.strerror or error}") from error
@@ -106,10 +98,7 @@ class ConfigurationReader:
         return self._result_pipe.fileno()
 
     def wait_for_result(self, *, allow_missing: bool = False) -> ConfigurationReadResult:
-        """Wait for the child process to finish reading, and return the configuration.
-
-        Args:
-            allow_missing: return the configuration even if this machine is missing a prerequisite.
+        """Return the configuration; with `allow_missing`, even if this machine lacks a prerequisite.
 
         Raises:
             ConfigError: the configuration cannot be used.
@@ -173,14 +162,12 @@ def _read_difference(
     return replace(reading, spec=difference.settings), difference
 
 
-def _read_config_and_exit(
-    answer: Connection, read: Callable[[Path | None], object], directory: Path | None
-) -> NoReturn:
+def _run_child(answer: Connection, read: Callable[[Path | None], object], directory: Path | None) -> NoReturn:
     code = CRASH_EXIT_CODE
     try:
         # Ctrl+C reaches the parent, too, which reports it.
         signal.signal(signal.SIGINT, signal.SIG_DFL)
-        bounded.set_max_timeout(FILE_OR_NAME_LOOKUP_TIMEOUT_S)
+        bounded.set_max_timeout(LOOKUP_TIMEOUT_S)
         _read_config_and_send_to_parent(answer, read, directory)
         code = 0
     except Exception:  # noqa: BLE001 - nothing above this function may run in the child
@@ -216,7 +203,7 @@ def read_for_command(
 
     The arguments are those of `read_with_launcher_environment`, `read_cluster_config` and `wait_for_result`.
     """
-    read = partial(read_with_launcher_environment, partial(read_cluster_or_balancer_config, host=host), cluster=cluster)
+    read = partial(read_with_launcher_environment, partial(read_any_config, host=host), cluster=cluster)
     return ConfigurationReader(read, directory).wait_for_result(allow_missing=allow_missing)
 
 
@@ -263,12 +250,12 @@ def read_with_launcher_environment(
     launched = find_launched_cluster(os.environ, file, name)
     if found := _read_as_launcher(read, launched, file):
         return found
-    last = _find_config_in_force(name) if name and launched is None else None
+    last = _find_in_force(name) if name and launched is None else None
     if last and Path(last.folder) != file.parent.absolute() and find_links_to_release(Path(last.folder), file.parent):
         here = _prepare_read(read, Path(last.folder), file)()
     if isinstance(here, ConfigError):
         raise here
-    return _with_limit_warnings(_with_open_file_warnings(here), None if launched is None else launched.launcher_pid)
+    return _warn_of_limits(_warn_of_writers(here), None if launched is None else launched.launcher_pid)
 
 
 def _prepare_read(
@@ -292,15 +279,12 @@ def _read_as_launcher(
         with contextlib.suppress(OSError):
             read_files = _prepare_read(read, launched.directory, file)
             copy_env_and_cwd_from_process(launched.launcher_pid)
-            return _with_limit_warnings(_with_open_file_warnings(read_files()), launched.launcher_pid)
+            return _warn_of_limits(_warn_of_writers(read_files()), launched.launcher_pid)
     return None
 
 
-def _with_open_file_warnings(reading: ConfigurationReadResult) -> ConfigurationReadResult:
-    """Return the result with a warning for each configuration file that a process still has open for writing.
-
-    Such a file may be incomplete, so a launcher would not apply it yet.
-    """
+def _warn_of_writers(reading: ConfigurationReadResult) -> ConfigurationReadResult:
+    """A file that a process still has open for writing may be incomplete, so a launcher would not apply it yet."""
     from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
     from quaestor_actors.core.changes.unfinished_files import describe_open_file
 
@@ -308,11 +292,8 @@ def _with_open_file_warnings(reading: ConfigurationReadResult) -> ConfigurationR
     return replace(reading, warnings=(*reading.warnings, *map(describe_open_file, open_files)))
 
 
-def _with_limit_warnings(reading: ConfigurationReadResult, launcher: int | None) -> ConfigurationReadResult:
-    """Return the result with a warning for each CPU or memory limit that the launcher is not allowed to set.
-
-    `launcher` is its pid. If it is None, no launcher runs, and the permissions of this command are checked instead.
-    """
+def _warn_of_limits(reading: ConfigurationReadResult, launcher: int | None) -> ConfigurationReadResult:
+    """Warn of each limit that the launcher with this pid may not set. Without one, this command's rights count."""
     if not any(agent.has_limits for agent in reading.spec.agents):
         return reading
     from quaestor_actors.adapters.members.limit_rights import detect_rights, find_unenforceable_limits
@@ -357,14 +338,9 @@ def read_cluster_config(
         find_running_host: as for `load_cluster`.
     """
     # Only the child process needs the memory for this.
-    from quaestor_actors.config import (
-        CLUSTER_FILE,
-        LOAD_BALANCER_FILE,
-        list_files_to_watch,
-        load_cluster,
-    )
+    from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, list_files_to_watch, load_cluster
 
-    found = _find_config_directory(directory, CLUSTER_FILE, previous)
+    found = _find_directory(directory, CLUSTER_FILE, previous)
     environ = os.environ if environ is None else environ
     load = partial(
         load_cluster,
@@ -372,10 +348,10 @@ def read_cluster_config(
         environ=environ,
         host=host,
         is_tolerant=is_tolerant,
-        find_in_force=_find_config_in_force,
+        find_in_force=_find_in_force,
         find_running_host=find_running_host,
     )
-    loaded = load(previous=previous) if previous and previous.files else _load_with_host_list(load, previous)
+    loaded = load(previous=previous) if previous and previous.files else _load_from_disk(load, previous)
     return ConfigurationReadResult(
         spec=loaded.spec,
         watched_files=list_files_to_watch(loaded.files, CLUSTER_FILE, LOAD_BALANCER_FILE),
@@ -385,7 +361,7 @@ def read_cluster_config(
     )
 
 
-def _load_with_host_list(load: Callable[..., LoadedClusterConfig], links: Configuration | None) -> LoadedClusterConfig:
+def _load_from_disk(load: Callable[..., LoadedClusterConfig], links: Configuration | None) -> LoadedClusterConfig:
     """Load the files on the disk. Those of a release get the hosts that commands have added and removed."""
     try:
         loaded = load(previous=links)
@@ -431,7 +407,7 @@ def _name_on_disk(files: Sequence[Path], previous: Configuration | None) -> tupl
     return tuple(Path(replace_symlinks_with_targets(str(file), links)) for file in files)
 
 
-def _find_config_in_force(cluster: str) -> Configuration | None:
+def _find_in_force(cluster: str) -> Configuration | None:
     """Load from a cluster's history the configuration that it runs or last ran, with its saved secrets."""
     from quaestor_actors.adapters.records import history, kept_secrets, runtime_directory
 
@@ -446,7 +422,7 @@ def _find_config_in_force(cluster: str) -> Configuration | None:
     return None if entry is None else kept_secrets.fill_in_saved_secrets(entry.configuration, directory)
 
 
-def _find_config_directory(directory: Path | None, file_name: str, previous: Configuration | None) -> Path:
+def _find_directory(directory: Path | None, file_name: str, previous: Configuration | None) -> Path:
     from quaestor_actors.config import find_config_directory
 
     return (
@@ -456,7 +432,7 @@ def _find_config_directory(directory: Path | None, file_name: str, previous: Con
     )
 
 
-def read_cluster_or_balancer_config(
+def read_any_config(
     directory: Path | None, *, host: str | None = None, previous: Configuration | None = None
 ) -> ConfigurationReadResult:
     """Read a cluster's configuration files, or else those of a standalone balancer.
@@ -480,13 +456,10 @@ def read_cluster_or_balancer_config(
 def read_load_balancer_config(
     directory: Path | None, *, is_tolerant: bool = False, previous: Configuration | None = None
 ) -> ConfigurationReadResult:
-    """Read the configuration file of a standalone balancer.
-
-    The arguments are those of `read_cluster_config`.
-    """
+    """Read the file of a standalone balancer. The arguments are those of `read_cluster_config`."""
     from quaestor_actors.config import LOAD_BALANCER_FILE, list_files_to_watch, load_standalone_balancer
 
-    found = _find_config_directory(directory, LOAD_BALANCER_FILE, previous)
+    found = _find_directory(directory, LOAD_BALANCER_FILE, previous)
     loaded = load_standalone_balancer(found, environ=os.environ, is_tolerant=is_tolerant, previous=previous)
     files = list_files_to_watch(loaded.files, LOAD_BALANCER_FILE)
     return ConfigurationReadResult(

@@ -10,12 +10,8 @@ from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import RunningCluster
 
 
-def describe_unfinished_cookie_change(cluster: RunningCluster) -> str:
-    """Return a sentence about an unfinished change of the cookie, or "" if no host that answers has one.
-
-    Raises:
-        NotRunningError: this host does not answer.
-    """
+def describe_cookie_change(cluster: RunningCluster) -> str:
+    """Return a sentence about an unfinished change of the cookie, or "" if no host that answers has one."""
     # `doctor` also looks at a cluster that waits for its upgrade. One without this file would not answer.
     if not (cluster.directory / ACCEPTED_COOKIES_FILE_NAME).exists():
         return ""
@@ -28,7 +24,7 @@ def describe_unfinished_cookie_change(cluster: RunningCluster) -> str:
     return f"a change of the cookie is unfinished ({', '.join(phases)})" if phases else ""
 
 
-def require_no_cookie_change(cluster: RunningCluster) -> None:
+def refuse_cookie_change(cluster: RunningCluster) -> None:
     """Raise a `ConflictError` if a change of the cookie is unfinished."""
-    if found := describe_unfinished_cookie_change(cluster):
+    if found := describe_cookie_change(cluster):
         raise ConflictError(f"{found}; finish it first: {format_advised_command('hosts', 'rotate-cookie')}")

@@ -13,7 +13,6 @@ from quaestor_actors.util.mounts import is_on_root_disk
 
 
 def describe_disk_errors(directory: Path) -> tuple[str, ...]:
-    """Return a line for each unwritable disk of the cluster with this runtime directory."""
     errors = find_disk_errors(directory)
     return tuple(f"{error}; members may fail, and their output is lost; {DISK_ERROR_REMEDY}" for error in errors)
 

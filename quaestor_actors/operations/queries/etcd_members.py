@@ -41,7 +41,7 @@ def fetch_etcd_voters(
     Raises:
         OperationError: no server of etcd answers.
     """
-    if (spec := _find_managed_etcd(directory)) is None:
+    if (spec := _find_etcd(directory)) is None:
         return ()
     names = {split_address(each.address)[0]: each.name for each in hosts if each.address}
     return asyncio.run(_fetch_voters(spec, names, with_learners=with_learners))
@@ -56,7 +56,7 @@ def move_etcd_leader_away(
         OperationError: etcd has refused, or has not answered.
     """
     leader = next((each.endpoint for each in voters if each.is_leader and each.host == host), None)
-    spec, target = _find_managed_etcd(directory), choose_next_leader(voters, host, drained=drained)
+    spec, target = _find_etcd(directory), choose_next_leader(voters, host, drained=drained)
     if spec is None or leader is None or target is None:
         return ""
 
@@ -77,7 +77,7 @@ def remove_etcd_member(directory: Path, voters: Sequence[EtcdVoter], host: str) 
     Raises:
         OperationError: etcd has refused, or has not answered.
     """
-    spec, server = _find_managed_etcd(directory), choose_next_leader(voters, host)
+    spec, server = _find_etcd(directory), choose_next_leader(voters, host)
     if spec is None or server is None or (endpoint := server.endpoint) is None:
         raise OperationError(f"etcd does not serve on any host but {host}")
 
@@ -91,7 +91,7 @@ def remove_etcd_member(directory: Path, voters: Sequence[EtcdVoter], host: str) 
         raise OperationError(f"etcd does not remove the member of {host}: {error}") from error
 
 
-def _find_managed_etcd(directory: Path) -> StoreSpec | None:
+def _find_etcd(directory: Path) -> StoreSpec | None:
     found = store_file.read_cluster_etcd_settings(directory)
     return found.stores[0] if found is not None and found.has_managed_etcd and found.stores else None
 

@@ -17,26 +17,16 @@ class GroupEventReader:
     """Reads new events of groups from the peers daemon's event file, as `ClusterEventReader` does for a cluster."""
 
     def __init__(self) -> None:
-        """Create a reader that starts at the oldest event."""
         self.path = Path(get_daemon_directory()) / EVENTS_FILE_NAME
-        self._event_file_reader = EventLogReader(self.path)
+        self._reader = EventLogReader(self.path)
 
     @property
-    def has_event_file(self) -> bool:
-        """Whether the groups' event file exists, which means that a service here has once joined a group."""
+    def has_file(self) -> bool:
+        """Whether a service here has ever joined a group."""
         return self.path.exists()
 
     def read_new_events(
-        self,
-        selectors: Sequence[str] = (),
-        *,
-        since: float = 0.0,
-        until: float | None = None,
-        count: int | None = None,
+        self, selectors: Sequence[str] = (), *, since: float = 0.0, until: float | None = None, count: int | None = None
     ) -> list[Event]:
-        """Return the events that the peers daemon has recorded since the last call, oldest first.
-
-        Only events that match `selectors` and lie between `since` and `until` are returned, and of these the newest
-        `count`.
-        """
-        return list(select_new_events([self._event_file_reader], selectors, since=since, until=until, count=count))
+        """Return the newest `count` of the matching events since the last call, oldest first."""
+        return list(select_new_events([self._reader], selectors, since=since, until=until, count=count))

@@ -10,7 +10,7 @@ from quaestor_actors.operations.views.text import escape_unprintable
 
 _MAX_MESSAGE_CHARS = 200
 
-_EXPLANATIONS_BY_SUBSTRING = {
+_EXPLANATIONS = {
     "Hostname Verification": "its certificate is for another name; give that name with --server-name",
     "Peer name": "its certificate is for another name; give that name with --server-name",
     "certificate has expired": "its certificate has expired, by this machine's clock",
@@ -21,21 +21,11 @@ _EXPLANATIONS_BY_SUBSTRING = {
     "Domain name not found": "there is no such host; is its name right?",
     "DNS resolution failed": "its name is not resolved; is it right, and does the name server answer?",
 }
-"""The cause and remedy of a connection error, by a substring of gRPC's error text.
-
-The first substring that matches is used.
-"""
+"""By a part of gRPC's text. The first one that matches counts."""
 
 
 def explain_rpc_error(error: grpc.RpcError, *, address: str, access: GrpcConnectionOptions, service: str) -> str:
-    """Return the cause of a failed call, and the remedy.
-
-    Args:
-        error: the error of the call.
-        address: the address of the server.
-        access: the options of the connection.
-        service: full name of the gRPC service.
-    """
+    """Return the cause of a failed call, and the remedy. `service` is the full name of the gRPC service."""
     code, details = error.code(), error.details() or ""
     match code:
         case grpc.StatusCode.DEADLINE_EXCEEDED:
@@ -46,7 +36,7 @@ def explain_rpc_error(error: grpc.RpcError, *, address: str, access: GrpcConnect
         case grpc.StatusCode.UNIMPLEMENTED:
             return f"the server at {address} does not implement {service}: is it the right address?"
         case grpc.StatusCode.UNAVAILABLE:
-            return f"no connection to {address}: {_explain_connection_error(details, access)}"
+            return f"no connection to {address}: {_explain_unavailable(details, access)}"
         case _:
             return f"the server at {address} answers with {code.name}: {shorten_message(details)}"
 
@@ -57,8 +47,8 @@ def shorten_message(details: str) -> str:
     return text if len(text) <= _MAX_MESSAGE_CHARS else f"{text[:_MAX_MESSAGE_CHARS]}..."
 
 
-def _explain_connection_error(details: str, access: GrpcConnectionOptions) -> str:
-    for sign, known in _EXPLANATIONS_BY_SUBSTRING.items():
+def _explain_unavailable(details: str, access: GrpcConnectionOptions) -> str:
+    for sign, known in _EXPLANATIONS.items():
         if sign in details:
             return known
     if protocol := describe_other_protocol(details):

@@ -14,31 +14,17 @@ from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.util.directory_names import read_symlinks
 
 
-def load_cluster_history(name: str | None) -> tuple[Path, ConfigurationHistory]:
-    """Return the log directory of a cluster, and its history.
-
-    Args:
-        name: the cluster's name. None means the only one that runs, else the one that ran last.
-
-    Raises:
-        NotRunningError: no such cluster has run here.
-        OperationError: several clusters run, or only another user can read the history.
-    """
+def load_history(name: str | None) -> tuple[Path, ConfigurationHistory]:
+    """Return what `find_log_directory` does, and the history there."""
     directory = find_log_directory(name)
     return directory, read_history(directory)
 
 
 def read_history(logs: Path) -> ConfigurationHistory:
-    """Return the history of the cluster with this log directory."""
     return ConfigurationHistoryStore(logs / HISTORY_DIRECTORY_NAME).read()
 
 
-def require_history_entry(history: ConfigurationHistory, number: int) -> HistoryEntry:
-    """Return the history entry with this number.
-
-    Raises:
-        ConflictError: there is none.
-    """
+def require_entry(history: ConfigurationHistory, number: int) -> HistoryEntry:
     found = history.find_entry(number)
     if found is None:
         kept = (
@@ -51,19 +37,15 @@ def require_history_entry(history: ConfigurationHistory, number: int) -> History
 
 
 def require_rollback_entry(history: ConfigurationHistory) -> HistoryEntry:
-    """Return the history entry to which a plain rollback goes.
-
-    Raises:
-        ConflictError: there is none.
-    """
+    """Return the entry to which a plain rollback goes."""
     if history.rollback_entry is None:
         raise ConflictError("there is no good configuration before the current one; `quaestor history` lists them all")
     if history.has_rolled_back:
-        remark_on_repeated_rollback()
+        remark_on_repeat()
     return history.rollback_entry
 
 
-def remark_on_repeated_rollback(*options: str) -> None:
+def remark_on_repeat(*options: str) -> None:
     other = format_advised_command("rollback", "NUMBER", *options)
     emit_remark(f"the last deploy was rolled back already, so this goes no further; `{other}` does")
 
@@ -82,7 +64,6 @@ def list_changed_files(configuration: Configuration) -> tuple[str, ...]:
 
 
 def _has_same_values(file: Path, content: bytes) -> bool:
-    """Return whether a configuration file on disk has the same YAML values as the stored content."""
     try:
         if file.is_file() and file.read_bytes() == content:
             return True

@@ -9,7 +9,7 @@ from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.queries.hosts import ROOT_REPLY_TIMEOUT_S, RunningCluster
 
 
-def fetch_history_of_host(
+def fetch_history(
     cluster: RunningCluster,
     host: str,
     number: int | None = None,
@@ -21,7 +21,6 @@ def fetch_history_of_host(
 
     Raises:
         ConflictError: the host does not answer, or refuses.
-        NotRunningError: this host's root has ended, or does not answer.
     """
     request = HistoryRequest(request_id="", number=number, is_brief=is_brief)
     hosts, answers = cluster.ask_hosts({host: request}, timeout_s=timeout_s)

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 FIRST_OUTPUT_TIMEOUT_S = 3.0
 """The seconds in which a host must send its members' last lines. A thousand logs take it half a second."""
-_MAX_BYTES_OF_ALL_REPLIES = 3 << 20
+_MAX_BYTES = 3 << 20
 """The size of the lines that all other hosts may send together. Their replies reach a command in one frame."""
 
 ReplyT = TypeVar("ReplyT")
@@ -49,7 +49,7 @@ class RemoteLogFetcher:
         self.host_names = tuple(self._hosts) or (self.own_host,)
         """The names of all hosts, in the order of the configuration."""
 
-    def split_selectors_by_host(self, selectors: Iterable[str]) -> dict[str, tuple[str, ...]]:
+    def split_selectors(self, selectors: Iterable[str]) -> dict[str, tuple[str, ...]]:
         """Return the selectors that apply to each host, without `@HOST`. Without selectors, every host is meant.
 
         Raises:
@@ -75,14 +75,7 @@ class RemoteLogFetcher:
         *,
         until: float | None = None,
     ) -> dict[str, EventsReply]:
-        """Return the newest events.
-
-        Args:
-            selectors: by host; others are not asked.
-            since: the time of the oldest event for each host, in seconds since the epoch.
-            count: the greatest number of events of each host, or None for as many as it sends.
-            until: the time of the newest event, or None for now.
-        """
+        """Return the newest events, up to `count` of each host. Times are in seconds since the epoch."""
         if not self.has_other_hosts:
             return {}
         from quaestor_actors.actors.messages.records import EventsReply, EventsRequest
@@ -99,14 +92,7 @@ class RemoteLogFetcher:
         period: Period = UNLIMITED_PERIOD,
         positions: Mapping[str, Mapping[str, OutputPosition]] | None = None,
     ) -> dict[str, OutputReply]:
-        """Return the last lines that members have written.
-
-        Args:
-            selectors: by host; others are not asked.
-            count: the greatest number of lines of each member, or None for as many as its host sends.
-            period: the time range of the lines.
-            positions: the read positions, by host and member. Only the lines after a member's position are returned.
-        """
+        """Return the last `count` lines of each member, or only those after its position. These are by host."""
         if not self.has_other_hosts:
             return {}
         from quaestor_actors.actors.messages.records import OutputReply, OutputRequest
@@ -127,7 +113,7 @@ class RemoteLogFetcher:
         }
         return self._ask(requests, OutputReply, None if any(known.values()) else FIRST_OUTPUT_TIMEOUT_S)
 
-    def fetch_selected_output(
+    def fetch_selection(
         self, selectors: Mapping[str, tuple[str, ...]], wanted: OutputSelection, pattern: LogPattern | None
     ) -> dict[str, OutputReply]:
         """Have the hosts select lines of their members, and return these."""
@@ -150,7 +136,7 @@ class RemoteLogFetcher:
                 is_fixed_string=pattern is not None and pattern.is_fixed_string,
                 match_count=wanted.count,
                 limit=wanted.limit,
-                max_bytes=_MAX_BYTES_OF_ALL_REPLIES // len(selectors),
+                max_bytes=_MAX_BYTES // len(selectors),
                 is_following=wanted.is_following,
                 secrets=() if pattern is None else tuple(wanted.secrets),
             )
@@ -169,8 +155,7 @@ class RemoteLogFetcher:
         self._hosts |= hosts
         return {host: answers[host] for host in self.host_names if isinstance(answers.get(host), reply_type)}
 
-    def warn_about_unresponsive_hosts(self, asked_hosts: Iterable[str], answers: Iterable[str]) -> None:
-        """Emit a remark for each other host that was asked, and has not answered."""
+    def report_silent(self, asked_hosts: Iterable[str], answers: Iterable[str]) -> None:
         for host in asked_hosts:
             if host != self.own_host and host not in answers:
                 from quaestor_actors.operations.queries.hosts import explain_unreachable_host

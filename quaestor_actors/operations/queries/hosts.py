@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from quaestor_actors.actors.messages.status import StatusDifferenceReply, StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import HostView, TreeView
@@ -39,17 +39,18 @@ from quaestor_actors.transport.running_clusters import (
     require_system_record,
 )
 
-LOCAL_HOST_PLACEHOLDER = ""
-"""The host name that stands for the host on which the command runs.
+if TYPE_CHECKING:
+    from quaestor_actors.operations.views.hosts import HostRow
+    from quaestor_actors.operations.views.listing import OutputListing
 
-On a single machine it is the only host.
-"""
+LOCAL_HOST_PLACEHOLDER = ""
+"""Stands for the host on which the command runs. On a single machine it is the only host."""
 
 ROOT_REPLY_TIMEOUT_S = 3.0
 ACTOR_RESTART_TIMEOUT_S = 3.0
 """The seconds that a command waits for the restart of the actor that tracks the other hosts."""
 RETRY_PAUSE_S = 0.1
-LIVENESS_CHECK_INTERVAL_S = 0.25
+ALIVE_CHECK_S = 0.25
 """The seconds between two checks whether the actors have exited, while a command waits for a reply."""
 
 ReplyT = TypeVar("ReplyT")
@@ -59,27 +60,13 @@ RootSender = Callable[[Any, float], Any]
 
 
 def find_running_cluster(name: str | None) -> RunningCluster:
-    """Return a running cluster of this user.
-
-    Args:
-        name: the cluster's name, or None for the only one that runs.
-
-    Raises:
-        NotRunningError: no cluster runs, or not the named one.
-        OperationError: several clusters run, and the command names none.
-    """
+    """Return the user's cluster of this name, or the only one. Raise a `NotRunningError` if it does not run."""
     return RunningCluster(find_cluster_of_user(os.environ, name))
 
 
 @contextlib.contextmanager
 def connect_to_cluster(directory: Path) -> Iterator[tuple[ActorSystemConnection, ActorSystemRecord]]:
-    """Connect to a running cluster's actor system, and yield the connection and the system record.
-
-    The record has the root's address.
-
-    Raises:
-        NotRunningError: the cluster has stopped.
-    """
+    """Yield a connection, and the record that has the root's address."""
     record = require_system_record(directory)
     settings.configure_transport(
         cookie=ClusterCookies(directory, record), interface=settings.NetworkInterface(address=record.address)
@@ -165,7 +152,7 @@ class RunningCluster:
         connection, record = link
         connection.send(connection.parse_address(record.root_address), request)
         while (left_s := deadline - time.monotonic()) > 0:
-            reply = connection.receive(min(left_s, LIVENESS_CHECK_INTERVAL_S))
+            reply = connection.receive(min(left_s, ALIVE_CHECK_S))
             if getattr(reply, "request_id", "") == request.request_id:
                 self._link = link
                 return reply
@@ -191,7 +178,7 @@ class RunningCluster:
             NotRunningError: also if this host does not know the others at the moment.
         """
         if (isinstance(requests, WireMessage) or LOCAL_HOST_PLACEHOLDER not in requests) and self.own_host:
-            return self._ask_through_hosts_actor(requests, timeout_s)
+            return self._ask_others(requests, timeout_s)
         tree, answers, timeout_s = None, {}, timeout_s or ROOT_REPLY_TIMEOUT_S
         for request in [requests] if isinstance(requests, WireMessage) else requests.values():
             if isinstance(request, StatusRequest):
@@ -202,7 +189,7 @@ class RunningCluster:
         here = HostView(name="", address="", state=state, since=now, reason="", tree=tree, tree_at=now, is_current=True)
         return {LOCAL_HOST_PLACEHOLDER: here}, answers
 
-    def _ask_through_hosts_actor(
+    def _ask_others(
         self, requests: WireMessage | Mapping[str, Any], timeout_s: float | None
     ) -> tuple[dict[str, HostView], dict[str, Any]]:
         # A cluster on one machine does not need this.
@@ -302,6 +289,17 @@ def _get_last_trees(_directory: Path) -> _LastTrees:
 
 
 def explain_unreachable_host(host: HostView) -> str:
-    """Return a message fragment that names an unreachable host and says why it cannot be reached."""
+    """Return a part of a sentence, which begins with the host's name."""
     state = "" if host.state == HostConnectionState.JOINED else f" is {host.state}"
     return f"{host.name}, which{state or ' is there'}: {host.reason}"
+
+
+def fetch_hosts_listing(cluster: RunningCluster) -> OutputListing[HostRow]:
+    # Only `quaestor hosts` needs this.
+    from quaestor_actors.operations.views.hosts import build_hosts_listing
+
+    if cluster.own_host:
+        return build_hosts_listing(cluster.build_status(cluster.fetch_hosts()))
+    # A single machine lists no hosts, so its cluster need not be asked.
+    tree = TreeView(cluster=cluster.name, actors=(), agents=(), members=(), balancer_address=None)
+    return build_hosts_listing(ClusterStatus(tree=tree, launcher_pid=None, now=0.0))

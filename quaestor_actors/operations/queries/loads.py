@@ -10,16 +10,10 @@ from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.views.status import ClusterStatus, with_member_loads
 
-BALANCER_LOADS_REPLY_TIMEOUT_S = 1.0
-"""The seconds that a command waits for a balancer's answer."""
+REPLY_TIMEOUT_S = 1.0
 
 
 def fetch_status_with_loads(cluster: RunningCluster) -> ClusterStatus:
-    """Return a running cluster's status on all its hosts, including the members' loads from the balancers.
-
-    Raises:
-        NotRunningError: the cluster has stopped, or does not answer.
-    """
     return add_member_loads(cluster, cluster.fetch_status())
 
 
@@ -35,7 +29,7 @@ def add_member_loads(cluster: RunningCluster, status: ClusterStatus, *, with_hol
     if not asks or not any(tree.balancer_address for tree in trees.values()):
         return status
     try:
-        _, answers = cluster.ask_hosts(asks, timeout_s=BALANCER_LOADS_REPLY_TIMEOUT_S)
+        _, answers = cluster.ask_hosts(asks, timeout_s=REPLY_TIMEOUT_S)
     except NotRunningError:
         answers = {}
     replies = {name: reply for name, reply in answers.items() if isinstance(reply, LoadsReply)}

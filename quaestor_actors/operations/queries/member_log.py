@@ -15,20 +15,15 @@ from quaestor_actors.operations.queries.records import find_log_directory
 if TYPE_CHECKING:
     from quaestor_actors.adapters.output.member_output import OutputPosition, TimedLine
 
-MAX_RECENT_LOG_LINES = 2000
+MAX_RECENT_LINES = 2000
 
 
 @dataclass(slots=True, kw_only=True)
 class MemberLogReader:
-    """A reader of one member's output."""
-
     cluster: str
     member: str
     host: str
-    """The member's host, or an empty string for this host.
-
-    This host's files can be read even while the cluster does not answer.
-    """
+    """Empty for this host, whose files can be read even while the cluster does not answer."""
     _position: OutputPosition | None = field(default=None, init=False)
 
     def read_new_lines(self) -> list[TimedLine]:
@@ -40,12 +35,12 @@ class MemberLogReader:
         request = OutputRequest(
             request_id="",
             selectors=(self.member,),
-            count=MAX_RECENT_LOG_LINES,
+            count=MAX_RECENT_LINES,
             positions=() if self._position is None else ((self.member, self._position),),
             asked_at=time.time(),
         )
         reply = (
-            self._fetch_output_from_remote_host(request)
+            self._ask_host(request)
             if self.host
             else answer_events_or_output_request(find_log_directory(self.cluster), request)
         )
@@ -57,6 +52,6 @@ class MemberLogReader:
         self._position = output.position
         return list(zip(output.times, output.lines, strict=True))
 
-    def _fetch_output_from_remote_host(self, request: OutputRequest) -> object:
+    def _ask_host(self, request: OutputRequest) -> object:
         _, answers = find_running_cluster(self.cluster).ask_hosts({self.host: request})
         return answers.get(self.host)

@@ -15,13 +15,9 @@ MessagePrinter = Callable[[str], None]
 class OutageReporter:
     """Reports once that a server has stopped answering, and once that it answers again."""
 
-    def __init__(self, get_server_name: Callable[[], str], report: MessagePrinter) -> None:
-        """Create a reporter that passes its messages to `report`, and assumes that the server is up.
-
-        `get_server_name` is called for each recovery message, because the server's address may change.
-        """
-        self._get_server_name = get_server_name
-        self._print_message = report
+    def __init__(self, get_name: Callable[[], str], report: MessagePrinter) -> None:
+        """`get_name` is called at each recovery, because the server's address may change."""
+        self._get_name, self._report = get_name, report
         self._is_down = False
 
     def poll(self, fetch: Callable[[], T], interval_s: float) -> Iterator[T]:
@@ -38,13 +34,11 @@ class OutageReporter:
                 yield answer
 
     def report_down(self, reason: str) -> None:
-        """Report that the server does not answer, unless this outage was already reported."""
         if not self._is_down:
             self._is_down = True
-            self._print_message(f"{reason}; waiting until it answers again")
+            self._report(f"{reason}; waiting until it answers again")
 
     def report_recovered(self) -> None:
-        """Report that the server answers again, if an outage was reported."""
         if self._is_down:
             self._is_down = False
-            self._print_message(f"{self._get_server_name()} answers again")
+            self._report(f"{self._get_name()} answers again")

@@ -22,11 +22,7 @@ from quaestor_actors.core.member.newest_lines import GapCause, NewestLines, Outp
 from quaestor_actors.errors import ConflictError, NotRunningError
 from quaestor_actors.operations.periods import UNLIMITED_PERIOD, Period
 from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
-from quaestor_actors.operations.queries.records import (
-    MULTI_HOST_FOLLOW_POLL_INTERVAL_S,
-    POLL_INTERVAL_S,
-    is_cluster_running,
-)
+from quaestor_actors.operations.queries.records import HOSTS_POLL_INTERVAL_S, POLL_INTERVAL_S, is_cluster_running
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.output_gaps import describe_gaps
 from quaestor_actors.operations.views.text import format_timestamp
@@ -40,11 +36,10 @@ if TYPE_CHECKING:
 DEFAULT_LINE_COUNT = 100
 LINE_COUNT_WITHOUT_SELECTOR = 10
 """The default number of lines of each member if the user selects no member."""
-_MIN_READ_BUFFER_BYTES_PER_LOG, _MAX_READ_BUFFER_BYTES_PER_LOG, _READ_BUFFER_BYTES_FOR_ALL_LOGS = 4096, 65536, 2 << 20
+_MIN_BUFFER_BYTES, _MAX_BUFFER_BYTES, _TOTAL_BUFFER_BYTES = 4096, 65536, 2 << 20
 """The buffer sizes for merging logs: the minimum and maximum for each log, and the total for all logs."""
 _ALL_MEMBERS = ("*",)
-_START_OF_LOG_POSITION = OutputPosition(offset=0, rotated=None)
-"""The position at the start of a log, used for a member for which there is no position to resume from."""
+_START_OF_LOG = OutputPosition(offset=0, rotated=None)
 MAX_SELECTED_BYTES = 16 << 20
 """The memory that the lines of a search, or those within a limit, may take."""
 
@@ -64,16 +59,14 @@ class OutputFilter:
     is_following: bool = False
 
 
-def choose_default_line_count(selectors: Sequence[str], period: Period, *, is_search: bool = False) -> int | None:
-    """Return the default number of log lines to show for each member, or None for all lines."""
+def choose_line_count(selectors: Sequence[str], period: Period, *, is_search: bool = False) -> int | None:
+    """Return the default number of lines of each member, or None for all."""
     if period:
         return None
     return DEFAULT_LINE_COUNT if selectors or is_search else LINE_COUNT_WITHOUT_SELECTOR
 
 
 class AllHostsOutputReader:
-    """Reads the output of the selected members on all hosts."""
-
     def __init__(
         self,
         logs: Path,
@@ -89,127 +82,103 @@ class AllHostsOutputReader:
         """Find the log files of the selected local members, and fetch the output of those on other hosts.
 
         Args:
-            logs: the cluster's log directory on this host.
-            records: the access to the other hosts' records.
-            selectors: members or agents, with or without a host. An empty sequence selects all.
             count: the greatest number of lines of each member, or None for all of this host, and as many as each other
                 sends.
-            period: the time range of the lines.
-            positions: what `collect_read_positions_by_member` returned to another reader, which this one replaces.
+            positions: what `collect_positions` returned to another reader, which this one replaces.
             optional_selectors: the selectors that need not name a member.
-            line_filter: what narrows the lines of `read_newest_lines`, or None for nothing.
+            line_filter: what narrows the lines of `read_newest`, or None for nothing.
 
         Raises:
             ConflictError: a selector names no member that has ever written anything.
-            NotRunningError: this host's root has ended, or does not answer.
         """
         selected = selectors or _ALL_MEMBERS
-        self._cluster_name, self._remote_log_fetcher, self._max_lines_per_member, self._time_range = (
-            logs.name,
-            records,
-            count,
-            period,
-        )
-        self._resume_positions = positions
+        self._cluster, self._records, self._count, self._period = logs.name, records, count, period
+        self._resumed = positions
         known: dict[str, dict[str, OutputPosition]] = {host: {} for host in records.host_names}
         for name, position in (positions or {}).items():
             member, host = split_selector(name, records.host_names)
             known.get(host or records.own_host, {})[member] = position
-        by_host = records.split_selectors_by_host(selected)
+        by_host = records.split_selectors(selected)
         self._filter = line_filter
         if line_filter is None:
             replies = records.fetch_output(by_host, count=count, period=period, positions=known)
         else:
             pattern = None if line_filter.process is None else line_filter.process.pattern
-            replies = records.fetch_selected_output(by_host, self._build_selection(line_filter), pattern)
+            replies = records.fetch_selection(by_host, self._build_selection(line_filter), pattern)
         self.local_files = _find_local_files(logs, records, selected, replies, optional_selectors)
         """The log files of the selected members on this host, by member name."""
-        records.warn_about_unresponsive_hosts(by_host, replies)
+        records.report_silent(by_host, replies)
         for host, reply in replies.items():
             if reply.refusal:
                 emit_remark(f"left out: {host}: {reply.refusal}")
-        self._remote_outputs = {host: _index_outputs_by_member(host, reply) for host, reply in replies.items()}
-        self.remote_log_read_positions = {
+        self._outputs = {host: _index_outputs(host, reply) for host, reply in replies.items()}
+        self.remote_positions = {
             host: {output.member: output.position for output in outputs.values()}
-            for host, outputs in self._remote_outputs.items()
+            for host, outputs in self._outputs.items()
         }
         """The position after the last returned line of each member on other hosts, by host."""
-        self._tail_readers_by_member: dict[str, LogTailReader] = {}
-        self.has_unread_remote_lines = False
+        self._tails: dict[str, LogTailReader] = {}
+        self.is_behind_hosts = False
         """Whether the last replies of the other hosts left lines unread, so that the next request should not wait."""
         self.has_other_hosts = records.has_other_hosts
-        self.new_lines_poll_interval_s = (
-            MULTI_HOST_FOLLOW_POLL_INTERVAL_S if records.has_other_hosts else POLL_INTERVAL_S
-        )
+        self.poll_interval_s = HOSTS_POLL_INTERVAL_S if records.has_other_hosts else POLL_INTERVAL_S
 
     @property
     def members(self) -> list[str]:
         """The names of all members, in the order of their hosts."""
-        found = {host: list(outputs) for host, outputs in self._remote_outputs.items()} | {
-            self._remote_log_fetcher.own_host: list(self.local_files)
+        found = {host: list(outputs) for host, outputs in self._outputs.items()} | {
+            self._records.own_host: list(self.local_files)
         }
-        return [name for host in self._remote_log_fetcher.host_names for name in found.get(host, ())]
+        return [name for host in self._records.host_names for name in found.get(host, ())]
 
-    def read_newest_lines(
+    def read_newest(
         self, *, has_times: bool, is_following: bool = False, max_line_bytes: int = MAX_LINE_BYTES
     ) -> Iterable[OutputLines]:
-        """Return the most recent log lines of all selected members, sorted by time.
+        """Return the last lines of all selected members, by time. A line above `max_line_bytes` comes in parts.
 
-        Args:
-            has_times: whether the lines need their times.
-            is_following: whether `read_new_lines` shall continue after these lines.
-            max_line_bytes: the length above which a line is returned in parts.
+        With `is_following`, `read_new_lines` continues after them.
         """
         at_once = min(max_line_bytes, MAX_READ_BYTES)
         if self._filter is not None:
-            return self._read_filtered_lines(self._filter, at_once)
+            return self._read_filtered(self._filter, at_once)
         if is_following:
-            known = self._resume_positions
-            self._tail_readers_by_member = {
+            known = self._resumed
+            self._tails = {
                 member: LogTailReader(
-                    path, None if known is None else known.get(member, _START_OF_LOG_POSITION), max_read_bytes=at_once
+                    path, None if known is None else known.get(member, _START_OF_LOG), max_read_bytes=at_once
                 )
                 for member, path in self.local_files.items()
             }
         wanted = LogLineQuery(
-            count=self._max_lines_per_member,
-            since=self._time_range.since,
-            until=self._time_range.until,
+            count=self._count,
+            since=self._period.since,
+            until=self._period.until,
             includes_times=has_times,
-            is_log_watched_by_supervisor=is_cluster_running(self._cluster_name),
+            is_log_watched_by_supervisor=is_cluster_running(self._cluster),
             max_line_bytes=max_line_bytes,
             read_block_bytes=max(
-                _MIN_READ_BUFFER_BYTES_PER_LOG,
-                min(_MAX_READ_BUFFER_BYTES_PER_LOG, _READ_BUFFER_BYTES_FOR_ALL_LOGS // max(1, len(self.local_files))),
+                _MIN_BUFFER_BYTES, min(_MAX_BUFFER_BYTES, _TOTAL_BUFFER_BYTES // max(1, len(self.local_files)))
             ),
         )
-        self._report_gaps_in_first_lines()
+        self._report_first_gaps()
         found: list[Iterable[OutputLines]] = []
-        for host in self._remote_log_fetcher.host_names:
+        for host in self._records.host_names:
             for member, path in (
-                self.local_files.items()
-                if host == self._remote_log_fetcher.own_host and self._resume_positions is None
-                else ()
+                self.local_files.items() if host == self._records.own_host and self._resumed is None else ()
             ):
-                end = self._tail_readers_by_member[member].start_offset if is_following else None
+                end = self._tails[member].start_offset if is_following else None
                 lines = _read_local_lines(member, path, replace(wanted, end=end))
                 # A few lines are read at once: there may be more members than this process may open files.
-                found.append(
-                    lines
-                    if self._max_lines_per_member is None or self._max_lines_per_member > DEFAULT_LINE_COUNT
-                    else list(lines)
-                )
-            found += [
-                extract_remote_lines(member, output) for member, output in self._remote_outputs.get(host, {}).items()
-            ]
-        _increase_open_file_limit(len(self.local_files))
+                found.append(lines if self._count is None or self._count > DEFAULT_LINE_COUNT else list(lines))
+            found += [_extract_lines(member, output) for member, output in self._outputs.get(host, {}).items()]
+        _allow_open_files(len(self.local_files))
         return merge_by_time(found)
 
-    def _report_gaps_in_first_lines(self) -> None:
+    def _report_first_gaps(self) -> None:
         gaps: list[OutputGap] = []
-        if self._max_lines_per_member is None and self._resume_positions is None:
-            gaps += find_unread_files(self.local_files, since=self._time_range.since)
-        for outputs in self._remote_outputs.values():
+        if self._count is None and self._resumed is None:
+            gaps += find_unread_files(self.local_files, since=self._period.since)
+        for outputs in self._outputs.values():
             for member, output in outputs.items():
                 gaps += _decode_gaps(member, output)
                 if output.is_cut:
@@ -218,25 +187,25 @@ class AllHostsOutputReader:
 
     def _build_selection(self, line_filter: OutputFilter) -> OutputSelection:
         return OutputSelection(
-            count=self._max_lines_per_member,
+            count=self._count,
             limit=line_filter.limit,
             max_bytes=MAX_SELECTED_BYTES,
-            since=self._time_range.since,
-            until=self._time_range.until,
+            since=self._period.since,
+            until=self._period.until,
             secrets=line_filter.secrets,
             is_following=line_filter.is_following,
-            is_watched=is_cluster_running(self._cluster_name),
+            is_watched=is_cluster_running(self._cluster),
         )
 
-    def _read_filtered_lines(self, line_filter: OutputFilter, max_read_bytes: int) -> list[OutputLines]:
+    def _read_filtered(self, line_filter: OutputFilter, max_read_bytes: int) -> list[OutputLines]:
         wanted = self._build_selection(line_filter)
         found = NewestLines(limit=wanted.limit, max_bytes=wanted.max_bytes)
-        for outputs in self._remote_outputs.values():
+        for outputs in self._outputs.values():
             for member, output in outputs.items():
-                found.extend(reversed(extract_remote_lines(member, output)))
+                found.extend(reversed(_extract_lines(member, output)))
                 found.extend(_decode_gaps(member, output))
         positions = collect_newest_output(self.local_files, wanted, line_filter.process, found)
-        self._tail_readers_by_member = {
+        self._tails = {
             member: LogTailReader(path, positions[member], max_read_bytes=max_read_bytes)
             for member, path in self.local_files.items()
         }
@@ -245,56 +214,53 @@ class AllHostsOutputReader:
         return found.list_lines()
 
     def read_new_lines(self) -> Iterator[OutputLines]:
-        """Yield the lines that were not returned yet."""
-        yield from self.read_new_local_lines(self.local_files)
-        yield from self.fetch_new_remote_lines()
+        yield from self.read_local(self.local_files)
+        yield from self._fetch_remote()
 
-    def read_new_local_lines(self, members: Iterable[str]) -> Iterator[OutputLines]:
-        """Yield the new lines of members on this host."""
+    def read_local(self, members: Iterable[str]) -> Iterator[OutputLines]:
         for member in members:
-            follower = self._tail_readers_by_member[member]
+            follower = self._tails[member]
             texts = follower.read_new_lines()
             if follower.has_missed_lines:
                 emit_remark(f"lines of {member} are missing here: they were rotated away before they could be sent")
             if texts:
                 yield OutputLines(member, follower.last_write_at, texts)
 
-    def fetch_new_remote_lines(self) -> Iterator[OutputLines]:
-        """Ask the other hosts, and yield the new lines of their members."""
+    def _fetch_remote(self) -> Iterator[OutputLines]:
         replies: Mapping[str, OutputReply] = {}
         # The cluster replaces its actors while members keep running.
         with suppress(NotRunningError):
-            replies = fetch_output_after(self._remote_log_fetcher, self.remote_log_read_positions)
-        yield from self.extract_lines_from_replies(replies)
+            replies = fetch_output_after(self._records, self.remote_positions)
+        yield from self.take_replies(replies)
 
-    def extract_lines_from_replies(self, replies: Mapping[str, OutputReply]) -> Iterator[OutputLines]:
+    def take_replies(self, replies: Mapping[str, OutputReply]) -> Iterator[OutputLines]:
         """Yield the log lines of the selected members from other hosts' replies, and remember how far each log is read.
 
         Lines of other members are skipped, because one request may serve several readers.
         """
-        self.has_unread_remote_lines = False
+        self.is_behind_hosts = False
         for host, reply in replies.items():
-            for member, output in _index_outputs_by_member(host, reply).items():
-                if output.member in self.remote_log_read_positions.get(host, ()):
+            for member, output in _index_outputs(host, reply).items():
+                if output.member in self.remote_positions.get(host, ()):
                     _report_gaps(_decode_gaps(member, output))
-                    yield from extract_remote_lines(member, output)
-                    self.has_unread_remote_lines |= output.has_unread_output
-                    self.remote_log_read_positions[host][output.member] = output.position
+                    yield from _extract_lines(member, output)
+                    self.is_behind_hosts |= output.has_unread_output
+                    self.remote_positions[host][output.member] = output.position
 
     @property
-    def members_with_unread_lines(self) -> list[str]:
+    def members_behind(self) -> list[str]:
         """The members on this host whose logs still have unread lines after `read_new_lines`."""
-        return [member for member, follower in self._tail_readers_by_member.items() if follower.has_unread_output]
+        return [member for member, follower in self._tails.items() if follower.has_unread_output]
 
     @property
-    def members_with_rotating_logs(self) -> list[str]:
+    def members_rotating(self) -> list[str]:
         """The members on this host whose logs are being rotated, and must be checked again soon."""
-        return [member for member, follower in self._tail_readers_by_member.items() if follower.position.is_rotating]
+        return [member for member, follower in self._tails.items() if follower.position.is_rotating]
 
-    def collect_read_positions_by_member(self) -> dict[str, OutputPosition]:
+    def collect_positions(self) -> dict[str, OutputPosition]:
         """Return the position after the last returned line of each member."""
-        found = {member: follower.position for member, follower in self._tail_readers_by_member.items()}
-        for host, positions in self.remote_log_read_positions.items():
+        found = {member: follower.position for member, follower in self._tails.items()}
+        for host, positions in self.remote_positions.items():
             found |= {append_host_to_member_name(member, host): position for member, position in positions.items()}
         return found
 
@@ -302,21 +268,13 @@ class AllHostsOutputReader:
 def fetch_output_after(
     records: RemoteLogFetcher, positions: Mapping[str, Mapping[str, OutputPosition]]
 ) -> Mapping[str, OutputReply]:
-    """Fetch from other hosts each member's log lines that follow its read position in `positions`.
-
-    Raises:
-        NotRunningError: this host's root has ended, or does not answer.
-    """
+    """Fetch from other hosts the lines after each member's position. `positions` is by host."""
     selectors = {host: tuple(members) for host, members in positions.items() if members}
     return records.fetch_output(selectors, positions=positions)
 
 
-def select_matching_lines(process: SearchProcess | None, found: Iterable[OutputLines]) -> Iterable[OutputLines]:
-    """Return the new lines that match the pattern of a search, or all of them if there is none.
-
-    Raises:
-        OperationError: the process has failed.
-    """
+def select_matching(process: SearchProcess | None, found: Iterable[OutputLines]) -> Iterable[OutputLines]:
+    """Without a search process, all lines match."""
     if process is None:
         return found
     matching, gaps = process.select_matching_lines(list(found))
@@ -333,7 +291,7 @@ def _decode_gaps(member: str, output: MemberOutput) -> list[OutputGap]:
     return [OutputGap(member, GapCause(cause), until, file_name) for cause, until, file_name in output.gaps]
 
 
-def _increase_open_file_limit(members: int) -> None:
+def _allow_open_files(members: int) -> None:
     """Allow this process to open the files of many members at the same time."""
     least, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     if members > DEFAULT_LINE_COUNT and least < most:
@@ -344,8 +302,7 @@ def _read_local_lines(member: str, path: Path, wanted: LogLineQuery) -> Iterator
     return (OutputLines(member, at, texts) for at, texts in read_lines_in_order(path, wanted))
 
 
-def extract_remote_lines(member: str, output: MemberOutput) -> list[OutputLines]:
-    """Return the log lines in another host's reply for one member, grouped by time."""
+def _extract_lines(member: str, output: MemberOutput) -> list[OutputLines]:
     timed = groupby(zip(output.times, output.lines, strict=True), key=itemgetter(0))
     return [OutputLines(member, at, [text for _, text in some]) for at, some in timed]
 
@@ -369,7 +326,7 @@ def _add_sort_keys(found: Iterable[OutputLines]) -> Iterator[tuple[float, Output
         yield latest, lines
 
 
-def _index_outputs_by_member(host: str, reply: OutputReply) -> dict[str, MemberOutput]:
+def _index_outputs(host: str, reply: OutputReply) -> dict[str, MemberOutput]:
     """Return the member outputs in another host's reply by qualified member name, such as `Worker/2@a3`."""
     return {append_host_to_member_name(output.member, host): output for output in reply.outputs}
 
@@ -387,7 +344,7 @@ def _find_local_files(
         ConflictError: a selector names no member that has ever written anything, here or on another host.
     """
     files = find_log_paths(directory)
-    chosen = select_members(records.split_selectors_by_host(selectors).get(records.own_host, ()), files)
+    chosen = select_members(records.split_selectors(selectors).get(records.own_host, ()), files)
     if not records.has_other_hosts:
         if missing := [each for each in chosen.unknown_selectors if each not in optional_selectors]:
             if not files:

@@ -30,12 +30,8 @@ _RECENT_EVENTS = 100
 """How many events about the cluster are searched for its last phases. Events of other kinds may follow those."""
 
 
-def describe_last_shutdown(name: str | None) -> str:
-    """Return a sentence on when and why a cluster stopped, or an empty string if it runs or that is unknown.
-
-    Args:
-        name: the cluster's name, or None for the only one that has run here.
-    """
+def describe_last_end(name: str | None) -> str:
+    """Return a sentence on when and why a cluster stopped, or an empty string if it runs or that is unknown."""
     with suppress(NotRunningError):
         find_running_cluster(name)
         return ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
+import time
 from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.machine.user_name import find_user_name
@@ -14,25 +15,23 @@ from quaestor_actors.util.peers_directory import CONTROL_SOCKET_NAME, find_peers
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import FailureKind, MessageFromDaemon, MessageToDaemon
     from quaestor_actors.cluster.snapshot import DaemonSnapshot
-    from quaestor_actors.operations.views.peers import GroupView
+    from quaestor_actors.operations.views.listing import OutputListing
+    from quaestor_actors.operations.views.peers import GroupView, PeerRow
 
-PEERS_DAEMON_REPLY_TIMEOUT_S = 3.0
+REPLY_TIMEOUT_S = 3.0
 HAND_OVER_TIMEOUT_S = 15.0
-"""The seconds to wait for a leadership hand-over.
+"""The peers daemon itself gives up earlier."""
+NO_GROUP_REMARK = "none of your services on this machine has joined a group"
+HOW_TO_JOIN_REMARK = "a Python service joins with quaestor_actors.cluster.Cluster('GROUP')"
 
-The peers daemon itself gives up earlier.
-"""
-
-
-_HAND_OVER_ERRORS_BY_FAILURE_KIND: dict[FailureKind, type[OperationError]] = {
+_HAND_OVER_ERRORS: dict[FailureKind, type[OperationError]] = {
     "timeout": TimedOutError,
     "etcd": OperationError,
 }
-"""The exception class for each kind of failed leadership hand-over, other than a conflict."""
+"""Any other kind of failure is a conflict."""
 
 
 def get_daemon_directory() -> str:
-    """Return the directory of this user's peers daemon."""
     return find_peers_directory(os.environ)
 
 
@@ -45,17 +44,11 @@ def fetch_daemon_status() -> DaemonSnapshot | None:
         NotRunningError: it does not answer.
         OperationError: it belongs to another user.
     """
-    answer = _ask_daemon({"show": {}}, PEERS_DAEMON_REPLY_TIMEOUT_S)
+    answer = _ask_daemon({"show": {}}, REPLY_TIMEOUT_S)
     return None if answer is None else answer["shown"]
 
 
 def fetch_groups() -> tuple[GroupView, ...]:
-    """Return the groups that the peers daemon knows, or an empty tuple if no daemon runs.
-
-    Raises:
-        NotRunningError: it does not answer.
-        OperationError: it belongs to another user.
-    """
     daemon_status = fetch_daemon_status()
     if daemon_status is None:
         return ()
@@ -65,12 +58,27 @@ def fetch_groups() -> tuple[GroupView, ...]:
     return parse_groups(daemon_status)
 
 
-def hand_over_leadership(group: str, to: str | None) -> str | None:
-    """Hand over a group's leadership, and return the new leader, or None if no peers daemon runs.
+def fetch_peers_listing(name: str | None) -> OutputListing[PeerRow]:
+    """List one group, or all with None."""
+    from quaestor_actors.core.hosts.selector import match_name_ignoring_case
+    from quaestor_actors.operations.views.peers import build_peers_listing, parse_groups
+    from quaestor_actors.operations.views.peers_etcd import parse_group_etcds
 
-    Args:
-        group: its name.
-        to: the next leader, or None for the next in line.
+    answer = fetch_daemon_status() or {"stores": []}
+    groups, stores = parse_groups(answer), parse_group_etcds(answer)
+    names = list(dict.fromkeys(each.group for each in groups))
+    wanted = None if name is None else match_name_ignoring_case(name, names)
+    selected = [each for each in groups if wanted in {None, each.group}]
+    if name is not None and not selected:
+        there = f"there are {', '.join(names)}" if names else NO_GROUP_REMARK
+        raise ConflictError(f"there is no group {name!r} here; {there}")
+    has_members = bool(selected) or any(each.waiting for each in stores)
+    remarks = () if has_members else (NO_GROUP_REMARK, HOW_TO_JOIN_REMARK)
+    return build_peers_listing(selected, stores, now=time.time(), remarks=remarks)
+
+
+def hand_over(group: str, to: str | None) -> str | None:
+    """Hand a group's leadership to a member, or the next in line. Return the new leader, or None if no daemon runs.
 
     Raises:
         ConflictError: the group has no leader, or no such member that may lead.
@@ -82,7 +90,7 @@ def hand_over_leadership(group: str, to: str | None) -> str | None:
     if answer is None or "handed" in answer:
         return None if answer is None else answer["handed"]["to"]
     kind, reason = answer["failed"]["kind"], answer["failed"]["reason"]
-    if (error := _HAND_OVER_ERRORS_BY_FAILURE_KIND.get(kind)) is not None:
+    if (error := _HAND_OVER_ERRORS.get(kind)) is not None:
         raise error(reason)
     raise ConflictError(f"{reason} (`quaestor peers` shows the groups here)")
 

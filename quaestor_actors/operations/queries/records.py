@@ -24,9 +24,9 @@ from quaestor_actors.transport.running_clusters import find_cluster_if_running, 
 from quaestor_actors.util.bounded import UnresponsiveError
 
 POLL_INTERVAL_S = 0.25
-"""The seconds between two polls for new events or output with `--follow`."""
-MULTI_HOST_FOLLOW_POLL_INTERVAL_S = 0.5
-"""The seconds between two polls for new events or output in a cluster with several hosts."""
+"""Between two polls for new events or output with `--follow`."""
+HOSTS_POLL_INTERVAL_S = 0.5
+"""The same in a cluster with several hosts."""
 
 
 T = TypeVar("T")
@@ -35,8 +35,7 @@ T = TypeVar("T")
 def find_log_directory(name: str | None) -> Path:
     """Return the log directory of a cluster that runs on this machine, or has run.
 
-    Args:
-        name: the cluster's name. None means the only one that runs, else the one that ran last.
+    Without a name, it is the only one that runs, or else the one that ran last.
 
     Raises:
         NotRunningError: there are no logs of it, or none at all.
@@ -51,10 +50,10 @@ def find_log_directory(name: str | None) -> Path:
         if not directory.is_dir():
             raise NotRunningError(f"no cluster {name!r} has left logs here (looked in {directory.parent})")
         if not os.access(directory, os.R_OK | os.X_OK):
-            raise _build_unreadable_logs_error(directory)
+            raise _refuse_logs(directory)
         return directory
     base = runtime_directory.find_default_log_directory(os.environ, "any").parent
-    names = _list_clusters_latest_first(base)
+    names = _list_clusters(base)
     if not names:
         raise NotRunningError(f"no cluster has left logs here (looked in {base}); start one with: quaestor cluster")
     return base / names[0]
@@ -73,7 +72,7 @@ def require_log_directory(directory: Path) -> Path:
     return logs
 
 
-def explain_default_cluster_choice(directory: Path) -> str:
+def explain_choice(directory: Path) -> str:
     """Return a remark that names the stopped cluster chosen by default and the alternatives.
 
     It is empty if there is no choice.
@@ -81,28 +80,24 @@ def explain_default_cluster_choice(directory: Path) -> str:
     # With hundreds of agents, this is much quicker than checking all logs.
     if is_cluster_running(directory.name):
         return ""
-    others = [name for name in _list_clusters_latest_first(directory.parent) if name != directory.name]
+    others = [name for name in _list_clusters(directory.parent) if name != directory.name]
     if not others:
         return ""
     return f"{directory.name} ran last; --cluster shows another one: {format_name_list(others)}"
 
 
-def _list_clusters_latest_first(base: Path) -> list[str]:
-    """Return the names of the clusters that have left logs, the most recently active first.
-
-    Raises:
-        OperationError: only another user can read the logs.
-    """
+def _list_clusters(base: Path) -> list[str]:
+    """Return the names of the clusters that have left logs, the most recently active first."""
     remote_disks.require_responsive_disk(base)
     try:
         directories = [each for each in base.iterdir() if each.is_dir()]
     except (FileNotFoundError, NotADirectoryError):
         return []
     except PermissionError as error:
-        raise _build_unreadable_logs_error(base) from error
+        raise _refuse_logs(base) from error
     readable = [each for each in directories if os.access(each, os.R_OK | os.X_OK)]
     if directories and not readable:
-        raise _build_unreadable_logs_error(directories[0])
+        raise _refuse_logs(directories[0])
     rings = {each.name: found for each in readable if (found := list_event_log_names(each))}
     names = list(rings)
     if len(names) > 1:
@@ -111,22 +106,18 @@ def _list_clusters_latest_first(base: Path) -> list[str]:
     return sorted(names, key=lambda name: BALANCER_ONLY_CLUSTER_NAME_PATTERN.fullmatch(name) is not None)
 
 
-def _build_unreadable_logs_error(directory: Path) -> OperationError:
+def _refuse_logs(directory: Path) -> OperationError:
     return OperationError(f"the logs in {directory} are {get_owner_name(directory)}'s: ask as that user")
 
 
 def is_cluster_running(cluster: str) -> bool:
-    """Return whether a cluster runs here, so that its supervisors manage the logs."""
     return find_cluster_if_running(os.environ, cluster) is not None
 
 
 def read_on_all_hosts(cluster: str, read: Callable[[RemoteLogFetcher], T], *, fallback: str) -> T:
     """Read the records of a cluster that need not run. If its other hosts cannot be asked, read only those here.
 
-    Args:
-        cluster: its name, or an empty string for no cluster.
-        read: gets the access to the other hosts.
-        fallback: the remark that only this host was read.
+    An empty name means no cluster. `fallback` is the remark that only this host was read.
     """
     directory = find_cluster_if_running(os.environ, cluster) if cluster else None
     try:

@@ -6,22 +6,14 @@ from quaestor_actors.actors.messages.operator import RegistryReply, RegistryRequ
 from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.views.registry import RegistryContents, sort_entries, to_registry_entry
 
-REGISTRY_LISTING_TIMEOUT_S = 30.0
-"""The seconds to wait for the registry's contents.
-
-A reply with tens of thousands of locations takes seconds.
-"""
+REPLY_TIMEOUT_S = 30.0
+"""A reply with tens of thousands of locations takes seconds."""
 
 
-def fetch_registry_contents(cluster: RunningCluster) -> RegistryContents:
-    """Return the locations that the balancers of a running cluster know.
-
-    Raises:
-        NotRunningError: the cluster has stopped, or does not answer.
-    """
+def fetch_registry(cluster: RunningCluster) -> RegistryContents:
     # A root that works answers this at once, so the command need not wait that long for one that hangs.
     cluster.fetch_tree()
-    reply = cluster.ask(RegistryRequest(request_id=""), RegistryReply, timeout_s=REGISTRY_LISTING_TIMEOUT_S)
+    reply = cluster.ask(RegistryRequest(request_id=""), RegistryReply, timeout_s=REPLY_TIMEOUT_S)
     return RegistryContents(
         source=f"cluster {cluster.name}",
         entries=sort_entries(to_registry_entry(view) for view in reply.registrations),

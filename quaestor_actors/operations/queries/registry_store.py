@@ -43,23 +43,16 @@ from quaestor_actors.util.data_classes import dataclass
 T = TypeVar("T")
 
 ATTEMPTS_PER_ENDPOINT = 2
-"""The number of times that a command tries each etcd endpoint.
-
-An endpoint may be busy, or etcd may be electing a leader.
-"""
+"""An endpoint may be busy, or etcd may be electing a leader."""
 
 
 @asynccontextmanager
-async def query_first_available_store(
+async def query_store(
     specs: Sequence[StoreSpec], query: Callable[[Store], Awaitable[T]]
 ) -> AsyncIterator[tuple[Store, T]]:
-    """Run a query against each etcd store in order, and yield the first store that answers and its answer.
+    """Try each endpoint of each store in order, and yield the first store that answers, with its answer.
 
-    Each endpoint of each store is tried.
-
-    Args:
-        specs: the stores in order.
-        query: the query to run; it never returns None.
+    The query must not return None.
 
     Raises:
         OperationError: no store answers, or a store refuses the login; the message has the place, the reason and the
@@ -75,7 +68,7 @@ async def query_first_available_store(
     for spec in specs:
         store = EtcdStore(spec, environ=os.environ, log=log)
         try:
-            answer = await _query_etcd_with_retries(
+            answer = await _try_query(
                 store, query, tries=ATTEMPTS_PER_ENDPOINT * len(spec.endpoints), failures=failures
             )
             if answer is not None:
@@ -92,7 +85,7 @@ async def query_first_available_store(
     raise OperationError(f"no etcd answers at {endpoints}: {'; '.join(dict.fromkeys(failures))}")
 
 
-async def _query_etcd_with_retries(
+async def _try_query(
     store: Store, query: Callable[[Store], Awaitable[T]], *, tries: int, failures: list[str]
 ) -> T | None:
     for _ in range(tries):
@@ -103,8 +96,7 @@ async def _query_etcd_with_retries(
     return None
 
 
-async def read_registry_contents(store: Store) -> RegistryContents:
-    """Return all entries of the registry in an etcd store, with their owners and leases."""
+async def read_registry(store: Store) -> RegistryContents:
     listing = await store.range(store_keys.LOCATION_KEY_PREFIX)
     owners, leases = await asyncio.gather(read_lease_owners(store), _read_leases(store, listing))
     entries = []
@@ -113,18 +105,17 @@ async def read_registry_contents(store: Store) -> RegistryContents:
         # The lease has ended meanwhile, and its entries with it.
         if state is None and stored.lease != NO_LEASE:
             continue
-        if (entry := parse_stored_entry(stored, owners, _to_remaining_lease_time(state))) is not None:
+        if (entry := parse_stored_entry(stored, owners, _describe_lease(state))) is not None:
             entries.append(entry)
     return RegistryContents(
         source=f"etcd at {store.address}",
         entries=sort_entries(entries),
-        unparsable_etcd_keys=_list_non_location_keys(listing),
+        unparsable_etcd_keys=_list_other_keys(listing),
         has_leases=True,
     )
 
 
 async def read_lease_owners(store: Store) -> dict[int, LeaseOwner]:
-    """Return the owner of each lease."""
     owners: dict[int, LeaseOwner] = {}
     # A user of etcd who may read only locations sees no owners.
     with suppress(StoreDeniedError):
@@ -149,58 +140,49 @@ async def _read_lease(store: Store, lease: int) -> LeaseState | None:
         return None
 
 
-def _to_remaining_lease_time(state: LeaseState | None) -> RemainingLease | None:
+def _describe_lease(state: LeaseState | None) -> RemainingLease | None:
     if state is None:
         return None
     return RemainingLease(lease=state.lease, left_s=state.remaining_s, ttl_s=state.ttl_s)
 
 
-def _list_non_location_keys(listing: Listing) -> tuple[str, ...]:
+def _list_other_keys(listing: Listing) -> tuple[str, ...]:
     return tuple(stored.key for stored in listing.entries if store_keys.parse_location_key(stored.key) is None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RegistryEntryToRemove:
-    """The registry entry that `quaestor registry remove` is asked to remove."""
-
+class RemovalTarget:
     keys: tuple[str, ...]
     """The etcd keys under which the entry may be stored: one, or two if it may be with or without TLS.
 
     The first key is a prefix of the second, so one prefix query finds both.
     """
     name: str
-    """The entry's name as shown in messages."""
 
 
-def build_removal_target_for_key(key: str) -> RegistryEntryToRemove:
-    """Return a removal target for exactly this etcd key, even if it is not a location's key."""
-    return RegistryEntryToRemove(keys=(key,), name=f"the key {escape_unprintable(key)}")
+def target_key(key: str) -> RemovalTarget:
+    """It need not be a location's key."""
+    return RemovalTarget(keys=(key,), name=f"the key {escape_unprintable(key)}")
 
 
-def build_removal_target_for_location(location: Location, *, use_tls: bool | None) -> RegistryEntryToRemove:
-    """Return a removal target for a service location.
-
-    If `use_tls` is None, the target matches the location with or without TLS.
-    """
+def target_location(location: Location, *, use_tls: bool | None) -> RemovalTarget:
+    """If `use_tls` is None, the target matches the location with or without TLS."""
     plain, secure = replace(location, use_tls=False), replace(location, use_tls=True)
     if use_tls is None:
-        return RegistryEntryToRemove(
+        return RemovalTarget(
             keys=(store_keys.build_location_key(plain), store_keys.build_location_key(secure)),
             name=format_location(plain),
         )
     chosen = secure if use_tls else plain
-    return RegistryEntryToRemove(keys=(store_keys.build_location_key(chosen),), name=format_location(chosen))
+    return RemovalTarget(keys=(store_keys.build_location_key(chosen),), name=format_location(chosen))
 
 
-async def find_entries_to_remove(store: Store, target: RegistryEntryToRemove) -> tuple[KeyValue, ...]:
-    """Return the etcd entries whose keys match a removal target."""
+async def find_entries(store: Store, target: RemovalTarget) -> tuple[KeyValue, ...]:
     listing = await store.range(target.keys[0])
     return tuple(entry for entry in listing.entries if entry.key in target.keys)
 
 
-async def remove_entry(
-    store: Store, target: RegistryEntryToRemove, found: tuple[KeyValue, ...], *, is_forced: bool
-) -> str:
+async def remove_entry(store: Store, target: RemovalTarget, found: tuple[KeyValue, ...], *, is_forced: bool) -> str:
     """Delete the matching registry entry from etcd, and return its key.
 
     Raises:
@@ -214,7 +196,7 @@ async def remove_entry(
         raise ConflictError(f"{target.name} is registered with TLS and without: choose one with --tls or --no-tls")
     entry = found[0]
     if not is_forced:
-        await _refuse_removal_if_lease_is_alive(store, entry)
+        await _refuse_if_leased(store, entry)
     condition = HasRevision(key=entry.key, mod_revision=entry.mod_revision)
     try:
         outcome = await store.transact([Delete(key=entry.key)], conditions=[condition])
@@ -227,7 +209,7 @@ async def remove_entry(
     return entry.key
 
 
-async def _refuse_removal_if_lease_is_alive(store: Store, entry: KeyValue) -> None:
+async def _refuse_if_leased(store: Store, entry: KeyValue) -> None:
     if entry.lease == NO_LEASE:
         return
     try:

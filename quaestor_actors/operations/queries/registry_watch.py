@@ -35,7 +35,7 @@ from quaestor_actors.operations.views.registry import (
 
 POLL_INTERVAL_S = 0.5
 
-RegistryChangePrinter = Callable[[Sequence[RegistryEntryChange]], None]
+ChangePrinter = Callable[[Sequence[RegistryEntryChange]], None]
 
 
 class EtcdRegistryWatcher:
@@ -44,22 +44,15 @@ class EtcdRegistryWatcher:
     After an outage it lists all entries again, and prints the differences.
     """
 
-    def __init__(self, store: Store, *, print_changes: RegistryChangePrinter, report: MessagePrinter) -> None:
-        """Create a watcher that knows no registry entries yet.
-
-        Args:
-            store: the store to follow.
-            print_changes: shows changes.
-            report: reports outages.
-        """
+    def __init__(self, store: Store, *, print_changes: ChangePrinter, report: MessagePrinter) -> None:
         self._store = store
         self._print_changes = print_changes
-        self._print_message = report
-        self._outage_reporter = OutageReporter(lambda: f"etcd at {store.address}", report)
-        self._entries_by_key: dict[str, RegistryEntry] = {}
-        self._owners_by_lease_id: Mapping[int, LeaseOwner] = {}
-        self._watch_event_queue: asyncio.Queue[follower.KeyWatcherEvent] = asyncio.Queue()
-        self._background_task_error: BaseException | None = None
+        self._report = report
+        self._outage = OutageReporter(lambda: f"etcd at {store.address}", report)
+        self._entries: dict[str, RegistryEntry] = {}
+        self._owners: Mapping[int, LeaseOwner] = {}
+        self._events: asyncio.Queue[follower.KeyWatcherEvent] = asyncio.Queue()
+        self._error: BaseException | None = None
 
     async def run(self, owners: Mapping[int, LeaseOwner]) -> NoReturn:
         """Print the current registry entries, and then each change, until an error occurs.
@@ -69,7 +62,7 @@ class EtcdRegistryWatcher:
         Raises:
             StoreDeniedError: the store refuses the login.
         """
-        events, self._owners_by_lease_id = self._watch_event_queue, owners
+        events, self._owners = self._events, owners
         performer = StoreRequestExecutor(
             [self._store], prefix=LOCATION_KEY_PREFIX, owner=None, on_event=events.put_nowait
         )
@@ -80,74 +73,68 @@ class EtcdRegistryWatcher:
             for request in requests:
                 performer.start_request(self, request)
             event = await receive_event(events, state)
-            if self._background_task_error is not None:
-                raise self._background_task_error
+            if self._error is not None:
+                raise self._error
             before, (state, update) = state, follower.handle_key_watcher_event(state, event, now())
             match update:
                 case ListOrWatchFailed(is_refused=True):
                     raise StoreDeniedError(update.reason)
                 case ListOrWatchFailed():
-                    self._outage_reporter.report_down(update.reason)
+                    self._outage.report_down(update.reason)
                 case Listing():
                     listing = update
                     if listing.revision < before.revision:
-                        self._print_message(f"etcd at {self._store.address} has lost data; listing what it has")
+                        self._report(f"etcd at {self._store.address} has lost data; listing what it has")
                 case WatchBatch() if not before.is_watching:
-                    await self._replace_entries_and_print_diff(listing)
+                    await self._on_listing(listing)
                 case WatchBatch():
-                    await self._apply_and_print_watch_events(update)
+                    await self._on_batch(update)
             state = follower.clear_etcd_outage_if_recovered(state)
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run an etcd request as a background task. If the task fails unexpectedly, `run` raises its error."""
         task = asyncio.create_task(coroutine)
-        task.add_done_callback(self._record_task_error)
+        task.add_done_callback(self._on_done)
         return task
 
-    def _record_task_error(self, task: asyncio.Task[None]) -> None:
+    def _on_done(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
-            self._background_task_error = error
-            self._watch_event_queue.put_nowait(ClockAdvanced())
+            self._error = error
+            self._events.put_nowait(ClockAdvanced())
 
-    async def _replace_entries_and_print_diff(self, listing: Listing) -> None:
-        self._outage_reporter.report_recovered()
-        await self._refresh_lease_owners_if_needed(listing.entries)
+    async def _on_listing(self, listing: Listing) -> None:
+        self._outage.report_recovered()
+        await self._refresh_owners(listing.entries)
         found = {
-            each.key: entry
-            for each in listing.entries
-            if (entry := parse_stored_entry(each, self._owners_by_lease_id)) is not None
+            each.key: entry for each in listing.entries if (entry := parse_stored_entry(each, self._owners)) is not None
         }
-        self._print_changes(diff_entries(self._entries_by_key, found))
-        self._entries_by_key = found
+        self._print_changes(diff_entries(self._entries, found))
+        self._entries = found
 
-    async def _apply_and_print_watch_events(self, batch: WatchBatch) -> None:
-        await self._refresh_lease_owners_if_needed(batch.events)
+    async def _on_batch(self, batch: WatchBatch) -> None:
+        await self._refresh_owners(batch.events)
         changes = [self._apply_event(event) for event in batch.events]
         self._print_changes([change for change in changes if change is not None])
 
-    async def _refresh_lease_owners_if_needed(self, entries: Sequence[KeyValue | Deleted]) -> None:
-        if (
-            {each.lease for each in entries if isinstance(each, KeyValue)}
-            - self._owners_by_lease_id.keys()
-            - {NO_LEASE}
-        ):
+    async def _refresh_owners(self, entries: Sequence[KeyValue | Deleted]) -> None:
+        if {each.lease for each in entries if isinstance(each, KeyValue)} - self._owners.keys() - {NO_LEASE}:
             # The watch ends with the same error, and the next list brings the owners.
             with suppress(StoreUnavailableError):
-                self._owners_by_lease_id = await read_lease_owners(self._store)
+                self._owners = await read_lease_owners(self._store)
 
     def _apply_event(self, event: KeyValue | Deleted) -> RegistryEntryChange | None:
-        before = self._entries_by_key.pop(event.key, None)
+        before = self._entries.pop(event.key, None)
         if isinstance(event, Deleted):
             return None if before is None else RegistryEntryChange(kind=RegistryChangeKind.REMOVED, entry=before)
-        after = parse_stored_entry(event, self._owners_by_lease_id)
+        after = parse_stored_entry(event, self._owners)
         if after is None:
             return None
-        self._entries_by_key[event.key] = after
+        self._entries[event.key] = after
         return diff_entry(before, after)
 
 
-def poll_and_print_registry_changes(
-    ask: Callable[[], RegistryContents], *, print_changes: RegistryChangePrinter, report: MessagePrinter
+def poll_registry(
+    ask: Callable[[], RegistryContents], *, print_changes: ChangePrinter, report: MessagePrinter
 ) -> NoReturn:
     """Show the registry of a running cluster, then poll it and show the differences.
 

@@ -13,31 +13,20 @@ from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.views.status import ClusterStatus, filter_status
 
 
-def restrict_status_to_selectors(status: ClusterStatus, selectors: Sequence[str]) -> ClusterStatus:
-    """Return the part of a cluster status that matches the selectors, or all of it if there are none.
-
-    Raises:
-        ConflictError: a selector names no member and no agent.
-    """
+def narrow_status(status: ClusterStatus, selectors: Sequence[str]) -> ClusterStatus:
+    """Keep what the selectors name, or all without any. One that names nothing is a `ConflictError`."""
     if not selectors:
         return status
     part, unknown = filter_status(status, selectors)
     if unknown:
-        raise build_unknown_member_error(status.tree.cluster, unknown, {host.name: host for host in status.all_hosts})
+        raise refuse_unknown(status.tree.cluster, unknown, {host.name: host for host in status.all_hosts})
     return part
 
 
-def build_unknown_member_error(
+def refuse_unknown(
     cluster: str, unknown: Sequence[str], hosts: Mapping[str, HostView], *, effect: str = ""
 ) -> ConflictError:
-    """Return the error for selectors that match no member, with suggestions of existing names.
-
-    Args:
-        cluster: its name.
-        unknown: the selectors.
-        hosts: the cluster's hosts by name. A single machine is one host with an empty name.
-        effect: what the command has done about it, such as `; nothing was done`.
-    """
+    """Return the error for selectors that match no member. `effect` is a text such as `; nothing was done`."""
     noun = "member" if len(unknown) == 1 else "members"
     what = f"the cluster {cluster!r} has no {noun} {format_name_list([repr(each) for each in unknown])}{effect}"
     if all(map(os.path.lexists, unknown)):

@@ -15,8 +15,6 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GrpcConnectionOptions:
-    """The TLS settings and the timeout for a command's calls to a gRPC server."""
-
     timeout_s: float
     use_tls: bool = False
     ca_certificate: str | None = None

@@ -19,47 +19,29 @@ from quaestor_actors.operations.views.registry import HealthState, LocationHealt
 if TYPE_CHECKING:
     import grpc
 
-HEALTH_CHECK_TIMEOUT_S = 2.0
+CHECK_TIMEOUT_S = 2.0
 """The timeout of one health check, including the time to connect."""
 ALL_CHECKS_TIMEOUT_S = 5.0
-"""The timeout for all health checks together.
-
-Services that have not answered by then are left out of the result.
-"""
-MAX_CONCURRENT_SERVERS = 100
-"""The maximum number of servers whose health is checked concurrently.
-
-With more at once, this process could not handle their answers in time.
-"""
-SLOW_SERVER_THRESHOLD_S = 0.25
-"""The seconds after which an unanswered server stops counting towards `MAX_CONCURRENT_SERVERS`.
-
-This keeps lost machines from delaying the checks of the others.
-"""
+"""Services that have not answered by then are left out of the result."""
+MAX_SERVERS = 100
+"""With more at once, this process could not handle their answers in time."""
+SLOW_SERVER_S = 0.25
+"""A server that is silent for this long no longer counts among those, so that lost machines delay no other."""
 MAX_CHECKS_PER_SERVER = 20
-"""The maximum number of concurrent health checks on one server."""
 
 
-def check_services_health(
-    locations: Iterable[Location], tls: Mapping[str, ClientTls]
-) -> dict[Location, LocationHealth]:
-    """Check the health of the services at the given locations, and return the results that arrive in time.
-
-    Args:
-        locations: the locations of the services.
-        tls: the files for connections to services with TLS, by service; the default is what the system trusts.
-    """
+def check_services(locations: Iterable[Location], tls: Mapping[str, ClientTls]) -> dict[Location, LocationHealth]:
+    """Return the results that arrive in time. `tls` is by service; the default is what the system trusts."""
     servers: dict[tuple[str, ClientTls | None], list[Location]] = {}
     for location in locations:
         files = tls.get(location.service_name, ClientTls()) if location.use_tls else None
         servers.setdefault((location.address, files), []).append(location)
     # Otherwise gRPC itself prints a line about a refused certificate. It reads this when it is imported.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
-    return asyncio.run(_check_health_of_servers(servers)) if servers else {}
+    return asyncio.run(_check_servers(servers)) if servers else {}
 
 
-def collect_tls_files_by_service(spec: ClusterSpec) -> dict[str, ClientTls]:
-    """Return the client TLS files for each service that uses TLS in a cluster's configuration."""
+def collect_tls_files(spec: ClusterSpec) -> dict[str, ClientTls]:
     balanced = () if spec.balancer is None else spec.balancer.agents
     agents = (*spec.agents, *spec.static_agents, *balanced)
     return {
@@ -70,7 +52,7 @@ def collect_tls_files_by_service(spec: ClusterSpec) -> dict[str, ClientTls]:
     }
 
 
-def read_tls_files_of_cluster_services(directory: Path) -> dict[str, ClientTls]:
+def read_tls_files(directory: Path) -> dict[str, ClientTls]:
     """Return the client TLS files for each service of a running cluster.
 
     The result is empty if the cluster's configuration files are gone.
@@ -85,31 +67,29 @@ def read_tls_files_of_cluster_services(directory: Path) -> dict[str, ClientTls]:
     config_directory = find_config_directory(os.environ, directory.name)
     if config_directory is None:
         return {}
-    return collect_tls_files_by_service(read_for_command(config_directory, allow_missing=True).spec)
+    return collect_tls_files(read_for_command(config_directory, allow_missing=True).spec)
 
 
-async def _check_health_of_servers(
+async def _check_servers(
     servers: Mapping[tuple[str, ClientTls | None], list[Location]],
 ) -> dict[Location, LocationHealth]:
     found: dict[Location, LocationHealth] = {}
-    limit = asyncio.Semaphore(MAX_CONCURRENT_SERVERS)
+    limit = asyncio.Semaphore(MAX_SERVERS)
 
     with suppress(TimeoutError):
         async with asyncio.timeout(ALL_CHECKS_TIMEOUT_S), asyncio.TaskGroup() as tasks:
 
-            async def check_server_within_limit(
-                address: str, files: ClientTls | None, locations: list[Location]
-            ) -> None:
+            async def check_in_turn(address: str, files: ClientTls | None, locations: list[Location]) -> None:
                 async with limit:
-                    task = tasks.create_task(_check_server_health(address, files, locations, found))
-                    await asyncio.wait((task,), timeout=SLOW_SERVER_THRESHOLD_S)
+                    task = tasks.create_task(_check_server(address, files, locations, found))
+                    await asyncio.wait((task,), timeout=SLOW_SERVER_S)
 
             for (address, files), locations in servers.items():
-                tasks.create_task(check_server_within_limit(address, files, locations))
+                tasks.create_task(check_in_turn(address, files, locations))
     return found
 
 
-async def _check_server_health(
+async def _check_server(
     address: str, files: ClientTls | None, locations: list[Location], found: dict[Location, LocationHealth]
 ) -> None:
     """Check all services of one server over one connection, and store their health in the dictionary `found`."""
@@ -126,21 +106,21 @@ async def _check_server_health(
     async with channel:
         stub, limit = health_pb2_grpc.HealthStub(channel), asyncio.Semaphore(MAX_CHECKS_PER_SERVER)
 
-        async def check_location_health(location: Location) -> None:
+        async def check(location: Location) -> None:
             async with limit:
-                found[location] = await _check_service_health(stub, location.service_name)
+                found[location] = await _check_service(stub, location.service_name)
 
-        await asyncio.gather(*map(check_location_health, locations))
+        await asyncio.gather(*map(check, locations))
 
 
-async def _check_service_health(stub: Any, name: str) -> LocationHealth:
+async def _check_service(stub: Any, name: str) -> LocationHealth:
     import grpc
     from grpc_health.v1 import health_pb2
 
     try:
-        answer = await stub.Check(health_pb2.HealthCheckRequest(service=name), timeout=HEALTH_CHECK_TIMEOUT_S)
+        answer = await stub.Check(health_pb2.HealthCheckRequest(service=name), timeout=CHECK_TIMEOUT_S)
     except grpc.aio.AioRpcError as error:
-        return _classify_rpc_error(error)
+        return _judge_error(error)
     match answer.status:
         case health_pb2.HealthCheckResponse.SERVING:
             return LocationHealth(state=HealthState.SERVING)
@@ -150,7 +130,7 @@ async def _check_service_health(stub: Any, name: str) -> LocationHealth:
             return LocationHealth(state=HealthState.UNKNOWN, reason=f"the server answers with {status}")
 
 
-def _classify_rpc_error(error: grpc.aio.AioRpcError) -> LocationHealth:
+def _judge_error(error: grpc.aio.AioRpcError) -> LocationHealth:
     import grpc
 
     from quaestor_actors.adapters.connections.server_connection import to_printable_line
@@ -163,7 +143,7 @@ def _classify_rpc_error(error: grpc.aio.AioRpcError) -> LocationHealth:
                 state=HealthState.UNKNOWN, reason="the server does not implement grpc.health.v1.Health"
             )
         case grpc.StatusCode.DEADLINE_EXCEEDED:
-            return LocationHealth(state=HealthState.NO_ANSWER, reason=f"no answer within {HEALTH_CHECK_TIMEOUT_S:g} s")
+            return LocationHealth(state=HealthState.NO_ANSWER, reason=f"no answer within {CHECK_TIMEOUT_S:g} s")
         case grpc.StatusCode.UNAVAILABLE:
             # gRPC's text is a chain of causes. The last one helps users.
             return LocationHealth(

@@ -10,24 +10,15 @@ from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView,
 from quaestor_actors.core.agent.trial import CONFIGURATION_CHANGED_REASON
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.selector import format_member_list
-from quaestor_actors.core.states import (
-    MemberState,
-)
-from quaestor_actors.operations.views.fields import (
-    Count,
-    Share,
-)
-from quaestor_actors.operations.views.listing import Column, TableDetailLevel, build_host_column, render_table
-from quaestor_actors.operations.views.status import build_error_rate_column, sort_members
+from quaestor_actors.core.states import MemberState
+from quaestor_actors.operations.views.fields import Count, Share
+from quaestor_actors.operations.views.listing import Column, Tier, build_host_column, render_table
+from quaestor_actors.operations.views.status import build_errors_column, sort_members
 from quaestor_actors.operations.views.top import format_decimal
 
 _STARTING_STATES = frozenset({MemberState.STARTING, f"successor {MemberState.STARTING}"})
-_FIRST_STATES_ON_NEW_CONFIG = frozenset({MemberState.STARTING, MemberState.SERVING})
-"""The states that a member's first event can report after the member got a changed configuration.
-
-The state is `starting` if the member was restarted, and `serving` if a successor has replaced its process.
-"""
-_OLD_PROCESS_EVENT_STATE_PREFIX = "former "
+_FIRST_STATES = frozenset({MemberState.STARTING, MemberState.SERVING})
+"""On a changed configuration: `starting` after a restart, and `serving` if a successor has replaced the process."""
 
 
 class CanaryCohort(TypedDict):
@@ -57,14 +48,9 @@ class CanaryCohort(TypedDict):
 def build_canary_cohorts(
     trees: Mapping[str, TreeView], events: Mapping[str, Sequence[Event]], loads: Mapping[str, Sequence[LoadView]]
 ) -> list[CanaryCohort]:
-    """Return the statistics of the unchanged and the canary members of each agent under a canary.
+    """Return the unchanged members of each agent under a canary, and then its canaries.
 
-    The members with the last good configuration come first.
-
-    Args:
-        trees: the trees by host; the only host of a cluster on one machine has an empty name.
-        events: the events since the canary began, by host, the oldest first.
-        loads: the loads that each host's balancer knows, by host.
+    All arguments are by host. The events are those since the canary began, the oldest first.
     """
     return [
         _build_cohort(tree, agent.agent, host, events.get(host, ()), loads.get(host, ()), is_canary=is_canary)
@@ -77,17 +63,11 @@ def build_canary_cohorts(
 
 
 def _build_cohort(
-    tree: TreeView,
-    agent: str,
-    host: str,
-    events: Sequence[Event],
-    loads: Sequence[LoadView],
-    *,
-    is_canary: bool,
+    tree: TreeView, agent: str, host: str, events: Sequence[Event], loads: Sequence[LoadView], *, is_canary: bool
 ) -> CanaryCohort:
     assert tree.change is not None  # noqa: S101 - a canary runs
     members = [each for each in sort_members(tree) if each.agent == agent and each.is_changed == is_canary]
-    own = [event for each in members for event in _select_events_with_configuration(each, events)]
+    own = [event for each in members for event in _select_events(each, events)]
     return CanaryCohort(
         agent=agent,
         cluster_host=host or None,
@@ -97,28 +77,24 @@ def _build_cohort(
         serving=sum(each.state == MemberState.SERVING for each in members),
         failures=sum(event.failed is True for event in own),
         restarts=sum(map(_is_restart, own)),
-        load=_compute_mean(list(map_loads_to_members(members, loads).values())),
-        error_rate=_compute_mean([each.error_rate for each in members if each.error_rate is not None]),
+        load=_mean(list(map_loads_to_members(members, loads).values())),
+        error_rate=_mean([each.error_rate for each in members if each.error_rate is not None]),
     )
 
 
-def _compute_mean(values: Sequence[float]) -> float | None:
+def _mean(values: Sequence[float]) -> float | None:
     return sum(values) / len(values) if values else None
 
 
-def _select_events_with_configuration(member: MemberView, events: Sequence[Event]) -> list[Event]:
+def _select_events(member: MemberView, events: Sequence[Event]) -> list[Event]:
     """Return the events that a member has had with its current configuration."""
     # The exit of a process that a successor has replaced is no event of the member itself.
-    own = [
-        event
-        for event in events
-        if event.subject == member.member and not event.after.startswith(_OLD_PROCESS_EVENT_STATE_PREFIX)
-    ]
+    own = [event for event in events if event.subject == member.member and not event.after.startswith("former ")]
     if member.is_changed:
         taken_on = (
             at
             for at, event in enumerate(own)
-            if event.reason == CONFIGURATION_CHANGED_REASON and event.after in _FIRST_STATES_ON_NEW_CONFIG
+            if event.reason == CONFIGURATION_CHANGED_REASON and event.after in _FIRST_STATES
         )
         own = own[next(taken_on, -1) + 1 :]
     return own
@@ -129,31 +105,26 @@ def _is_restart(event: Event) -> bool:
     return event.after in _STARTING_STATES and event.reason != CONFIGURATION_CHANGED_REASON and bool(event.restarts)
 
 
-def format_cohort_table(sides_to_show: Sequence[CanaryCohort], width: int | None) -> list[str]:
-    """Format the comparison of canary and unchanged members as a table that fits the terminal."""
-    return render_table(_COLUMNS, sides_to_show, width=width, has_colours=False)
+def format_cohort_table(cohorts: Sequence[CanaryCohort], width: int | None) -> list[str]:
+    return render_table(_COLUMNS, cohorts, width=width, has_colours=False)
 
 
-_ERRORS_COLUMN: Column[CanaryCohort] = build_error_rate_column(lambda one: one["error_rate"])
+_ERRORS_COLUMN: Column[CanaryCohort] = build_errors_column(lambda one: one["error_rate"])
 _COLUMNS: tuple[Column[CanaryCohort], ...] = (
     Column(
         title="CONFIGURATION",
         text=lambda one: f"{one['configuration']} canary" if one["is_canary"] else str(one["configuration"]),
     ),
     build_host_column(lambda one: one["cluster_host"]),
-    Column(
-        title="SERVING",
-        text=lambda one: f"{one['serving']}/{len(one['members'])}",
-        min_detail_level=TableDetailLevel.SMALL,
-    ),
+    Column(title="SERVING", text=lambda one: f"{one['serving']}/{len(one['members'])}", tier=Tier.SMALL),
     Column(title="FAILURES", text=lambda one: one["failures"]),
-    Column(title="RESTARTS", text=lambda one: one["restarts"], min_detail_level=TableDetailLevel.SMALL),
+    Column(title="RESTARTS", text=lambda one: one["restarts"], tier=Tier.SMALL),
     Column(title="LOAD", text=lambda one: format_decimal(one["load"])),
-    replace(_ERRORS_COLUMN, min_detail_level=TableDetailLevel.MINI, row_has_content=None),
+    replace(_ERRORS_COLUMN, tier=Tier.MINI, has_content=None),
     Column(
         title="MEMBERS",
         text=lambda one: format_member_list(one["members"]) if one["members"] else f"none of {one['agent']}",
-        has_flexible_width=True,
-        min_detail_level=TableDetailLevel.SMALL,
+        is_flexible=True,
+        tier=Tier.SMALL,
     ),
 )

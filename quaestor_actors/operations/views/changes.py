@@ -10,15 +10,11 @@ from math import ceil
 
 from quaestor_actors.actors.messages.view import AgentView, ConfigurationView
 from quaestor_actors.core.duration import format_duration
-from quaestor_actors.core.states import (
-    CONFIG_OUTCOMES_DURING_TRIAL,
-    WAITING_FILES_PREFIX,
-    ConfigurationOutcome,
-)
+from quaestor_actors.core.states import CONFIG_OUTCOMES_DURING_TRIAL, WAITING_FILES_PREFIX, ConfigurationOutcome
 from quaestor_actors.operations.advice import format_advised_command
 
 
-def format_config_change_lines(
+def describe_change(
     change: ConfigurationView | None,
     agents: Sequence[AgentView],
     now: float,
@@ -26,16 +22,9 @@ def format_config_change_lines(
     *,
     is_elsewhere: bool = False,
 ) -> list[str]:
-    """Describe the outcome of the last configuration change, with advice for the user.
+    """Describe the last change, with advice. `change` is None if the cluster has no files.
 
-    Return no lines if the configuration is in force.
-
-    Args:
-        change: the last configuration; None: the cluster has no files.
-        agents: the host's agents.
-        now: seconds since the epoch.
-        config_errors: what is wrong with its files, if they have errors.
-        is_elsewhere: it is another host, where the commands must be run.
+    With `is_elsewhere`, it is that of another host, where the commands must be run.
     """
     there = "there " if is_elsewhere else ""
     trial = list(filter(None, [describe_unrecorded(change)]))
@@ -43,10 +32,10 @@ def format_config_change_lines(
         trial += [_describe_trial(change, agents, now, there)]
     if change is not None and change.result == ConfigurationOutcome.PAUSED:
         back = f"{there}`{format_advised_command('abort')}` brings back {change.former}"
-        return [f"{change.differs}; correct the files, or {back}", *format_config_error_lines(config_errors)]
+        return [f"{change.differs}; correct the files, or {back}", *describe_config_errors(config_errors)]
     # The files of a host that lacks the cluster's release are the wrong ones to deploy.
     if config_errors or change is None or not change.differs or change.lack:
-        return [*trial, *format_config_error_lines(config_errors)]
+        return [*trial, *describe_config_errors(config_errors)]
     return [*trial, f"{change.differs}; {there}`{format_advised_command('apply')}` deploys the current files"]
 
 
@@ -67,8 +56,7 @@ def mention_waiting_files(change: ConfigurationView | None) -> list[str]:
     return [f"the files have changed, and no process gets that before `{format_advised_command('apply')}`"]
 
 
-def format_config_error_lines(config_errors: Sequence[str]) -> list[str]:
-    """Return a line about the first error in the changed configuration files, or no line if they are valid."""
+def describe_config_errors(config_errors: Sequence[str]) -> list[str]:
     if not config_errors:
         return []
     first, *others = config_errors
@@ -77,9 +65,8 @@ def format_config_error_lines(config_errors: Sequence[str]) -> list[str]:
 
 
 def _describe_trial(change: ConfigurationView, agents: Sequence[AgentView], now: float, there: str) -> str:
-    """Describe the progress of a trial."""
     what = "is a canary" if change.canary else "is on trial"
-    facts = "; ".join(filter(None, (change.step, describe_trial_progress(agents), describe_settle_time(agents, now))))
+    facts = "; ".join(filter(None, (change.step, describe_progress(agents), describe_settle_time(agents, now))))
     begun = (
         f"configuration {change.number} {what} for {format_duration(now - change.at)}{f': {facts}' if facts else ''}"
     )
@@ -89,16 +76,13 @@ def _describe_trial(change: ConfigurationView, agents: Sequence[AgentView], now:
     return f"{begun}; {there}`{format_advised_command('promote')}` gives it to all, {back}"
 
 
-def describe_trial_progress(agents: Iterable[AgentView]) -> str:
-    """Return a text such as `1 of 4 members has it`, which says how many members run the configuration on trial.
-
-    Return an empty string if that configuration changes no member.
-    """
-    affected, changed = count_affected_and_changed_members(agents)
+def describe_progress(agents: Iterable[AgentView]) -> str:
+    """Return a text such as `1 of 4 members has it`, or an empty one if the trial changes no member."""
+    affected, changed = count_trial_members(agents)
     return f"{changed} of {affected} members {'has' if changed == 1 else 'have'} it" if affected else ""
 
 
-def count_affected_and_changed_members(agents: Iterable[AgentView]) -> tuple[int, int]:
+def count_trial_members(agents: Iterable[AgentView]) -> tuple[int, int]:
     """Count the members that the configuration on trial affects, and those that already run it."""
     affected = changed = 0
     for agent in agents:
@@ -106,18 +90,11 @@ def count_affected_and_changed_members(agents: Iterable[AgentView]) -> tuple[int
     return affected, changed
 
 
-def find_earliest_settle_time_end(agents: Iterable[AgentView]) -> float | None:
-    """Return the earliest time at which the settle time of one of the agents ends.
-
-    Return None if no settle time is running: it has already ended, or no successor serves yet.
-    """
+def find_settle_end(agents: Iterable[AgentView]) -> float | None:
+    """Return the earliest end of a settle time, or None if all have ended, or no successor serves yet."""
     return min((agent.settles_at for agent in agents if agent.settles_at is not None), default=None)
 
 
 def describe_settle_time(agents: Iterable[AgentView], now: float) -> str:
-    """Describe how much of the first successor's settle time remains.
-
-    Return an empty string if the settle time has ended, or the successor does not serve yet.
-    """
-    settles_at = find_earliest_settle_time_end(agents)
+    settles_at = find_settle_end(agents)
     return "" if settles_at is None else f"the first successor must serve for {max(1, ceil(settles_at - now))}s more"

@@ -7,8 +7,16 @@ from typing import Annotated, NotRequired, TypedDict
 
 from quaestor_actors.core.diagnosis.problems import Severity
 from quaestor_actors.core.states import HealthCheckStatus
-from quaestor_actors.operations.views.common_fields import SchemaVersionField
-from quaestor_actors.operations.views.fields import Amount, Count, Field, Percentage, Port, Share, Time
+from quaestor_actors.operations.views.fields import (
+    Amount,
+    Count,
+    Field,
+    Percentage,
+    Port,
+    SchemaVersionField,
+    Share,
+    Time,
+)
 from quaestor_actors.operations.views.status_documents import SilenceDocument
 
 

@@ -17,24 +17,23 @@ _INDENT = "  "
 _CONTAINERS = (dict, list, tuple)
 _SCALAR_TYPES = frozenset({str, int, float, bool, type(None)})
 
-_PLAIN_YAML_PATTERN = re.compile(r"(?!(?i:yes|no|true|false|on|off|null)\Z)[A-Za-z][ -\"$-9;-~]*(?<! )")
+_PLAIN_YAML = re.compile(r"(?!(?i:yes|no|true|false|on|off|null)\Z)[A-Za-z][ -\"$-9;-~]*(?<! )")
 """Most texts that YAML needs no quotes for: they begin with a letter, and have neither `#` nor `:`."""
-_TIMESTAMP_PATTERN = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d+\+00:00", re.ASCII)
-_DECIMAL_PATTERN = re.compile(r"-?\d+(\.\d+)?")
-_NUMBER_PATTERN = re.compile(r"[-+]?(0o[0-7_]+|([0-9_]+\.?[0-9_]*|\.[0-9_]+)([eE][-+]?[0-9]+)?)")
+_TIMESTAMP = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d+\+00:00", re.ASCII)
+_DECIMAL = re.compile(r"-?\d+(\.\d+)?")
+_NUMBER = re.compile(r"[-+]?(0o[0-7_]+|([0-9_]+\.?[0-9_]*|\.[0-9_]+)([eE][-+]?[0-9]+)?)")
 """The octal and decimal numbers of YAML 1.2, with the signs and underscores that its readers also accept."""
 _YAML_LINE_WIDTH = 1_000_000
 
 
 def format_indented_json(value: object, indent: str = "") -> str:
-    """Return a value as JSON, with each item on a line of its own."""
     if not isinstance(value, _CONTAINERS) or not value:
         return json.dumps(value)
     inner = indent + _INDENT
     items = value.values() if isinstance(value, dict) else value
     # Empty containers count as scalars here.
     if _SCALAR_TYPES.issuperset(map(type, filter(None, items))):
-        body = _get_json_encoder(inner).encode(value)[1:-1]
+        body = _get_encoder(inner).encode(value)[1:-1]
     elif isinstance(value, dict):
         # The library turns a key of another type into a text.
         keys = (json.dumps(key if isinstance(key, str) else json.dumps(key)) for key in value)
@@ -48,7 +47,7 @@ def format_indented_json(value: object, indent: str = "") -> str:
 
 
 @cache
-def _get_json_encoder(indent: str) -> json.JSONEncoder:
+def _get_encoder(indent: str) -> json.JSONEncoder:
     """Return an encoder for containers of scalars. Without `indent`, it is the one in C."""
     return json.JSONEncoder(separators=(f",\n{indent}", ": "))
 
@@ -66,7 +65,7 @@ class _YamlWriter:
     def __init__(self) -> None:
         self.lines: list[str] = []
         # To a cache without types, 1 and True are the same key.
-        self._format_scalar = lru_cache(maxsize=None, typed=True)(_format_yaml_scalar)
+        self._format_scalar = lru_cache(maxsize=None, typed=True)(_format_scalar)
 
     def write(self, value: Json, first: str, indent: str) -> None:
         """Add the lines of a value. The first begins with `first`, and the others with `indent`."""
@@ -92,20 +91,20 @@ class _YamlWriter:
                 first = indent
 
 
-def _format_yaml_scalar(value: str | float | None) -> str:
+def _format_scalar(value: str | float | None) -> str:
     if isinstance(value, str):
-        return _format_yaml_text(value)
+        return _format_text(value)
     if value is None:
         return "null"
-    if isinstance(value, float) and not _DECIMAL_PATTERN.fullmatch(repr(value)):
+    if isinstance(value, float) and not _DECIMAL.fullmatch(repr(value)):
         return _format_with_pyyaml(value)
     return repr(value).lower()
 
 
-def _format_yaml_text(text: str) -> str:
-    if _PLAIN_YAML_PATTERN.fullmatch(text):
+def _format_text(text: str) -> str:
+    if _PLAIN_YAML.fullmatch(text):
         return text
-    if not text or _TIMESTAMP_PATTERN.fullmatch(text) or _NUMBER_PATTERN.fullmatch(text):
+    if not text or _TIMESTAMP.fullmatch(text) or _NUMBER.fullmatch(text):
         return f"'{text}'"
     return _format_with_pyyaml(text, style=None if text.isprintable() else '"')
 

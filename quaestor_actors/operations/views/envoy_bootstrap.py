@@ -15,7 +15,7 @@ from quaestor_actors.core.xds.names import CA_SECRET_NAME, CERTIFICATE_PROVIDER_
 if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json, JsonObject
 
-CONTROL_PLANE_CLUSTER_NAME = "quaestor"
+PLANE_CLUSTER = "quaestor"
 """The name of the Envoy cluster that points to the xDS control plane."""
 
 
@@ -26,7 +26,7 @@ def build_envoy_bootstrap(plane: ControlPlaneTarget) -> JsonObject:
     retry_policy = {"retry_back_off": {"base_interval": "0.1s", "max_interval": "2s"}}
     services: JsonObject = {
         "transport_api_version": "V3",
-        "grpc_services": [{"envoy_grpc": {"cluster_name": CONTROL_PLANE_CLUSTER_NAME, "retry_policy": retry_policy}}],
+        "grpc_services": [{"envoy_grpc": {"cluster_name": PLANE_CLUSTER, "retry_policy": retry_policy}}],
     }
     options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
     return {
@@ -35,10 +35,10 @@ def build_envoy_bootstrap(plane: ControlPlaneTarget) -> JsonObject:
         # A copy, because YAML would write an alias for the same object.
         "cluster_manager": {"load_stats_config": {"api_type": "GRPC", **deepcopy(services)}},
         "static_resources": {
-            "secrets": _build_envoy_tls_secrets(plane.service_tls),
+            "secrets": _build_secrets(plane.service_tls),
             "clusters": [
                 {
-                    "name": CONTROL_PLANE_CLUSTER_NAME,
+                    "name": PLANE_CLUSTER,
                     "type": "STRICT_DNS",
                     # Otherwise only IPv6 is tried for a name that has both IPv4 and IPv6 addresses.
                     "dns_lookup_family": "ALL",
@@ -54,14 +54,14 @@ def build_envoy_bootstrap(plane: ControlPlaneTarget) -> JsonObject:
                             },
                         }
                     },
-                    **_build_transport_socket(plane),
+                    **_build_transport(plane),
                     **_build_health_checks(plane),
                     "load_assignment": {
-                        "cluster_name": CONTROL_PLANE_CLUSTER_NAME,
+                        "cluster_name": PLANE_CLUSTER,
                         "endpoints": [
                             {
                                 "priority": number,
-                                "lb_endpoints": [{"endpoint": {"address": _build_socket_address(server)}}],
+                                "lb_endpoints": [{"endpoint": {"address": _build_address(server)}}],
                             }
                             for number, server in enumerate(plane.servers)
                         ],
@@ -72,7 +72,7 @@ def build_envoy_bootstrap(plane: ControlPlaneTarget) -> JsonObject:
     }
 
 
-def _build_socket_address(server: str) -> JsonObject:
+def _build_address(server: str) -> JsonObject:
     host, port = split_address(server)
     return {"socket_address": {"address": host, "port_value": port}}
 
@@ -85,21 +85,21 @@ def _build_health_checks(plane: ControlPlaneTarget) -> JsonObject:
     return {"health_checks": [{**times, "tcp_health_check": {}}]}
 
 
-def _build_envoy_tls_secrets(tls: ClientTls) -> list[JsonObject]:
+def _build_secrets(tls: ClientTls) -> list[JsonObject]:
     """Return Envoy's static secrets for TLS services, under the names that the xDS clusters refer to."""
-    secrets: list[JsonObject] = [{"name": CA_SECRET_NAME, "validation_context": _build_validation_context(tls)}]
+    secrets: list[JsonObject] = [{"name": CA_SECRET_NAME, "validation_context": _build_trust(tls)}]
     if tls.client_certificate is not None:
-        secrets.append({"name": CERTIFICATE_PROVIDER_NAME, "tls_certificate": _build_tls_certificate(tls)})
+        secrets.append({"name": CERTIFICATE_PROVIDER_NAME, "tls_certificate": _build_certificate(tls)})
     return secrets
 
 
-def _build_transport_socket(plane: ControlPlaneTarget) -> JsonObject:
+def _build_transport(plane: ControlPlaneTarget) -> JsonObject:
     if not plane.has_tls:
         return {}
     kind = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext"
-    context: dict[str, Json] = {"validation_context": _build_validation_context(plane.tls)}
+    context: dict[str, Json] = {"validation_context": _build_trust(plane.tls)}
     if plane.tls.client_certificate is not None:
-        context["tls_certificates"] = [_build_tls_certificate(plane.tls)]
+        context["tls_certificates"] = [_build_certificate(plane.tls)]
     return {
         "transport_socket": {
             "name": "envoy.transport_sockets.tls",
@@ -114,13 +114,13 @@ def _build_transport_socket(plane: ControlPlaneTarget) -> JsonObject:
     }
 
 
-def _build_validation_context(tls: ClientTls) -> JsonObject:
+def _build_trust(tls: ClientTls) -> JsonObject:
     if tls.ca_certificate_file is None:
         return {"system_root_certs": {}}
     return {"trusted_ca": {"filename": tls.ca_certificate_file}}
 
 
-def _build_tls_certificate(tls: ClientTls) -> JsonObject:
+def _build_certificate(tls: ClientTls) -> JsonObject:
     return {
         "certificate_chain": {"filename": tls.client_certificate},
         "private_key": {"filename": tls.client_private_key_file},

@@ -12,13 +12,11 @@ from typing import Annotated, NotRequired, TypedDict
 
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
-from quaestor_actors.core.states import (
-    MemberState,
-    PeerGroupEventState,
-)
-from quaestor_actors.operations.views.common_fields import OptionalHostNameField, SchemaVersionField
+from quaestor_actors.core.states import MemberState, PeerGroupEventState
 from quaestor_actors.operations.views.fields import (
     Field,
+    OptionalHostNameField,
+    SchemaVersionField,
     Time,
     build_document,
 )
@@ -28,22 +26,22 @@ from quaestor_actors.operations.views.listing import (
     Column,
     OutputFormat,
     OutputListing,
-    TableDetailLevel,
     TextSpan,
+    Tier,
     choose_state_colour,
     format_cell,
     render_listing,
 )
 from quaestor_actors.operations.views.text import (
-    MISSING_VALUE_TEXT,
+    MISSING,
     escape_unprintable,
     format_state,
     format_timestamp,
-    measure_display_width,
+    measure_width,
 )
 from quaestor_actors.util.data_classes import dataclass
 
-_RESTART_REASON_PATTERN = re.compile(r"(.+); (restarted[^;]*)", re.DOTALL)
+_RESTART_REASON = re.compile(r"(.+); (restarted[^;]*)", re.DOTALL)
 EVENTS_PER_PIECE = 1000
 _SUBJECT_WIDTH = 12
 _STATES_WIDTH = 24
@@ -53,18 +51,13 @@ _PEER_STATE_COLOURS: dict[str, Colour] = {
     PeerGroupEventState.GONE: Colour.YELLOW,
     PeerGroupEventState.NO_LEADER: Colour.RED,
 }
-"""The colours of the states that the events of a peer group report, such as `joined`.
-
-An event about a new leader has the leader's name in place of a state, and gets no colour.
-"""
+"""An event about a new leader has the leader's name in place of a state, and gets no colour."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostEvent:
-    """An event together with the name of its host."""
-
     host: str
-    """The name of the host; empty if the cluster has a single host."""
+    """Empty if the cluster has a single host."""
     event: Event
 
 
@@ -114,28 +107,17 @@ class EventsDocument(SchemaVersionField):
 def build_host_events_listing(
     host_events: Sequence[HostEvent], *, cluster: str, zone: tzinfo | None = None
 ) -> OutputListing[Event]:
-    """Build the listing of events from one or more hosts.
-
-    If the cluster has several hosts, each subject includes its host: `Worker/2@a3`.
-
-    Args:
-        host_events: the oldest first.
-        cluster: its name.
-        zone: the time zone of the displayed times, or None for this machine's.
-    """
+    """List events, the oldest first. With several hosts, a subject is `Worker/2@a3`. No `zone` means this machine's."""
 
     def build_events_document() -> EventsDocument:
-        events = [_build_host_event_document(one) for one in host_events]
+        events = [_describe(one) for one in host_events]
         return {"schemaVersion": SCHEMA_VERSION, "cluster": cluster, "events": events}
 
-    return OutputListing(
-        columns=build_event_columns(zone),
-        rows=[_build_row(one) for one in host_events],
-        document=build_events_document,
-    )
+    rows = [_build_row(one) for one in host_events]
+    return OutputListing(columns=build_event_columns(zone), rows=rows, document=build_events_document)
 
 
-def _build_host_event_document(one: HostEvent) -> HostEventDocument:
+def _describe(one: HostEvent) -> HostEventDocument:
     return build_document(HostEventDocument, one.event, cluster_host=one.host)
 
 
@@ -167,7 +149,7 @@ def render_host_events(
     widest: list[HostEvent] = []
     if form.is_human_readable:
         for batch in chain([first], batches):
-            widest = _select_widest_events([*widest, *batch])
+            widest = _select_widest([*widest, *batch])
         batches = _iter_batches(host_events)
         first = next(batches, [])
     head_count = len(render(()).splitlines()) or 1
@@ -182,11 +164,11 @@ def _iter_batches(host_events: Iterable[HostEvent]) -> Iterator[list[HostEvent]]
         yield batch
 
 
-def _select_widest_events(host_events: Sequence[HostEvent]) -> list[HostEvent]:
+def _select_widest(host_events: Sequence[HostEvent]) -> list[HostEvent]:
     """Return for each column an event with its widest cell."""
     rows, widest = [_build_row(one) for one in host_events], []
     for column in build_event_columns(None):
-        widths = [measure_display_width(escape_unprintable(format_cell(column.text(row)))) for row in rows]
+        widths = [measure_width(escape_unprintable(format_cell(column.text(row)))) for row in rows]
         widest.append(host_events[widths.index(max(widths))])
     return widest
 
@@ -198,50 +180,46 @@ def _render_json(empty_document: str, batches: Iterable[Sequence[HostEvent]]) ->
     piece, separator = head, ""
     for batch in batches:
         yield piece + separator
-        members = (encode(_build_host_event_document(one))[1:-1] for one in batch)
+        members = (encode(_describe(one))[1:-1] for one in batch)
         piece, separator = ",\n".join(f"    {{\n      {each}\n    }}" for each in members), ","
     yield f"{piece}\n  ]{tail}"
 
 
 def build_event_columns(zone: tzinfo | None) -> tuple[Column[Event], ...]:
-    """Return the columns of the events table."""
     return (
         Column(
             title="DATE",
-            text=lambda one: f"{_to_local_time(one.at, zone):%b %d}",
-            format_tsv_cell=lambda one: f"{_to_local_time(one.at, zone):%Y-%m-%d}",
-            min_detail_level=TableDetailLevel.CONDENSED,
+            text=lambda one: f"{_to_local(one.at, zone):%b %d}",
+            tsv=lambda one: f"{_to_local(one.at, zone):%Y-%m-%d}",
+            tier=Tier.CONDENSED,
         ),
         Column(
             title="TIME",
-            text=lambda one: f"{_to_local_time(one.at, zone):%H:%M:%S}",
-            format_tsv_cell=lambda one: format_timestamp(one.at),
+            text=lambda one: f"{_to_local(one.at, zone):%H:%M:%S}",
+            tsv=lambda one: format_timestamp(one.at),
         ),
-        Column(title="KIND", text=lambda one: one.kind.value, min_detail_level=TableDetailLevel.WIDE),
+        Column(title="KIND", text=lambda one: one.kind.value, tier=Tier.WIDE),
         Column(title="WHO", text=lambda one: one.subject),
         Column(
             title="WAS",
-            text=lambda one: format_event_state(one, one.before or MISSING_VALUE_TEXT),
-            format_tsv_cell=lambda one: one.before or None,
-            min_detail_level=TableDetailLevel.CONDENSED,
+            text=lambda one: format_event_state(one, one.before or MISSING),
+            tsv=lambda one: one.before or None,
+            tier=Tier.CONDENSED,
         ),
         Column(
             title="IS",
             text=lambda one: format_event_state(one, one.after),
-            format_tsv_cell=lambda one: one.after,
+            tsv=lambda one: one.after,
             colour=choose_event_colour,
         ),
-        Column(title="PID", text=lambda one: one.pid, min_detail_level=TableDetailLevel.WIDE),
-        Column(title="INCARNATION", text=lambda one: one.incarnation, min_detail_level=TableDetailLevel.WIDE),
-        Column(title="WHY", text=format_event_reason, format_tsv_cell=lambda one: one.reason, has_flexible_width=True),
+        Column(title="PID", text=lambda one: one.pid, tier=Tier.WIDE),
+        Column(title="INCARNATION", text=lambda one: one.incarnation, tier=Tier.WIDE),
+        Column(title="WHY", text=format_event_reason, tsv=lambda one: one.reason, is_flexible=True),
     )
 
 
 def format_event_state(event: Event, state: str) -> str:
-    """Format an event's old or new state for display.
-
-    The state in a peer group's event is returned unchanged, because it may be the name of the leader.
-    """
+    """The state in a group's event stays as it is, because it may be the name of the leader."""
     return state if event.kind is EventKind.PEERS else format_state(state)
 
 
@@ -250,37 +228,26 @@ def format_event_reason(event: Event) -> str:
 
     This applies to a member that is starting or serving: the restart explains that state, and the failure does not.
     """
-    found = (
-        _RESTART_REASON_PATTERN.fullmatch(event.reason)
-        if event.after in {MemberState.STARTING, MemberState.SERVING}
-        else None
-    )
+    found = event.after in {MemberState.STARTING, MemberState.SERVING} and _RESTART_REASON.fullmatch(event.reason)
     return f"{found[2]}: {found[1]}" if found else event.reason
 
 
 def choose_event_colour(event: Event) -> Colour | None:
-    """Return the colour for the state that an event changes to."""
     return _PEER_STATE_COLOURS.get(event.after) if event.kind is EventKind.PEERS else choose_state_colour(event.after)
 
 
 def format_event_line(event: Event, *, zone: tzinfo | None = None) -> tuple[TextSpan, ...]:
-    """Format an event as one line whose columns align with the lines of other events.
-
-    The line needs no header.
-    """
+    """The columns of all such lines align, so they need no header."""
     before, after = format_event_state(event, event.before or ""), format_event_state(event, event.after)
     arrow = f"{before} -> " if before else ""
     padding = " " * max(0, _STATES_WIDTH - len(arrow) - len(after))
     return (
-        (f"{_to_local_time(event.at, zone):%b %d %H:%M:%S}  {event.subject:{_SUBJECT_WIDTH}}  {arrow}", None),
+        (f"{_to_local(event.at, zone):%b %d %H:%M:%S}  {event.subject:{_SUBJECT_WIDTH}}  {arrow}", None),
         (after, choose_event_colour(event)),
         (f"{padding}  {format_event_reason(event)}", None),
     )
 
 
-def _to_local_time(at: float, zone: tzinfo | None) -> datetime:
-    """Convert seconds since the epoch to local time, so that events are easy to compare with other logs.
-
-    Other logs are written in local time too.
-    """
+def _to_local(at: float, zone: tzinfo | None) -> datetime:
+    """Local time makes events easy to compare with other logs."""
     return datetime.fromtimestamp(at).astimezone(zone)

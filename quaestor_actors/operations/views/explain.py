@@ -12,6 +12,7 @@ from quaestor_actors.actors.messages.view import (
     AgentView,
     ConfigurationView,
     HostView,
+    JobView,
     MemberView,
     TreeView,
     describe_error_rate,
@@ -19,13 +20,11 @@ from quaestor_actors.actors.messages.view import (
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.selector import append_host_to_member_name, split_selector
+from quaestor_actors.core.job.formatting import summarize_run
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.states import (
-    ActorState,
-    MemberState,
-)
+from quaestor_actors.core.states import ActorState, MemberState
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.views.changes import format_config_change_lines, mention_waiting_files
+from quaestor_actors.operations.views.changes import describe_change, mention_waiting_files
 from quaestor_actors.operations.views.events import (
     EventDocument,
     build_event_columns,
@@ -33,16 +32,8 @@ from quaestor_actors.operations.views.events import (
     format_event_reason,
     format_event_state,
 )
-from quaestor_actors.operations.views.fields import (
-    build_document,
-    build_optional_document,
-)
-from quaestor_actors.operations.views.folding import (
-    count_repeated_tail_lines,
-    extract_cause,
-    fold_repeated_failures,
-)
-from quaestor_actors.operations.views.jobs import list_job_facts
+from quaestor_actors.operations.views.fields import build_document, build_optional_document
+from quaestor_actors.operations.views.folding import count_repeated_tail, extract_cause, fold_failures
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
     Colour,
@@ -54,28 +45,18 @@ from quaestor_actors.operations.views.member_documents import MemberDocument
 from quaestor_actors.operations.views.next_step import (
     describe_fatal_signal,
     describe_next_step,
-    describe_state_reason,
-    list_troubleshooting_advice,
+    describe_reason,
+    list_advice,
 )
-from quaestor_actors.operations.views.problems import (
-    MAX_DISPLAYED_PROBLEMS,
-    find_member_problems,
-    wrap_text,
-)
+from quaestor_actors.operations.views.problems import MAX_PROBLEMS, find_member_problems, wrap_text
 from quaestor_actors.operations.views.services import ServiceCalls
-from quaestor_actors.operations.views.status import (
-    summarise_members,
-)
-from quaestor_actors.operations.views.status_documents import (
-    ActorFields,
-    AgentDocument,
-    ConfigurationDocument,
-)
+from quaestor_actors.operations.views.status import summarise_members
+from quaestor_actors.operations.views.status_documents import ActorFields, AgentDocument, ConfigurationDocument
 from quaestor_actors.operations.views.text import (
     escape_unprintable,
     format_clock_time,
-    format_optional_timestamp,
     format_state,
+    format_timestamp,
     label_first,
 )
 from quaestor_actors.operations.views.xds import XdsClientRow, build_client_documents, list_rejection_facts
@@ -85,14 +66,12 @@ if TYPE_CHECKING:
     from quaestor_actors.operations.views.report_documents import ExplainDocument, OptionalExplainFields
 
 _LABEL_WIDTH = 12
-MAX_DISPLAYED_EVENTS = 10
-"""The maximum number of events that `quaestor explain` shows. Repeated failures count as one."""
-MAX_DISPLAYED_OUTPUT_LINES = 10
-"""The maximum number of output lines that `quaestor explain` shows. Repeated lines appear once."""
-_MAX_DISPLAYED_MEMBERS = 10
-"""The maximum number of members that `quaestor explain` lists for an agent."""
+MAX_EVENTS = 10
+"""Repeated failures count as one."""
+MAX_LINES = 10
+_MAX_MEMBERS = 10
 
-_WHAT_HAPPENS_NEXT_BY_ACTOR_STATE: dict[str, str] = {
+_NEXT_STEPS: dict[str, str] = {
     ActorState.FAILED: "nothing, until its configuration changes or the cluster is started again",
     ActorState.DONE: "nothing",
     ActorState.BACKING_OFF: "the next try",
@@ -119,31 +98,25 @@ class ExplainPage:
 class Explanation(Protocol):
     """The data about a subject of `quaestor explain`."""
 
-    def build_page(self) -> ExplainPage:
-        """Describe the subject."""
+    def build_page(self) -> ExplainPage: ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberExplanation:
-    """The data that `quaestor explain` shows about a member or an agent, at one moment."""
-
     cluster: str
     agent: AgentView
-    """The explained agent, or the agent of the explained member."""
     member: MemberView | None
-    """The explained member; None if the whole agent is explained."""
+    """None if the whole agent is explained."""
     members: tuple[MemberView, ...]
     """All members of the agent."""
     supervisor: ActorView | None
     process_started_at: float | None = None
     """The start time of the member's process in epoch seconds, or None if there is none or it is unknown."""
     events: tuple[Event, ...] = ()
-    """The recent events, newest first."""
+    """The newest first."""
     output: tuple[str, ...] = ()
-    """The last lines that the member wrote."""
     output_path: str | None = None
     now: float
-    """The current time, in seconds since the epoch."""
     host: HostView | None = None
     """The host of the member or agent, if the cluster has several hosts."""
     change: ConfigurationView | None = None
@@ -154,43 +127,38 @@ class MemberExplanation:
 
     @property
     def host_name(self) -> str:
-        """The name of the host; empty if the cluster has a single host."""
         return "" if self.host is None else self.host.name
 
     def build_page(self) -> ExplainPage:
-        """Describe the member or the agent."""
         facts = _list_agent_facts(self) if self.member is None else _list_member_facts(self, self.member)
         return ExplainPage(
             title=_format_title(self),
             facts=[*_list_host_facts(self.host, self.now), *self.calls.list_facts(), *facts],
             event_lines=format_event_lines(self.events, self.now, has_subjects=self.member is None),
-            output_lines=_format_output_lines(self),
-            rows=self.events[:MAX_DISPLAYED_EVENTS],
-            document=_build_explain_document(self),
+            output_lines=_format_output(self),
+            rows=self.events[:MAX_EVENTS],
+            document=_build_document(self),
         )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorExplanation:
-    """The data that `quaestor explain` shows about an actor, at one moment."""
-
     cluster: str
     actor: ActorView
     events: tuple[Event, ...] = ()
-    """The actor's recent events, newest first."""
+    """The newest first."""
     now: float
-    """The current time, in seconds since the epoch."""
     host: HostView | None = None
     """The actor's host, if the cluster has several hosts."""
 
     def build_page(self) -> ExplainPage:
         """Describe the actor. The document has its status under the key `supervisor`."""
-        actor, next_step = self.actor, _WHAT_HAPPENS_NEXT_BY_ACTOR_STATE.get(self.actor.state, "nothing")
+        actor, next_step = self.actor, _NEXT_STEPS.get(self.actor.state, "nothing")
         name = append_host_to_member_name(
             actor.name.removeprefix("actor/"), "" if self.host is None else self.host.name
         )
         return ExplainPage(
-            title=_format_state_title(f"actor {name}", actor.state, f" for {format_duration(self.now - actor.since)}"),
+            title=_format_state(f"actor {name}", actor.state, f" for {format_duration(self.now - actor.since)}"),
             facts=[
                 *_list_host_facts(self.host, self.now),
                 ("why", actor.reason or "started with the cluster"),
@@ -201,7 +169,7 @@ class ActorExplanation:
             event_lines=format_event_lines(self.events, self.now, has_subjects=False),
             rows=self.events,
             document={
-                **build_bare_explanation(self.cluster, actor.name, self.events, self.host),
+                **build_bare_document(self.cluster, actor.name, self.events, self.host),
                 "next": next_step,
                 "supervisor": build_document(ActorFields, actor),
                 "change": None,
@@ -212,16 +180,9 @@ class ActorExplanation:
 def build_explain_listing(
     explanation: Explanation, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
 ) -> OutputListing[Event]:
-    """Build the output of `quaestor explain`. The rows of the listing are the events.
-
-    Args:
-        explanation: the data about the subject.
-        width: the width at which reasons are wrapped, or None to keep each on one line.
-        is_wide: the events are a table with all columns, and nothing is cut.
-        zone: the time zone of the displayed times, or None for this machine's.
-    """
+    """The rows of the listing are the events. With `is_wide` they are a table with all columns, and nothing is cut."""
     page, width = explanation.build_page(), None if is_wide else width
-    above = [page.title, *format_labelled_facts(page.facts, width)]
+    above = [page.title, *format_facts(page.facts, width)]
     advice = [line for text in page.document["advice"] for line in wrap_text(text, width, first="  ")]
     below = [*page.output_lines, *(format_plain_lines("", "what to do", *advice) if advice else ())]
     return OutputListing(
@@ -234,15 +195,11 @@ def build_explain_listing(
 
 
 def format_plain_lines(*texts: str) -> list[StyledLine]:
-    """Return lines without colours."""
     return [((text, None),) for text in texts]
 
 
 def find_actor(tree: TreeView, name: str) -> ActorView | None:
-    """Return the actor with the given name from a supervision tree, or None.
-
-    The prefix `actor/` of a user's actor may be left out.
-    """
+    """The prefix `actor/` of a user's actor may be left out."""
     return next((each for each in tree.actors if each.name in {name, f"actor/{name}"}), None)
 
 
@@ -250,17 +207,16 @@ def _format_title(explanation: MemberExplanation) -> StyledLine:
     one, agent, host = explanation.member, explanation.agent, explanation.host_name
     if one is None:
         name = f"agent {append_host_to_member_name(agent.agent, host)}"
-        return _format_state_title(name, agent.phase, f", {summarise_members(explanation.members)}")
+        return _format_state(name, agent.phase, f", {summarise_members(explanation.members)}")
     age = format_duration(explanation.now - one.display_state_since)
-    return _format_state_title(append_host_to_member_name(one.member, host), one.display_state, f" for {age}")
+    return _format_state(append_host_to_member_name(one.member, host), one.display_state, f" for {age}")
 
 
-def _format_state_title(name: str, state: str, end: str) -> StyledLine:
+def _format_state(name: str, state: str, end: str) -> StyledLine:
     return (f"{name}: ", None), (format_state(state), choose_state_colour(state)), (end, None)
 
 
 def _list_host_facts(host: HostView | None, now: float) -> list[tuple[str, str]]:
-    """Return a labelled line about the host if it is not answering, or an empty list otherwise."""
     if host is None or host.is_current:
         return []
     last = format_duration(now - (host.tree_at or now))
@@ -271,38 +227,49 @@ def _list_member_facts(explanation: MemberExplanation, one: MemberView) -> list[
     if one.job is not None:
         process = [] if one.pid is None else [("process", f"pid {one.pid}")]
         return [
-            ("why", describe_state_reason(one, explanation.agent)),
+            ("why", describe_reason(one, explanation.agent)),
             *process,
-            ("next", _describe_next_step(explanation, one)),
-            *list_job_facts(one.job, explanation.now),
+            ("next", _describe_next(explanation, one)),
+            *_list_job_facts(one.job, explanation.now),
         ]
     failed_checks = f"; failed in a row: {one.failed_checks}" if one.failed_checks else ""
     return [
-        ("why", describe_state_reason(one, explanation.agent)),
+        ("why", describe_reason(one, explanation.agent)),
         ("process", _describe_process(explanation, one)),
         ("restarts", _describe_restarts(explanation, one)),
         ("check", (one.check or "no result yet") + failed_checks),
         *([] if one.error_rate is None else [("errors", f"{describe_error_rate(one.error_rate)} of its recent calls")]),
         *([("beside it", one.beside)] if one.beside else []),
-        *_list_config_change_facts(explanation),
+        *_list_change_facts(explanation),
         *list_rejection_facts(explanation.rejecting_xds_clients),
-        ("next", _describe_next_step(explanation, one)),
+        ("next", _describe_next(explanation, one)),
     ]
 
 
-def _list_config_change_facts(explanation: MemberExplanation) -> list[tuple[str, str]]:
-    """Return labelled lines on how the last configuration change affects the member or agent, if at all."""
+def _list_job_facts(job: JobView, now: float) -> list[tuple[str, str]]:
+    schedule = "manual" if job.schedule is None else f"{job.schedule} ({job.time_zone})"
+    succeeded = "never" if job.succeeded_at is None else f"{format_duration(now - job.succeeded_at)} ago"
+    totals = ", ".join(f"{count} {outcome}" for outcome, count in job.totals)
+    runs = [f"{format_clock_time(run.at)}  {summarize_run(run)}" for run in reversed(job.runs)] or ["none yet"]
+    return [
+        ("schedule", schedule),
+        ("succeeded", f"{succeeded}; in all: {totals}" if totals else succeeded),
+        *label_first("runs", runs),
+    ]
+
+
+def _list_change_facts(explanation: MemberExplanation) -> list[tuple[str, str]]:
     agent, change = explanation.agent, explanation.change
     if change is None or not (agent.affected or change.reason.startswith(f"{agent.agent}/")):
         return []
     if explanation.member is None or not agent.affected:
-        return [("change", line) for line in format_config_change_lines(change, [agent], explanation.now)]
+        return [("change", line) for line in describe_change(change, [agent], explanation.now)]
     is_new = explanation.member.is_changed
     has = f"{change.number}, which" if is_new else f"{change.former}, while {change.number}"
     return [("change", f"it has configuration {has} is on trial")]
 
 
-def _describe_next_step(explanation: MemberExplanation, one: MemberView) -> str:
+def _describe_next(explanation: MemberExplanation, one: MemberView) -> str:
     return describe_next_step(one, explanation.agent, explanation.now, host=explanation.host_name)
 
 
@@ -320,10 +287,10 @@ def _describe_restarts(explanation: MemberExplanation, one: MemberView) -> str:
     parts = [str(one.restarts), f"unexpected ends in a row: {one.failures}"]
     if retries is not None and not explanation.agent.dependencies_away:
         parts.append(f"failed starts in a row: {one.failed_starts} of {retries}")
-    return "; ".join((*parts, f"restarts of the agent: {_describe_restart_intensity(explanation)}"))
+    return "; ".join((*parts, f"restarts of the agent: {_describe_intensity(explanation)}"))
 
 
-def _describe_restart_intensity(explanation: MemberExplanation) -> str:
+def _describe_intensity(explanation: MemberExplanation) -> str:
     agent = explanation.agent
     if agent.restart_limit is None or agent.restart_period_s is None:
         return "no limit"
@@ -340,19 +307,19 @@ def _list_agent_facts(explanation: MemberExplanation) -> list[tuple[str, str]]:
         facts.append(("to replace", ", ".join(agent.to_replace)))
     if agent.aborted:
         facts.append(("aborted", f"the last rolling restart: {agent.aborted}"))
-    facts += _list_config_change_facts(explanation)
+    facts += _list_change_facts(explanation)
     facts += list_rejection_facts(explanation.rejecting_xds_clients)
     if supervisor is not None:
         pid = f"pid {supervisor.pid}" if supervisor.pid is not None else "no process"
         facts.append(("supervisor", f"{format_state(supervisor.state)}, {pid}, restarts: {supervisor.restarts}"))
-    facts.append(("restarts", _describe_restart_intensity(explanation)))
+    facts.append(("restarts", _describe_intensity(explanation)))
     # Members that serve come last: they matter least here.
     ordered = sorted(
         explanation.members, key=lambda one: (one.display_state == MemberState.SERVING, -(one.error_rate or 0.0))
     )
-    members = [_describe_member(one, agent, explanation.now) for one in ordered[:_MAX_DISPLAYED_MEMBERS]]
-    if len(ordered) > _MAX_DISPLAYED_MEMBERS:
-        members.append(f"and {len(ordered) - _MAX_DISPLAYED_MEMBERS} more")
+    members = [_describe_member(one, agent, explanation.now) for one in ordered[:_MAX_MEMBERS]]
+    if len(ordered) > _MAX_MEMBERS:
+        members.append(f"and {len(ordered) - _MAX_MEMBERS} more")
     return facts + label_first("members", members)
 
 
@@ -360,10 +327,10 @@ def _describe_member(one: MemberView, agent: AgentView, now: float) -> str:
     state = format_state(one.display_state if one.job is None else one.state)
     age = format_duration(now - one.display_state_since)
     errors = "" if one.error_rate is None else f", errors {describe_error_rate(one.error_rate)}"
-    return f"{one.member} {state} for {age}{errors}: {describe_state_reason(one, agent)}"
+    return f"{one.member} {state} for {age}{errors}: {describe_reason(one, agent)}"
 
 
-def format_labelled_facts(facts: list[tuple[str, str]], width: int | None) -> list[StyledLine]:
+def format_facts(facts: list[tuple[str, str]], width: int | None) -> list[StyledLine]:
     """Format (label, text) pairs as aligned lines, wrapped at `width` unless that is None."""
     lines: list[StyledLine] = []
     for label, text in facts:
@@ -378,11 +345,11 @@ def format_labelled_facts(facts: list[tuple[str, str]], width: int | None) -> li
 def format_event_lines(events: Sequence[Event], now: float, *, has_subjects: bool) -> list[StyledLine]:
     """Format the latest events with their ages under a title, collapsing repeated failures into one line."""
     lines = format_plain_lines("", "events, the newest first")
-    for each in fold_repeated_failures(events)[:MAX_DISPLAYED_EVENTS]:
-        event = each.newest_event
+    for each in fold_failures(events)[:MAX_EVENTS]:
+        event = each.newest
         when = f"{format_duration(now - event.at)} ago"
         start = f"  {when:{_LABEL_WIDTH}}" + (f"{event.subject}  " if has_subjects else "")
-        if each.has_repeated_failures:
+        if each.failures > 1:
             failed = f"failed {each.failures} times since {format_clock_time(each.since)}"
             lines.append(((start, None), (failed, Colour.RED), (f"  {extract_cause(event.reason)}", None)))
         else:
@@ -392,7 +359,7 @@ def format_event_lines(events: Sequence[Event], now: float, *, has_subjects: boo
     return lines if events else lines + format_plain_lines("  none")
 
 
-def _list_what_to_do_advice(explanation: MemberExplanation) -> list[str]:
+def _list_advice(explanation: MemberExplanation) -> list[str]:
     advice = _list_remedies(explanation)
     return advice and [*advice, *mention_waiting_files(explanation.change)]
 
@@ -400,28 +367,28 @@ def _list_what_to_do_advice(explanation: MemberExplanation) -> list[str]:
 def _list_remedies(explanation: MemberExplanation) -> list[str]:
     agent, host, events = explanation.agent, explanation.host_name, explanation.events
     if explanation.member is not None:
-        return list_troubleshooting_advice(explanation.member, agent, explanation.now, host=host, events=events)
+        return list_advice(explanation.member, agent, explanation.now, host=host, events=events)
     advice = []
-    for problem in find_member_problems(explanation.members, [agent], host=host)[:MAX_DISPLAYED_PROBLEMS]:
+    for problem in find_member_problems(explanation.members, [agent], host=host)[:MAX_PROBLEMS]:
         member, _ = split_selector(problem.members[0], [host])
         remedy = describe_fatal_signal(member, problem.reason, events) or problem.remedy
-        advice.append(f"{problem.member_names_text}: {remedy}")
+        advice.append(f"{problem.names}: {remedy}")
         advice.append(f"more about it: {format_advised_command('explain', problem.members[0])}")
     return advice
 
 
-def _format_output_lines(explanation: MemberExplanation) -> list[StyledLine]:
+def _format_output(explanation: MemberExplanation) -> list[StyledLine]:
     if explanation.output_path is None:
         return []
-    repeated = count_repeated_tail_lines(explanation.output)
+    repeated = count_repeated_tail(explanation.output)
     title = "output (repeated)" if repeated else "output"
-    last = explanation.output[-min(repeated or MAX_DISPLAYED_OUTPUT_LINES, MAX_DISPLAYED_OUTPUT_LINES) :] or ["none"]
+    last = explanation.output[-min(repeated or MAX_LINES, MAX_LINES) :] or ["none"]
     return format_plain_lines(
         "", f"{title}, the last lines of {explanation.output_path}", *(f"  {line}" for line in last)
     )
 
 
-def build_bare_explanation(
+def build_bare_document(
     cluster: str, subject: str, events: Sequence[Event], host: HostView | None = None
 ) -> ExplainDocument:
     """Return the JSON keys that the explanations of all subjects have. Those about a member are empty."""
@@ -444,23 +411,21 @@ def build_bare_explanation(
     }
 
 
-def _build_explain_document(explanation: MemberExplanation) -> ExplainDocument:
-    member, now = explanation.member, explanation.now
+def _build_document(explanation: MemberExplanation) -> ExplainDocument:
+    member, now, started_at = explanation.member, explanation.now, explanation.process_started_at
     subject = explanation.agent.agent if member is None else member.member
     return {
-        **build_bare_explanation(
-            explanation.cluster, subject, explanation.events[:MAX_DISPLAYED_EVENTS], explanation.host
-        ),
+        **build_bare_document(explanation.cluster, subject, explanation.events[:MAX_EVENTS], explanation.host),
         "member": build_optional_document(MemberDocument, member, now),
-        "process_started": format_optional_timestamp(explanation.process_started_at),
-        "next": None if member is None else _describe_next_step(explanation, member),
+        "process_started": None if started_at is None else format_timestamp(started_at),
+        "next": None if member is None else _describe_next(explanation, member),
         "agent": build_document(AgentDocument, explanation.agent),
         "members": [build_document(MemberDocument, each, now) for each in explanation.members],
         "supervisor": build_optional_document(ActorFields, explanation.supervisor),
-        "advice": [*explanation.calls.list_advice(), *_list_what_to_do_advice(explanation)],
+        "advice": [*explanation.calls.list_advice(), *_list_advice(explanation)],
         "services": explanation.calls.documents,
         "slots": explanation.calls.slots,
-        "output": list(explanation.output[-MAX_DISPLAYED_OUTPUT_LINES:]),
+        "output": list(explanation.output[-MAX_LINES:]),
         "output_path": explanation.output_path,
         "change": build_optional_document(ConfigurationDocument, explanation.change),
         "clients": build_client_documents(explanation.rejecting_xds_clients, now),

@@ -7,15 +7,8 @@ from collections.abc import Mapping
 from quaestor_actors.actors.messages.view import LoadView, describe_error_rate
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.states import LocationEventState
-from quaestor_actors.operations.views.explain import (
-    MAX_DISPLAYED_EVENTS,
-    ExplainPage,
-    build_bare_explanation,
-    format_event_lines,
-)
-from quaestor_actors.operations.views.fields import (
-    build_document,
-)
+from quaestor_actors.operations.views.explain import MAX_EVENTS, ExplainPage, build_bare_document, format_event_lines
+from quaestor_actors.operations.views.fields import build_document
 from quaestor_actors.operations.views.registry import RegistryEntry
 from quaestor_actors.operations.views.services import ServiceCalls
 from quaestor_actors.operations.views.status_documents import LocationErrorsDocument
@@ -23,33 +16,26 @@ from quaestor_actors.operations.views.text import format_count, label_first
 from quaestor_actors.operations.views.xds import XdsClientRow, build_client_documents, list_rejection_facts
 from quaestor_actors.util.data_classes import dataclass
 
-MAX_DISPLAYED_LOCATIONS = 10
-"""The maximum number of locations that `quaestor explain` lists for a service."""
+MAX_LOCATIONS = 10
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceExplanation:
-    """The data that `quaestor explain` shows about a service, at one moment."""
-
     cluster: str
     service: str
     entries: tuple[RegistryEntry, ...]
-    """The registered locations of the service."""
     loads: Mapping[str, LoadView]
     """The loads of the locations that are members of this cluster, by address."""
     subscribed_xds_clients: tuple[XdsClientRow, ...]
-    """The xDS clients that subscribe to the service."""
     events: tuple[Event, ...]
-    """The recent events, newest first."""
+    """The newest first."""
     now: float
-    """The current time, in seconds since the epoch."""
     suggested_service_name: str | None = None
     """A registered service with a similar name, which the user or a client may have meant."""
     calls: ServiceCalls = ServiceCalls()
 
     def build_page(self) -> ExplainPage:
-        """Describe the service."""
-        clients, rows = self.subscribed_xds_clients, self.events[:MAX_DISPLAYED_EVENTS]
+        clients, rows = self.subscribed_xds_clients, self.events[:MAX_EVENTS]
         title = f"service {self.service}: {format_count(len(self.entries), 'location')}"
         if clients:
             title += f", {format_count(len(clients), 'xDS client')}"
@@ -63,7 +49,7 @@ class ServiceExplanation:
             event_lines=format_event_lines(self.events, self.now, has_subjects=True),
             rows=rows,
             document={
-                **build_bare_explanation(self.cluster, self.service, rows),
+                **build_bare_document(self.cluster, self.service, rows),
                 "advice": self.calls.list_advice(),
                 "services": self.calls.documents,
                 "slots": self.calls.slots,
@@ -76,17 +62,15 @@ class ServiceExplanation:
 
 def _list_locations(explanation: ServiceExplanation) -> list[str]:
     loads, meant = explanation.loads, explanation.suggested_service_name
-    entries = sorted(
-        explanation.entries, key=lambda each: _build_failing_first_sort_key(loads.get(each.location.address))
-    )
-    locations = [_describe_location(each, loads) for each in entries[:MAX_DISPLAYED_LOCATIONS]]
-    if (rest := len(entries) - MAX_DISPLAYED_LOCATIONS) > 0:
+    entries = sorted(explanation.entries, key=lambda each: _rank(loads.get(each.location.address)))
+    locations = [_describe_location(each, loads) for each in entries[:MAX_LOCATIONS]]
+    if (rest := len(entries) - MAX_LOCATIONS) > 0:
         locations.append(f"and {rest} more: quaestor registry list")
     hint = "" if meant is None else f"; did the clients mean {meant}?"
     return locations or [f"none: no healthy member serves this name{hint}"]
 
 
-def _build_failing_first_sort_key(view: LoadView | None) -> tuple[bool, float]:
+def _rank(view: LoadView | None) -> tuple[bool, float]:
     """Return a sort key that puts ejected locations first, then those that fail the most calls."""
     return (True, 0.0) if view is None else (view.ejected_at is None, -(view.error_rate or 0.0))
 

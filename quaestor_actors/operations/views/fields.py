@@ -22,6 +22,7 @@ from typing import (
     NamedTuple,
     NotRequired,
     Protocol,
+    TypedDict,
     TypeVar,
     Union,
     cast,
@@ -31,6 +32,7 @@ from typing import (
     is_typeddict,
 )
 
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION
 from quaestor_actors.operations.views.text import format_timestamp
 from quaestor_actors.util.data_classes import dataclass
 
@@ -70,7 +72,6 @@ class Shape:
 
 
 def read_shape(annotation: Any) -> Shape:
-    """Take an annotation apart."""
     origin, arguments = get_origin(annotation), get_args(annotation)
     if origin is NotRequired:
         return replace(read_shape(arguments[0]), is_required=False)
@@ -104,7 +105,7 @@ def build_document(kind: type[_Document], view: object = None, /, now: float = 0
         now: seconds since the epoch, if a field depends on the time.
         values: take the place of attributes, by the names of the fields.
     """
-    recipe = _prepare_recipe(kind, tuple(values))
+    recipe = _get_recipe(kind, tuple(values))
     document = recipe.blank | values
     for key, name in recipe.attributes:
         document[key] = getattr(view, name)
@@ -120,7 +121,6 @@ def build_document(kind: type[_Document], view: object = None, /, now: float = 0
 
 
 def build_optional_document(kind: type[_Document], view: object, now: float = 0.0) -> _Document | None:
-    """Return the document of a view, or None for None."""
     return None if view is None else build_document(kind, view, now)
 
 
@@ -135,7 +135,7 @@ class _Recipe(NamedTuple):
 
 
 @cache
-def _prepare_recipe(kind: Any, given: tuple[str, ...]) -> _Recipe:
+def _get_recipe(kind: Any, given: tuple[str, ...]) -> _Recipe:
     shapes = read_shapes(kind)
     if unknown := [key for key in given if key not in shapes]:
         raise TypeError(f"{kind.__name__} has no field {unknown[0]}")
@@ -180,7 +180,6 @@ def _measure_age(view: _HasSince, now: float) -> float | None:
 
 
 def rounded(digits: int) -> Field:
-    """Return the mark of a number that is rounded."""
     return Field(convert=lambda number: round(number, digits))
 
 
@@ -195,3 +194,17 @@ Amount = Annotated[float, Field(minimum=0)]
 Share = Annotated[float, Field(minimum=0, maximum=1)]
 Percentage = Annotated[float, Field(minimum=0, maximum=100)]
 Port = Annotated[int, Field(minimum=1, maximum=65535)]
+
+
+class SchemaVersionField(TypedDict):
+    """The beginning of every whole output."""
+
+    schemaVersion: Annotated[int, Field(lambda _view, _now: SCHEMA_VERSION, const=SCHEMA_VERSION)]
+    """Within one version, fields are only added."""
+
+
+class OptionalHostNameField(TypedDict, total=False):
+    """The host of an entry."""
+
+    cluster_host: Filled
+    """The host, in a cluster of several hosts; otherwise this is missing."""

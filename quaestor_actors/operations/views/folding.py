@@ -8,41 +8,27 @@ from collections.abc import Iterable, Sequence
 from quaestor_actors.core.event import Event
 from quaestor_actors.util.data_classes import dataclass
 
-_DIGITS_PATTERN = re.compile(r"\d+")
-_MIN_LINES_IN_REPEATED_BLOCK = 3
+_DIGITS = re.compile(r"\d+")
+_MIN_BLOCK_LINES = 3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FoldedEvent:
     """A single event, or a series of one member's events collapsed because they share a failure cause."""
 
-    newest_event: Event
-    """The newest event of the collapsed series."""
+    newest: Event
     failures: int
-    """The number of failures in the collapsed series of events."""
     since: float
     """The time of the first failure, or the event's own time if nothing was collapsed."""
 
-    @property
-    def has_repeated_failures(self) -> bool:
-        """Whether this entry stands for more than one failure."""
-        return self.failures > 1
-
 
 def extract_cause(reason: str) -> str:
-    """Return the cause in a reason text, which is the part before the first semicolon.
-
-    Reasons begin with the cause, and details follow.
-    """
+    """A reason begins with the cause, and details follow."""
     return reason.partition("; ")[0]
 
 
-def fold_repeated_failures(events: Iterable[Event]) -> list[FoldedEvent]:
-    """Collapse each series of failures with the same cause into one entry.
-
-    Args:
-        events: the newest first, of one or several members.
-    """
+def fold_failures(events: Iterable[Event]) -> list[FoldedEvent]:
+    """Collapse each member's series of failures with the same cause. The events come with the newest first."""
     runs: list[list[Event]] = []
     open_runs: dict[str, list[Event]] = {}
     for event in events:
@@ -56,25 +42,25 @@ def fold_repeated_failures(events: Iterable[Event]) -> list[FoldedEvent]:
     for run in runs:
         failures = [event for event in run if event.failed]
         if len(failures) > 1:
-            found.append(FoldedEvent(newest_event=run[0], failures=len(failures), since=failures[-1].at))
+            found.append(FoldedEvent(newest=run[0], failures=len(failures), since=failures[-1].at))
         else:
-            found += [FoldedEvent(newest_event=event, failures=0, since=event.at) for event in run]
-    return sorted(found, key=lambda one: one.newest_event.at, reverse=True)
+            found += [FoldedEvent(newest=event, failures=0, since=event.at) for event in run]
+    return sorted(found, key=lambda one: one.newest.at, reverse=True)
 
 
 def _normalise_cause(event: Event) -> str:
     """Return the cause of an event without ports, pids and times, which differ each time."""
-    return _DIGITS_PATTERN.sub("", extract_cause(event.reason))
+    return _DIGITS.sub("", extract_cause(event.reason))
 
 
-def count_repeated_tail_lines(lines: Sequence[str]) -> int:
+def count_repeated_tail(lines: Sequence[str]) -> int:
     """Return the number of lines in the block that repeats at the end of a member's output, or 0.
 
     A service that fails again and again writes the same block each time, with other times and pids. Lines that differ
     only in numbers therefore count as equal. Blocks of one or two lines are ignored: they need little space, and
     their numbers may be what matters.
     """
-    texts = [_DIGITS_PATTERN.sub("0", line) for line in lines]
+    texts = [_DIGITS.sub("0", line) for line in lines]
     best, covered = 0, 0
     for period in range(1, len(texts) // 2 + 1):
         alike = 0
@@ -82,4 +68,4 @@ def count_repeated_tail_lines(lines: Sequence[str]) -> int:
             alike += 1
         if alike >= period and alike + period > covered:
             best, covered = period, alike + period
-    return best if best >= _MIN_LINES_IN_REPEATED_BLOCK else 0
+    return best if best >= _MIN_BLOCK_LINES else 0

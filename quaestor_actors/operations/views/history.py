@@ -9,28 +9,18 @@ from typing import Annotated, Final, NotRequired, TypedDict
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
 from quaestor_actors.core.changes.verdict import describe_steps
 from quaestor_actors.core.duration import format_duration
-from quaestor_actors.core.states import (
-    ConfigurationOutcome,
+from quaestor_actors.core.states import ConfigurationOutcome
+from quaestor_actors.operations.views.explain import format_facts, format_plain_lines
+from quaestor_actors.operations.views.fields import Field, Time, build_document
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TextSpan, Tier
+from quaestor_actors.operations.views.status_documents import SchemaVersionAndClusterFields
+from quaestor_actors.operations.views.text import (
+    MISSING,
+    escape_unprintable,
+    format_state,
+    format_timestamp,
+    wrap_coloured,
 )
-from quaestor_actors.operations.views.explain import format_labelled_facts, format_plain_lines
-from quaestor_actors.operations.views.fields import (
-    Field,
-    Time,
-    build_document,
-)
-from quaestor_actors.operations.views.listing import (
-    SCHEMA_VERSION,
-    Colour,
-    Column,
-    OutputListing,
-    TableDetailLevel,
-    TextSpan,
-)
-from quaestor_actors.operations.views.status_documents import (
-    SchemaVersionAndClusterFields,
-)
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, escape_unprintable, format_state, format_timestamp
-from quaestor_actors.operations.views.wrapping import wrap_coloured_line
 from quaestor_actors.util.data_classes import dataclass
 
 _IN_FORCE_LABEL = "in force"
@@ -46,28 +36,23 @@ _DIFF_COLOURS: Final = {"+": Colour.GREEN, "-": Colour.RED}
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HistoryRow:
-    """An entry of the configuration history, and whether it is in force."""
-
     entry: HistoryEntry
     is_in_force: bool
 
     @property
     def result_label(self) -> str:
-        """The configuration's outcome as display text, such as `in force`."""
         is_proven = self.entry.result is ConfigurationOutcome.GOOD
         return _IN_FORCE_LABEL if self.is_in_force and is_proven else format_state(self.entry.result)
 
     @property
     def result_colour(self) -> Colour | None:
-        """The colour of the outcome, or None for a good configuration that is no longer in force."""
         return Colour.GREEN if self.result_label == _IN_FORCE_LABEL else _RESULT_COLOURS.get(self.entry.result)
 
     @property
     def details(self) -> str:
-        """The reason why the configuration failed, or else a summary of its changes."""
         if self.entry.reason:
             return self.entry.reason
-        first, *others = self.entry.actions or (MISSING_VALUE_TEXT,)
+        first, *others = self.entry.actions or (MISSING,)
         return " ".join(first.split()) + (f", and {len(others)} more" if others else "")
 
 
@@ -117,24 +102,16 @@ class HistoryDocument(SchemaVersionAndClusterFields):
 def build_history_listing(
     history: ConfigurationHistory, *, cluster: str, remarks: Sequence[str] = (), zone: tzinfo | None = None
 ) -> OutputListing[HistoryRow]:
-    """Build the table of the configuration history, with the newest entry last.
-
-    Args:
-        history: the history.
-        cluster: its name.
-        remarks: remarks beside the list.
-        zone: the time zone of the displayed times, or None for this machine's.
-    """
     rows = _build_rows(history, history.entries)
     return OutputListing(
         columns=_build_columns(zone),
         rows=rows,
-        document=_build_history_document(cluster, rows),
+        document=_build_document(cluster, rows),
         remarks=(*(() if rows else ("no history",)), *history.unreadable_files, *remarks),
     )
 
 
-def build_history_entry_listing(
+def build_entry_listing(
     history: ConfigurationHistory,
     entry: HistoryEntry,
     difference: Sequence[str],
@@ -143,19 +120,10 @@ def build_history_entry_listing(
     width: int | None = None,
     zone: tzinfo | None = None,
 ) -> OutputListing[HistoryRow]:
-    """Build the detailed view of one entry of the configuration history.
-
-    Args:
-        history: the history.
-        entry: one of its entries.
-        difference: the lines of the diff between its files and those of the last good entry before it.
-        cluster: its name.
-        width: the width at which facts are wrapped, or None to keep each on one line.
-        zone: the time zone of the displayed times, or None for this machine's.
-    """
+    """Show one entry in detail. `difference` is the diff of its files from those of the last good entry before it."""
     (row,) = rows = _build_rows(history, [entry])
     facts = [
-        ("when", _format_time(entry.at, zone) + _describe_trial_duration(entry)),
+        ("when", _format_time(entry.at, zone) + _describe_trial(entry)),
         ("by", entry.by),
         ("how", entry.how),
         *([("why", entry.reason)] if entry.reason else []),
@@ -165,7 +133,7 @@ def build_history_entry_listing(
     ]
     lines: list[tuple[TextSpan, ...]] = [
         ((f"configuration {entry.number} of {cluster}: ", None), (row.result_label, row.result_colour)),
-        *format_labelled_facts(facts, width),
+        *format_facts(facts, width),
     ]
     if entry.actions:
         lines += _format_section("changes", (f"  {action}" for action in entry.actions), width)
@@ -174,28 +142,22 @@ def build_history_entry_listing(
     if entry.former is not None:
         title = f"difference to {entry.former}" if difference else f"no line differs from {entry.former}"
         lines += _format_section(title, difference, width)
-    document: HistoryDocument = {**_build_history_document(cluster, rows), "difference": list(difference)}
+    document: HistoryDocument = {**_build_document(cluster, rows), "difference": list(difference)}
     return OutputListing(
-        columns=_build_columns(zone),
-        rows=rows,
-        document=document,
-        lines_instead_of_table=tuple(lines),
+        columns=_build_columns(zone), rows=rows, document=document, lines_instead_of_table=tuple(lines)
     )
 
 
 def _format_section(title: str, lines: Iterable[str], width: int | None) -> Iterator[tuple[TextSpan, ...]]:
-    """Yield a section's title and lines, wrapped to the width.
-
-    Lines are never truncated, because any of them may be the one that matters.
-    """
+    """Lines are wrapped and never cut, because any of them may be the one that matters."""
     yield from format_plain_lines("", title)
     for line in lines:
         text, colour = escape_unprintable(line), _DIFF_COLOURS.get(line[:1])
-        for row in [text] if width is None else wrap_coloured_line(text, width):
+        for row in [text] if width is None else wrap_coloured(text, width):
             yield ((row, colour),)
 
 
-def _describe_trial_duration(entry: HistoryEntry) -> str:
+def _describe_trial(entry: HistoryEntry) -> str:
     return (
         ""
         if entry.judged_at is None
@@ -213,13 +175,13 @@ def _build_columns(zone: tzinfo | None) -> tuple[Column[HistoryRow], ...]:
         Column(
             title="WHEN",
             text=lambda one: _format_time(one.entry.at, zone),
-            format_tsv_cell=lambda one: format_timestamp(one.entry.at),
-            min_detail_level=TableDetailLevel.SMALL,
+            tsv=lambda one: format_timestamp(one.entry.at),
+            tier=Tier.SMALL,
         ),
-        Column(title="BY", text=lambda one: one.entry.by, min_detail_level=TableDetailLevel.CONDENSED),
-        Column(title="HOW", text=lambda one: one.entry.how, min_detail_level=TableDetailLevel.FULL),
+        Column(title="BY", text=lambda one: one.entry.by, tier=Tier.CONDENSED),
+        Column(title="HOW", text=lambda one: one.entry.how, tier=Tier.FULL),
         Column(title="RESULT", text=lambda one: one.result_label, colour=lambda one: one.result_colour),
-        Column(title="DETAILS", text=lambda one: one.details, has_flexible_width=True),
+        Column(title="DETAILS", text=lambda one: one.details, is_flexible=True),
     )
 
 
@@ -227,6 +189,6 @@ def _format_time(at: float, zone: tzinfo | None) -> str:
     return f"{datetime.fromtimestamp(at).astimezone(zone):%Y-%m-%d %H:%M:%S}"
 
 
-def _build_history_document(cluster: str, rows: Sequence[HistoryRow]) -> HistoryDocument:
+def _build_document(cluster: str, rows: Sequence[HistoryRow]) -> HistoryDocument:
     entries = [build_document(HistoryEntryDocument, row.entry, in_force=row.is_in_force) for row in rows]
     return {"schemaVersion": SCHEMA_VERSION, "cluster": cluster, "entries": entries}

@@ -7,48 +7,32 @@ from collections.abc import Sequence
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.actors.problems import is_on_trial
 from quaestor_actors.core.duration import format_duration
-from quaestor_actors.core.states import (
-    MemberState,
-)
-from quaestor_actors.operations.views.fields import (
-    Count,
-    build_document,
-)
+from quaestor_actors.core.states import MemberState
+from quaestor_actors.operations.views.fields import Count, build_document
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
     Column,
     OutputListing,
-    TableDetailLevel,
+    Tier,
     build_since_column,
     build_state_column,
 )
-from quaestor_actors.operations.views.status import (
-    ClusterStatus,
-    describe_host_differences,
-    find_coordinator,
-)
-from quaestor_actors.operations.views.status_documents import (
-    HostFields,
-    SchemaVersionAndClusterFields,
-)
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
+from quaestor_actors.operations.views.status import ClusterStatus, describe_differences, find_coordinator
+from quaestor_actors.operations.views.status_documents import HostFields, SchemaVersionAndClusterFields
+from quaestor_actors.operations.views.text import MISSING
 from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostRow:
-    """A row of `quaestor hosts`: one host, and whether it is the coordinator."""
-
     view: HostView
     is_coordinator: bool | None
-    """Whether this host is the coordinator; None if the coordinator is unknown."""
-
+    """None if the coordinator is unknown."""
     members: int | None
     """The number of its members without jobs, and those that rest or have completed; None if it has never answered."""
     serving: int | None
 
-    def describe_state_reason(self, now: float) -> str:
-        """Return the reason for the host's state, with the age of its last answer if it is unresponsive."""
+    def describe_reason(self, now: float) -> str:
         is_old = not self.view.is_current and self.view.tree_at is not None
         last = f"members as of {format_duration(now - (self.view.tree_at or now))} ago" if is_old else ""
         drain = None if self.view.tree is None else self.view.tree.drain
@@ -81,8 +65,8 @@ class HostsDocument(SchemaVersionAndClusterFields):
 
 
 def build_hosts_listing(status: ClusterStatus) -> OutputListing[HostRow]:
-    """Build the table of a cluster's hosts, in the order of the configuration. A single machine has no rows."""
-    coordinator, differences = find_coordinator(status), describe_host_differences(status.hosts)
+    """A single machine has no rows."""
+    coordinator, differences = find_coordinator(status), describe_differences(status.hosts)
     rows = [_build_row(host, coordinator) for host in status.hosts]
     document: HostsDocument = {
         "schemaVersion": SCHEMA_VERSION,
@@ -103,17 +87,17 @@ def build_hosts_listing(status: ClusterStatus) -> OutputListing[HostRow]:
         ],
     }
     return OutputListing(
-        columns=_build_hosts_table_columns(status.now),
+        columns=_build_columns(status.now),
         rows=rows,
         document=document,
         header_lines=differences,
-        remarks=_describe_common_release(status)
+        remarks=_describe_release(status)
         if rows
         else (f"the cluster {status.tree.cluster!r} runs on this machine alone",),
     )
 
 
-def _describe_common_release(status: ClusterStatus) -> tuple[str, ...]:
+def _describe_release(status: ClusterStatus) -> tuple[str, ...]:
     trees, release = status.current_trees.values(), status.tree.release
     is_common = release and all(tree.release == release and not is_on_trial(tree) for tree in trees)
     return (f"all hosts that answer run release {release}",) if is_common else ()
@@ -133,17 +117,17 @@ def _build_row(host: HostView, coordinator: str | None) -> HostRow:
     )
 
 
-def _build_hosts_table_columns(now: float) -> tuple[Column[HostRow], ...]:
+def _build_columns(now: float) -> tuple[Column[HostRow], ...]:
     return (
         Column(title="HOST", text=lambda one: one.view.name),
-        Column(title="ADDRESS", text=lambda one: one.view.address, min_detail_level=TableDetailLevel.FULL),
+        Column(title="ADDRESS", text=lambda one: one.view.address, tier=Tier.FULL),
         build_state_column(lambda one: one.view.state),
-        build_since_column(lambda one: one.view.since, now, tier=TableDetailLevel.CONDENSED),
+        build_since_column(lambda one: one.view.since, now, tier=Tier.CONDENSED),
         Column(title="MEMBERS", text=lambda one: None if one.members is None else f"{one.serving}/{one.members}"),
         Column(
             title="COORDINATOR",
-            text=lambda one: {True: "yes", False: MISSING_VALUE_TEXT, None: "?"}[one.is_coordinator],
-            min_detail_level=TableDetailLevel.CONDENSED,
+            text=lambda one: {True: "yes", False: MISSING, None: "?"}[one.is_coordinator],
+            tier=Tier.CONDENSED,
         ),
-        Column(title="WHY", text=lambda one: one.describe_state_reason(now), has_flexible_width=True),
+        Column(title="WHY", text=lambda one: one.describe_reason(now), is_flexible=True),
     )

@@ -1,7 +1,7 @@
 """Pure functions that render a command's output as a terminal table, a wide table, TSV, JSON or YAML.
 
 Each command declares its columns once, in an `OutputListing`. To fit a narrow terminal, a table first drops its
-less important columns (see `TableDetailLevel`), and then cuts its one flexible-width column with an ellipsis. Lines
+less important columns (see `Tier`), and then cuts its one flexible-width column with an ellipsis. Lines
 are never wrapped. If no terminal width is given, nothing is cut, so that a search of the output finds everything.
 """
 
@@ -25,12 +25,12 @@ from quaestor_actors.core.states import (
 )
 from quaestor_actors.operations.views.text import (
     ELLIPSIS,
-    MISSING_VALUE_TEXT,
+    MISSING,
     clip_to_width,
     escape_unprintable,
     format_state,
     format_timestamp,
-    measure_display_width,
+    measure_width,
     truncate,
 )
 from quaestor_actors.util.data_classes import dataclass
@@ -44,19 +44,14 @@ SCHEMA_VERSION = 1
 """The schema version of every JSON and YAML document. Within a version, fields are only added."""
 
 COLUMN_GAP = 2
-"""The number of terminal cells between two columns."""
+"""In terminal cells, like all widths."""
 
-MIN_FLEXIBLE_COLUMN_WIDTH = 16
-"""The minimum width, in characters, to which a table's flexible-width column is truncated.
+MIN_FLEXIBLE_WIDTH = 16
+"""If the terminal leaves less for the flexible column, the table drops other columns instead."""
+MUST_SHOW_WIDTHS = (48, 32, MIN_FLEXIBLE_WIDTH)
+"""What a table tries to reserve for `Column.must_show`. A shorter text reserves only its own length.
 
-If the terminal leaves less space than this, the table drops other columns instead.
-"""
-MUST_SHOW_TEXT_WIDTHS = (48, 32, MIN_FLEXIBLE_COLUMN_WIDTH)
-"""The widths, in characters, that a table tries to reserve for the text from `Column.get_must_show_text`.
-
-They are tried in order, and the first one that leaves space for more than the minimal set of columns is used.
-
-A shorter text reserves only its own length.
+The first of these widths counts that leaves space for more than the minimal set of columns.
 """
 
 
@@ -64,9 +59,9 @@ class OutputFormat(StrEnum):
     """The output formats that `-o` can choose."""
 
     TABLE = "table"
-    """A human-readable table that fits the width of the terminal."""
+    """Fits the width of the terminal."""
     WIDE = "wide"
-    """A human-readable table with all columns and no truncation."""
+    """A table with all columns, in which nothing is cut."""
     JSON = "json"
     YAML = "yaml"
     TSV = "tsv"
@@ -78,96 +73,62 @@ class OutputFormat(StrEnum):
         return self in {OutputFormat.TABLE, OutputFormat.WIDE}
 
 
-class TableDetailLevel(IntEnum):
-    """How many of its columns a table shows, from `MINI` for the narrowest terminal up to `WIDE` for all.
-
-    A column appears if the table's level is at least the column's `min_detail_level`.
-    """
+class Tier(IntEnum):
+    """How many of its columns a table shows. A column appears if the table's tier is at least its own."""
 
     MINI = 0
-    """The detail level of columns that are always shown."""
     SMALL = 1
-    """The detail level of columns that are shown unless the table is very narrow."""
     CONDENSED = 2
     FULL = 3
     WIDE = 4
-    """The detail level of columns that appear only in the formats `wide` and `tsv`."""
+    """Only in the formats `wide` and `tsv`."""
 
 
 class Colour(StrEnum):
-    """A terminal colour for displaying states. The value is the ANSI SGR code."""
+    """The value is the ANSI SGR code."""
 
     GREEN = "32"
-    """The colour of healthy states, such as serving."""
     YELLOW = "33"
-    """The colour of a state that is neither serving nor failed."""
     RED = "31"
-    """The colour of a failed state."""
 
 
 TextSpan = tuple[str, Colour | None]
-"""A piece of text within a line, paired with its colour."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Column(Generic[_ShownRow_contra]):
-    """The definition of one table column: its title, and how a row's value is displayed."""
-
     title: str
     text: Callable[[_ShownRow_contra], Cell]
-    """The function that returns a row's human-readable text for this column."""
-    min_detail_level: TableDetailLevel = TableDetailLevel.MINI
-    has_flexible_width: bool = False
-    """Whether this column takes the remaining width and is truncated first.
-
-    At most one column of a table is flexible.
-    """
-    get_must_show_text: Callable[[_ShownRow_contra], str] | None = None
-    """A function that returns the beginning of a row's cell text, which must stay visible in a narrow table.
-
-    Other columns are dropped to make space for that text. Only the flexible-width column uses this function.
-    """
-    format_tsv_cell: Callable[[_ShownRow_contra], Cell] | None = None
-    """The function that returns a row's value in TSV output, or None to use the human-readable text."""
-    format_terminal_cell: Callable[[_ShownRow_contra], str] | None = None
-    """A function that returns a row's cell text for a terminal, or None to use `text` there too.
-
-    The text may differ from that of piped output, because no program parses a terminal.
-    """
+    tier: Tier = Tier.MINI
+    is_flexible: bool = False
+    """It takes the remaining width, and is cut first. A table has at most one such column."""
+    must_show: Callable[[_ShownRow_contra], str] | None = None
+    """Of the flexible column: the beginning of the text, for which a narrow table drops other columns."""
+    tsv: Callable[[_ShownRow_contra], Cell] | None = None
+    """Takes the place of `text` in TSV."""
+    terminal: Callable[[_ShownRow_contra], str] | None = None
+    """Takes the place of `text` on a terminal. It may differ from piped output, because no program parses it."""
     colour: Callable[[_ShownRow_contra], Colour | None] | None = None
-    row_has_content: Callable[[_ShownRow_contra], bool] | None = None
-    """A function that returns whether a row has anything worth showing in this column.
-
-    The `table` format omits the column if the function is false for every row. None disables this check.
-    """
+    has_content: Callable[[_ShownRow_contra], bool] | None = None
+    """The format `table` omits the column if this is false for every row."""
     is_last_in_tsv: bool = False
-    """Whether this column is moved to the end in TSV output.
-
-    Set it on newly added columns, so that the older ones keep the positions that scripts rely on.
-    """
+    """Set it on new columns, so that the older ones keep the positions that scripts rely on."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutputListing(Generic[Row]):
-    """A snapshot of rows with their columns, ready to be rendered in any format."""
-
     columns: Sequence[Column[Row]]
     rows: Sequence[Row]
     document: Mapping[str, object] | Callable[[], Mapping[str, object]]
-    """The data for JSON and YAML output, or a function that builds the data on demand.
-
-    Its type is declared as `views.fields` describes.
-    """
+    """For JSON and YAML. Its type is declared as `views.fields` describes."""
     header_lines: tuple[str, ...] = ()
-    """The lines printed above the table in the human-readable formats."""
     lines_instead_of_table: tuple[tuple[TextSpan, ...], ...] | None = None
-    """The lines to print instead of the table in the format `table`, or None to print the table."""
+    """Only in the format `table`."""
     remarks: tuple[str, ...] = ()
-    """The remarks printed to standard error in the human-readable formats."""
+    """They go to standard error, in the formats for people."""
 
 
-def resolve_listing_document(listing: OutputListing[Row]) -> Mapping[str, object]:
-    """Return a listing's data for JSON or YAML output, building it first if it is lazy."""
+def resolve_document(listing: OutputListing[Row]) -> Mapping[str, object]:
     return listing.document() if callable(listing.document) else listing.document
 
 
@@ -192,10 +153,7 @@ _INACTIVE_STATES = frozenset(
 
 
 def choose_state_colour(state: str) -> Colour | None:
-    """Return the display colour of a state.
-
-    Serving is green, failed is red, ended on purpose has no colour, and everything else is yellow.
-    """
+    """A state that was reached by ending on purpose has no colour."""
     if state in _HEALTHY_STATES:
         return Colour.GREEN
     if state in _FAILED_STATES:
@@ -204,30 +162,26 @@ def choose_state_colour(state: str) -> Colour | None:
 
 
 def build_state_column(state: Callable[[Row], str]) -> Column[Row]:
-    """Return a STATE column that shows each row's state in that state's colour."""
     return Column(
         title="STATE",
         text=lambda row: format_state(state(row)),
-        format_tsv_cell=state,
+        tsv=state,
         colour=lambda row: choose_state_colour(state(row)),
     )
 
 
 def build_host_column(host: Callable[[Row], str | None]) -> Column[Row]:
     """Return the HOST column, which a table omits on a single machine."""
-    return Column(title="HOST", text=lambda row: host(row) or None, row_has_content=lambda row: bool(host(row)))
+    return Column(title="HOST", text=lambda row: host(row) or None, has_content=lambda row: bool(host(row)))
 
 
-def build_since_column(since: Callable[[Row], float | None], now: float, *, tier: TableDetailLevel) -> Column[Row]:
-    """Return the SINCE column, which shows how long a state has lasted.
-
-    In TSV output it holds the time at which the state began.
-    """
+def build_since_column(since: Callable[[Row], float | None], now: float, *, tier: Tier) -> Column[Row]:
+    """The column shows how long a state has lasted. In TSV it has the time at which the state began."""
     return Column(
         title="SINCE",
         text=lambda row: None if (at := since(row)) is None else format_duration(now - at),
-        format_tsv_cell=lambda row: None if (at := since(row)) is None else format_timestamp(at),
-        min_detail_level=tier,
+        tsv=lambda row: None if (at := since(row)) is None else format_timestamp(at),
+        tier=tier,
     )
 
 
@@ -239,30 +193,25 @@ def render_listing(
     has_colours: bool = False,
     is_compact: bool = False,
 ) -> str:
-    """Render a listing in the given output format, without a trailing newline.
+    """Return the text without a final newline. With no `width`, nothing is cut.
 
-    Args:
-        listing: the list.
-        form: the output format.
-        width: the terminal's width in cells, or None to cut nothing.
-        has_colours: whether states have colours, in the forms for people.
-        is_compact: JSON in one line, and YAML as one document of several.
+    `is_compact` gives JSON in one line, and YAML as one document of several.
     """
     match form:
         case OutputFormat.TABLE:
-            return "\n".join(_render_table_or_lines(listing, width=width, has_colours=has_colours))
+            return "\n".join(_render_body(listing, width=width, has_colours=has_colours))
         case OutputFormat.WIDE:
             body = render_wide_table(listing.columns, listing.rows, has_colours=has_colours)
             return "\n".join(_prepend_header(listing, body, width=None))
         case OutputFormat.JSON | OutputFormat.YAML:
-            return _render_document(resolve_listing_document(listing), form, is_compact=is_compact)
+            return _render_document(resolve_document(listing), form, is_compact=is_compact)
         case OutputFormat.TSV:
             return "\n".join(render_tsv(listing.columns, listing.rows))
         case _:
             assert_never(form)
 
 
-def _render_table_or_lines(listing: OutputListing[Row], *, width: int | None, has_colours: bool) -> list[str]:
+def _render_body(listing: OutputListing[Row], *, width: int | None, has_colours: bool) -> list[str]:
     if listing.lines_instead_of_table is None:
         body = render_table(listing.columns, listing.rows, width=width, has_colours=has_colours)
     else:
@@ -287,11 +236,11 @@ def _render_document(document: Mapping[str, object], form: OutputFormat, *, is_c
 def render_line(pieces: Sequence[TextSpan], *, width: int | None, has_colours: bool) -> str:
     """Join coloured spans into one line, cut to the width."""
     texts = [escape_unprintable(text) for text, _ in pieces]
-    is_cut = width is not None and sum(map(measure_display_width, texts)) > width
+    is_cut = width is not None and sum(map(measure_width, texts)) > width
     if width is not None and is_cut:
         left = width - 1
         for at, text in enumerate(texts):
-            texts[at], left = clip_to_width(text, left), max(0, left - measure_display_width(text))
+            texts[at], left = clip_to_width(text, left), max(0, left - measure_width(text))
     if has_colours:
         texts = [_apply_colour(text, colour) for text, (_, colour) in zip(texts, pieces, strict=True)]
     return "".join(texts) + (ELLIPSIS if is_cut else "")
@@ -300,78 +249,52 @@ def render_line(pieces: Sequence[TextSpan], *, width: int | None, has_colours: b
 def render_table(
     columns: Sequence[Column[Row]], rows: Sequence[Row], *, width: int | None, has_colours: bool
 ) -> list[str]:
-    """Render a table's header and rows as lines that fit the width.
-
-    The result is empty if there are no rows.
-    """
-    informative_columns = [
-        column for column in columns if column.row_has_content is None or any(map(column.row_has_content, rows))
-    ]
-    cells = _build_cells(informative_columns, rows, in_terminal=width is not None)
-    natural = _compute_content_widths(cells)
-    indexes = _select_columns_that_fit(
-        informative_columns, natural, _measure_widest_must_show_text(informative_columns, rows), width
-    )
-    visible_columns = [informative_columns[at] for at in indexes]
+    """Without rows, there is no header either."""
+    useful = [column for column in columns if column.has_content is None or any(map(column.has_content, rows))]
+    cells = _build_cells(useful, rows, in_terminal=width is not None)
+    natural = _measure_columns(cells)
+    indexes = _select_columns(useful, natural, _measure_must_show(useful, rows), width)
+    shown = [useful[at] for at in indexes]
     cells = [tuple(line[at] for at in indexes) for line in cells]
-    return _render_rows(
-        visible_columns,
-        rows,
-        cells,
-        _fit_column_widths(visible_columns, [natural[at] for at in indexes], width),
-        has_colours=has_colours,
-    )
+    widths = _fit_widths(shown, [natural[at] for at in indexes], width)
+    return _render_rows(shown, rows, cells, widths, has_colours=has_colours)
 
 
-def _measure_widest_must_show_text(columns: Sequence[Column[Row]], rows: Sequence[Row]) -> int:
-    """Return the width of the longest `get_must_show_text` of any cell, or 0 if no column defines one."""
-    texts = (
-        escape_unprintable(column.get_must_show_text(row))
-        for column in columns
-        if column.get_must_show_text is not None
-        for row in rows
-    )
-    return max(map(measure_display_width, texts), default=0)
+def _measure_must_show(columns: Sequence[Column[Row]], rows: Sequence[Row]) -> int:
+    texts = (escape_unprintable(column.must_show(row)) for column in columns if column.must_show for row in rows)
+    return max(map(measure_width, texts), default=0)
 
 
-def _select_columns_that_fit(
+def _select_columns(
     columns: Sequence[Column[Row]], natural: Sequence[int], prefix_width: int, width: int | None
 ) -> list[int]:
-    """Return the indexes of the columns to show, at the highest detail level that fits the width."""
-    for preferred_width in MUST_SHOW_TEXT_WIDTHS:
-        least = max(MIN_FLEXIBLE_COLUMN_WIDTH, min(preferred_width, prefix_width))
-        for tier in (TableDetailLevel.FULL, TableDetailLevel.CONDENSED, TableDetailLevel.SMALL):
-            indexes = [at for at, column in enumerate(columns) if column.min_detail_level <= tier]
-            if width is None or _compute_min_table_width(columns, natural, indexes, least) <= width:
+    """Return the indexes of the columns of the highest tier that fits the width."""
+    for preferred_width in MUST_SHOW_WIDTHS:
+        least = max(MIN_FLEXIBLE_WIDTH, min(preferred_width, prefix_width))
+        for tier in (Tier.FULL, Tier.CONDENSED, Tier.SMALL):
+            indexes = [at for at, column in enumerate(columns) if column.tier <= tier]
+            if width is None or _measure_least(columns, natural, indexes, least) <= width:
                 return indexes
-    return [at for at, column in enumerate(columns) if column.min_detail_level is TableDetailLevel.MINI]
+    return [at for at, column in enumerate(columns) if column.tier is Tier.MINI]
 
 
 def render_wide_table(columns: Sequence[Column[Row]], rows: Sequence[Row], *, has_colours: bool) -> list[str]:
-    """Render a table with all columns and without truncation.
-
-    The result is empty if there are no rows.
-    """
     cells = _build_cells(columns, rows, in_terminal=False)
-    return _render_rows(columns, rows, cells, _compute_content_widths(cells), has_colours=has_colours)
+    return _render_rows(columns, rows, cells, _measure_columns(cells), has_colours=has_colours)
 
 
 def render_tsv(columns: Sequence[Column[Row]], rows: Sequence[Row]) -> list[str]:
-    r"""Render the header and the rows as tab-separated lines with all columns.
-
-    A backslash escapes unprintable characters.
-    """
+    """A backslash escapes unprintable characters."""
     columns = sorted(columns, key=lambda column: column.is_last_in_tsv)
     lines = ["\t".join(column.title for column in columns)]
     for row in rows:
-        values = (format_cell((column.format_tsv_cell or column.text)(row)) for column in columns)
+        values = (format_cell((column.tsv or column.text)(row)) for column in columns)
         lines.append("\t".join(escape_unprintable(value.replace("\\", "\\\\")) for value in values))
     return lines
 
 
 def format_cell(value: Cell) -> str:
-    """Return the text of a cell."""
-    return MISSING_VALUE_TEXT if value is None else str(value)
+    return MISSING if value is None else str(value)
 
 
 def _apply_colour(text: str, colour: Colour | None) -> str:
@@ -379,35 +302,31 @@ def _apply_colour(text: str, colour: Colour | None) -> str:
 
 
 def _build_cells(columns: Sequence[Column[Row]], rows: Sequence[Row], *, in_terminal: bool) -> list[tuple[str, ...]]:
-    """Return the text of every cell of a table, starting with the header row."""
     header = tuple(column.title for column in columns)
-    texts = [
-        column.format_terminal_cell if in_terminal and column.format_terminal_cell else column.text
-        for column in columns
-    ]
+    texts = [column.terminal if in_terminal and column.terminal else column.text for column in columns]
     return [header, *(tuple(escape_unprintable(format_cell(text(row))) for text in texts) for row in rows)]
 
 
-def _compute_content_widths(cells: Sequence[Sequence[str]]) -> list[int]:
-    return [max(map(measure_display_width, column)) for column in zip(*cells, strict=True)]
+def _measure_columns(cells: Sequence[Sequence[str]]) -> list[int]:
+    return [max(map(measure_width, column)) for column in zip(*cells, strict=True)]
 
 
-def _compute_min_table_width(
+def _measure_least(
     columns: Sequence[Column[Row]], natural: Sequence[int], indexes: Sequence[int], flexible_width: int
 ) -> int:
     """Return the total width of the columns at these indexes, with the flexible column at its minimum."""
-    least = (min(natural[at], flexible_width) if columns[at].has_flexible_width else natural[at] for at in indexes)
+    least = (min(natural[at], flexible_width) if columns[at].is_flexible else natural[at] for at in indexes)
     return sum(least) + COLUMN_GAP * (len(indexes) - 1)
 
 
-def _fit_column_widths(columns: Sequence[Column[Row]], natural: Sequence[int], width: int | None) -> list[int]:
-    """Return the widths of the columns. The flexible column shrinks first, then the rightmost ones."""
+def _fit_widths(columns: Sequence[Column[Row]], natural: Sequence[int], width: int | None) -> list[int]:
+    """The flexible column shrinks first, then the rightmost ones."""
     if width is None:
         return list(natural)
     surplus = sum(natural) + COLUMN_GAP * (len(columns) - 1) - width
     widths, left = [], width
     for column, wanted in zip(columns, natural, strict=True):
-        size = max(0, wanted - max(0, surplus)) if column.has_flexible_width else wanted
+        size = max(0, wanted - max(0, surplus)) if column.is_flexible else wanted
         widths.append(max(0, min(size, left)))
         left -= widths[-1] + COLUMN_GAP
     return widths
@@ -436,6 +355,6 @@ def _pad_cells(cells: Sequence[str], widths: Sequence[int], colours: Sequence[Co
     end = max((at for at, cell in enumerate(cells) if cell), default=-1)
     line = ""
     for at, (cell, width) in enumerate(zip(cells[: end + 1], widths, strict=False)):
-        padding = " " * (width - measure_display_width(cell) + COLUMN_GAP) if at < end else ""
+        padding = " " * (width - measure_width(cell) + COLUMN_GAP) if at < end else ""
         line += _apply_colour(cell, None if colours is None else colours[at]) + padding
     return line

@@ -12,48 +12,38 @@ from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
-from quaestor_actors.core.states import (
-    DisplayState,
-    MemberState,
-)
+from quaestor_actors.core.states import DisplayState, MemberState
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.problems import find_member_problems
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
+from quaestor_actors.operations.views.text import MISSING
 from quaestor_actors.util.signal_names import SIGNAL_NUMBERS
 
 _SHOW_TENTHS_BELOW_S = 10.0
-RECENT_FAILURE_WINDOW_S = 3600.0
+RECENT_FAILURE_S = 3600.0
 """The seconds for which a member is flagged after a failure, even if it is serving again."""
 
-_SIGNAL_EFFECT_WINDOW_S = 60.0
+_SIGNAL_EFFECT_S = 60.0
 """The seconds after a signal within which the end of a process counts as its effect."""
 
 
 def has_failed_recently(member: MemberView, now: float) -> bool:
-    """Return whether a member has been restarted after a failure within the last hour.
-
-    A job's failure counts until one of its runs succeeds.
-    """
+    """Return whether a member has been restarted after a failure within the last hour."""
     if member.job is not None:
         # Its failure counts until a run succeeds, which may be tomorrow.
         return member.failed_at is not None
     is_back = member.state not in {MemberState.BACKING_OFF, MemberState.FAILED, MemberState.STOPPED}
-    return is_back and member.failed_at is not None and now - member.failed_at < RECENT_FAILURE_WINDOW_S
+    return is_back and member.failed_at is not None and now - member.failed_at < RECENT_FAILURE_S
 
 
-def describe_state_reason(member_view: MemberView, agent: AgentView | None) -> str:
-    """Return the reason for a member's state as display text.
-
-    For a waiting member, the text names what it waits for.
-    """
-    if member_view.state == MemberState.PENDING and agent is not None and agent.waits_for:
+def describe_reason(member: MemberView, agent: AgentView | None) -> str:
+    if member.state == MemberState.PENDING and agent is not None and agent.waits_for:
         return f"waits for {', '.join(agent.waits_for)}"
-    return member_view.ejection or member_view.reason
+    return member.ejection or member.reason
 
 
 def describe_next_step(  # noqa: C901, PLR0911 - a table
-    member_view: MemberView,
+    member: MemberView,
     agent: AgentView,
     now: float,
     *,
@@ -62,24 +52,19 @@ def describe_next_step(  # noqa: C901, PLR0911 - a table
 ) -> str:
     """Return what happens next to a member if the operator does nothing, and when.
 
-    Args:
-        member_view: the member.
-        agent: its agent.
-        now: seconds since the epoch.
-        host: the member's host, if the cluster has several hosts.
-        format_time: returns the words for a time; None: they say how soon it is.
+    `format_time` returns the words for a time. By default they say how soon it is.
     """
-    format_time = format_time or (lambda at: _format_due_time(at - now))
-    due = MISSING_VALUE_TEXT if member_view.deadline is None else format_time(member_view.deadline)
-    match member_view.state:
-        case MemberState.STOPPED | MemberState.SERVING if member_view.job is not None:
-            return _describe_next_run(member_view.member, member_view.job, host, format_time)
-        case MemberState.SERVING if member_view.ejected_at is not None:
+    format_time = format_time or (lambda at: _format_due(at - now))
+    due = MISSING if member.deadline is None else format_time(member.deadline)
+    match member.state:
+        case MemberState.STOPPED | MemberState.SERVING if member.job is not None:
+            return _describe_next_run(member.member, member.job, host, format_time)
+        case MemberState.SERVING if member.ejected_at is not None:
             return "it gets a few calls from time to time, and its full share when they succeed"
         case DisplayState.UNKNOWN:
             return "unknown until its supervisor answers; a supervisor that hangs is replaced"
         case MemberState.PENDING:
-            return _describe_pending_start(member_view, agent)
+            return _describe_pending(member, agent)
         case MemberState.STARTING:
             return f"restarted {due}, unless it serves by then"
         case MemberState.DEGRADED:
@@ -91,25 +76,22 @@ def describe_next_step(  # noqa: C901, PLR0911 - a table
         case MemberState.BACKING_OFF:
             return f"next try {due}"
         case MemberState.DRAINED | MemberState.STOPPED | MemberState.FAILED:
-            return _describe_next_step_when_inactive(member_view, host)
+            return _describe_inactive(member, host)
         case _:
-            return _describe_planned_recycling(member_view, format_time)
+            return _describe_recycling(member, format_time)
 
 
 def describe_fatal_signal(member: str, reason: str, events: Iterable[Event]) -> str:
     """Return who sent the signal that caused a member's last failure, or "" if it was not `quaestor signal`.
 
-    Args:
-        member: its name, without a host.
-        reason: the reason of the failure.
-        events: recent ones, newest first.
+    The member's name has no host. The events come with the newest first.
     """
     own = (each for each in events if each.subject == member)
     if (failure := next((each for each in own if each.failed), None)) is None:
         return ""
     for event in own:
         # What came before the start concerns an earlier process.
-        if event.failed or event.after == MemberState.STARTING or failure.at - event.at > _SIGNAL_EFFECT_WINDOW_S:
+        if event.failed or event.after == MemberState.STARTING or failure.at - event.at > _SIGNAL_EFFECT_S:
             break
         name = event.reason.partition(" ")[0]
         if event.after == "signalled" and (number := SIGNAL_NUMBERS.get(name)):
@@ -120,14 +102,14 @@ def describe_fatal_signal(member: str, reason: str, events: Iterable[Event]) -> 
     return ""
 
 
-def list_troubleshooting_advice(
-    member_view: MemberView, agent: AgentView, now: float, *, host: str = "", events: Iterable[Event] = ()
+def list_advice(
+    member: MemberView, agent: AgentView, now: float, *, host: str = "", events: Iterable[Event] = ()
 ) -> list[str]:
     """Return advice for a member that is failing or has failed recently, or an empty list if it is healthy.
 
     `events` are the recent ones, newest first.
     """
-    if member_view.state == MemberState.PENDING and agent.waits_for:
+    if member.state == MemberState.PENDING and agent.waits_for:
         others = dict.fromkeys(map(parse_awaited_agent, agent.waits_for))
         return [
             (
@@ -136,32 +118,32 @@ def list_troubleshooting_advice(
             )
             for other in others
         ]
-    found = find_member_problems([member_view], [agent])
-    if not found and (member_view.failed_at is None or now - member_view.failed_at >= RECENT_FAILURE_WINDOW_S):
+    found = find_member_problems([member], [agent])
+    if not found and (member.failed_at is None or now - member.failed_at >= RECENT_FAILURE_S):
         return []
-    name = append_host_to_member_name(member_view.member, host)
-    reason = found[0].reason if found else extract_cause(member_view.last_failure)
-    fix = found[0].remedy if found else suggest_remedy(member_view.last_failure, agent.agent)
-    if member_view.display_state == MemberState.SERVING and not is_withheld(member_view, agent):
+    name = append_host_to_member_name(member.member, host)
+    reason = found[0].reason if found else extract_cause(member.last_failure)
+    fix = found[0].remedy if found else suggest_remedy(member.last_failure, agent.agent)
+    if member.display_state == MemberState.SERVING and not is_withheld(member, agent):
         fix = f"it serves again. About its last failure: {fix}"
-    lines = [describe_fatal_signal(member_view.member, reason, events) or fix]
-    if member_view.incarnation:
+    lines = [describe_fatal_signal(member.member, reason, events) or fix]
+    if member.incarnation:
         lines.append(f"see everything that it has written: {format_advised_command('logs', name)}")
-    if member_view.is_excused:
+    if member.is_excused:
         return lines
-    if member_view.job is not None:
+    if member.job is not None:
         lines.append(f"then run it again: {format_advised_command('run-now', name)}")
-    elif member_view.state in {MemberState.FAILED, MemberState.STOPPED}:
+    elif member.state in {MemberState.FAILED, MemberState.STOPPED}:
         lines.append(f"then start it again: {format_advised_command('start', name)}")
-    elif member_view.state == MemberState.BACKING_OFF:
+    elif member.state == MemberState.BACKING_OFF:
         lines.append(f"it is tried again by itself; to do that at once: {format_advised_command('restart', name)}")
     return lines
 
 
-def _describe_pending_start(member_view: MemberView, agent: AgentView) -> str:
+def _describe_pending(member: MemberView, agent: AgentView) -> str:
     if agent.waits_for:
         return f"starts when its agent no longer waits for {', '.join(agent.waits_for)}"
-    return "starts as soon as this changes" if find_obstacle(member_view, agent) else "starts when it is its turn"
+    return "starts as soon as this changes" if find_obstacle(member, agent) else "starts when it is its turn"
 
 
 def _describe_next_run(member: str, job: JobView, host: str, format_time: Callable[[float], str]) -> str:
@@ -179,27 +161,27 @@ def _describe_next_run(member: str, job: JobView, host: str, format_time: Callab
     return f"next run {format_time(job.next_at)}"
 
 
-def _describe_next_step_when_inactive(member_view: MemberView, host: str) -> str:
-    start = format_advised_command("start", append_host_to_member_name(member_view.member, host))
-    if member_view.is_resting:
+def _describe_inactive(member: MemberView, host: str) -> str:
+    start = format_advised_command("start", append_host_to_member_name(member.member, host))
+    if member.is_resting:
         return f"starts when calls wait; to start it now: {start}"
-    if member_view.completed:
+    if member.completed:
         return f"nothing, as its work is done; to run it again: {start}"
-    if member_view.state != MemberState.DRAINED:
+    if member.state != MemberState.DRAINED:
         return f"nothing, until you start it: {start}"
-    first = "finishes its requests; then " if member_view.awaits_idle else ""
+    first = "finishes its requests; then " if member.awaits_idle else ""
     return f"{first}nothing, until you put it back: {start}"
 
 
-def _describe_planned_recycling(member_view: MemberView, format_time: Callable[[float], str]) -> str:
-    if member_view.due is not None:
-        return f"replaced when it is its turn: {member_view.due}"
-    if member_view.recycle_at is None:
+def _describe_recycling(member: MemberView, format_time: Callable[[float], str]) -> str:
+    if member.due is not None:
+        return f"replaced when it is its turn: {member.due}"
+    if member.recycle_at is None:
         return "nothing"
-    return f"replaced because of its age {format_time(member_view.recycle_at)}"
+    return f"replaced because of its age {format_time(member.recycle_at)}"
 
 
-def _format_due_time(seconds: float) -> str:
+def _format_due(seconds: float) -> str:
     if seconds <= 0:
         return "now"
     return f"in {seconds:.1f}s" if seconds < _SHOW_TENTHS_BELOW_S else f"in {format_duration(seconds)}"

@@ -11,29 +11,15 @@ from quaestor_actors.cluster.snapshot_states import PeerRole
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.etcd.space import is_database_full_error
 from quaestor_actors.core.location import join_address
-from quaestor_actors.operations.views.common_fields import SchemaVersionField
-from quaestor_actors.operations.views.fields import (
-    Age,
-    Count,
-    Field,
-    Filled,
-    Time,
-    build_document,
-)
-from quaestor_actors.operations.views.listing import (
-    Colour,
-    Column,
-    OutputListing,
-    TableDetailLevel,
-    build_since_column,
-)
+from quaestor_actors.operations.views.fields import Age, Count, Field, Filled, SchemaVersionField, Time, build_document
+from quaestor_actors.operations.views.listing import Colour, Column, OutputListing, Tier, build_since_column
 from quaestor_actors.operations.views.peers_etcd import (
     GroupEtcdDocument,
     GroupEtcdView,
     format_etcd_problems,
     parse_group_etcd,
 )
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_count
+from quaestor_actors.operations.views.text import MISSING, format_count
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
@@ -42,26 +28,17 @@ if TYPE_CHECKING:
 
 
 MAX_GROUPS_IN_STATUS = 5
-"""The maximum number of groups for which `quaestor status` prints a line."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerView:
-    """A snapshot of one member of a peer group, for display."""
-
     identifier: str
     role: str
-    """The member's role as the value of a `PeerRole`. A newer peers daemon may report other roles."""
+    """The value of a `PeerRole`. A newer peers daemon may report other roles."""
     since: float | None
-    """The time when the member got its role, in epoch seconds.
-
-    For a leader that is the start of its term, and for other members the time when they joined.
-    """
+    """For a leader the start of its term, and for other members the time when they joined."""
     joined_at: float | None
-    """The time when the member joined its group, in seconds since the epoch.
-
-    It is None for a program that takes part in the election directly through etcd, without a peers daemon.
-    """
+    """None for a program that takes part in the election directly through etcd, without a peers daemon."""
     machine: str = ""
     pid: int | None = None
     host: str = ""
@@ -71,37 +48,28 @@ class PeerView:
     is_local: bool = False
     """Whether the member joined through this machine's peers daemon."""
     boot_id: str = ""
-    """The boot ID of the member's machine; empty if it is unknown."""
+    """Of the member's machine; empty if it is unknown."""
 
     @property
     def name(self) -> str:
-        """The member's display name, `IDENTIFIER@MACHINE`, such as `Worker/2@a1`.
-
-        The machine is not appended if the identifier already contains it, as a default identifier such as `a1-4121`
-        does.
-        """
+        """Such as `Worker/2@a1`. An identifier that has the machine, such as the default `a1-4121`, stays as it is."""
         has_machine = self.identifier.endswith(f"@{self.machine}") or self.identifier == f"{self.machine}-{self.pid}"
         return self.identifier if not self.machine or has_machine else f"{self.identifier}@{self.machine}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupView:
-    """A snapshot of a peer group with its members and leader, for display."""
-
     group: str
     store: GroupEtcdView
     leader: PeerView | None
     token: int | None
     """The fencing token of the current term."""
-    leader_change_reason: str
+    why: str
     """The reason of the last change of leader."""
     leader_changes: int
     """The number of leader changes that the peers daemon has seen."""
     peers: tuple[PeerView, ...]
-    """The group's members, sorted by identifier.
-
-    A leader that is not a member is appended at the end.
-    """
+    """Sorted by identifier. A leader that is not a member comes last."""
 
 
 def parse_groups(reply: DaemonSnapshot) -> tuple[GroupView, ...]:
@@ -119,14 +87,14 @@ def parse_groups(reply: DaemonSnapshot) -> tuple[GroupView, ...]:
                 # All its members have left.
                 continue
             content = (group.group, group.token, *((peer.identifier, peer.joined_at) for peer in group.peers))
-            found[content] = _merge_group_views(found[content], group) if content in found else group
+            found[content] = _merge(found[content], group) if content in found else group
     return tuple(sorted(found.values(), key=lambda one: (one.group, one.store.name)))
 
 
 def _parse_group(document: GroupSnapshot, store: GroupEtcdView) -> GroupView:
-    leader = document["leader"] if store.are_reported_leaders_valid else None
+    leader = document["leader"] if store.knows_leaders else None
     peers = [_parse_peer(each, leader) for each in document["peers"]]
-    if not store.are_reported_leaders_valid:
+    if not store.knows_leaders:
         peers = [
             replace(each, role=PeerRole.UNKNOWN, since=None) if each.role == PeerRole.LEADS else each for each in peers
         ]
@@ -148,7 +116,7 @@ def _parse_group(document: GroupSnapshot, store: GroupEtcdView) -> GroupView:
         store=store,
         leader=leading,
         token=None if leader is None else leader["token"],
-        leader_change_reason=document["why"] or "",
+        why=document["why"] or "",
         leader_changes=document["leader_changes"],
         peers=tuple(peers),
     )
@@ -172,7 +140,7 @@ def _parse_peer(document: PeerSnapshot, leader: LeaderSnapshot | None) -> PeerVi
     )
 
 
-def _merge_group_views(one: GroupView, other: GroupView) -> GroupView:
+def _merge(one: GroupView, other: GroupView) -> GroupView:
     here = {each.identifier for view in (one, other) for each in view.peers if each.is_local}
     better = one if any(each.is_local for each in one.peers) else other
     peers = tuple(replace(each, is_local=each.identifier in here) for each in better.peers)
@@ -186,8 +154,6 @@ _ROLE_COLOURS: dict[str, Colour] = {PeerRole.LEADS: Colour.GREEN, PeerRole.UNKNO
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerRow:
-    """One row of `quaestor peers`: a member and its group."""
-
     group: GroupView
     peer: PeerView
 
@@ -195,14 +161,7 @@ class PeerRow:
 def build_peers_listing(
     groups: Sequence[GroupView], stores: Sequence[GroupEtcdView], *, now: float, remarks: Sequence[str] = ()
 ) -> OutputListing[PeerRow]:
-    """Build the table of all group members, with each group's leader first.
-
-    Args:
-        groups: the groups.
-        stores: the etcds of these groups, or of members that have not joined yet.
-        now: seconds since the epoch.
-        remarks: added to the list's own remarks.
-    """
+    """`stores` are the etcds of these groups, or of members that have not joined yet."""
     rows = [PeerRow(group=group, peer=peer) for group in groups for peer in sort_peers(group)]
     return OutputListing(
         columns=_build_columns(now),
@@ -227,14 +186,12 @@ def sort_peers(group: GroupView) -> list[PeerView]:
 
 
 def has_elections(group: GroupView) -> bool:
-    """Return whether the group elects a leader."""
     return any(
         peer.role in {PeerRole.LEADS, PeerRole.FOLLOWS, PeerRole.STANDBY, PeerRole.UNKNOWN} for peer in group.peers
     )
 
 
 def explain_missing_leader(group: GroupView) -> str:
-    """Return why no member leads a group with elections."""
     if group.store.last_error:
         return "etcd is full" if is_database_full_error(group.store.last_error) else "etcd does not answer"
     if all(peer.role != PeerRole.FOLLOWS for peer in group.peers):
@@ -246,24 +203,24 @@ def _build_columns(now: float) -> tuple[Column[PeerRow], ...]:
     return (
         Column(title="GROUP", text=lambda one: one.group.group),
         Column(title="MEMBER", text=lambda one: one.peer.identifier),
-        Column(title="HOST", text=lambda one: one.peer.machine or None, min_detail_level=TableDetailLevel.CONDENSED),
+        Column(title="HOST", text=lambda one: one.peer.machine or None, tier=Tier.CONDENSED),
         Column(title="ROLE", text=lambda one: one.peer.role, colour=lambda one: _ROLE_COLOURS.get(one.peer.role)),
-        build_since_column(lambda one: one.peer.since, now, tier=TableDetailLevel.CONDENSED),
-        Column(title="PID", text=lambda one: one.peer.pid or None, min_detail_level=TableDetailLevel.FULL),
-        Column(title="ADDRESS", text=lambda one: format_peer_address(one.peer), min_detail_level=TableDetailLevel.WIDE),
-        Column(title="ETCD", text=lambda one: one.group.store.name, min_detail_level=TableDetailLevel.WIDE),
+        build_since_column(lambda one: one.peer.since, now, tier=Tier.CONDENSED),
+        Column(title="PID", text=lambda one: one.peer.pid or None, tier=Tier.FULL),
+        Column(title="ADDRESS", text=lambda one: format_peer_address(one.peer), tier=Tier.WIDE),
+        Column(title="ETCD", text=lambda one: one.group.store.name, tier=Tier.WIDE),
         Column(
             title="METADATA",
             text=lambda one: format_metadata(one.peer.metadata),
-            format_tsv_cell=lambda one: json.dumps(dict(one.peer.metadata), separators=(",", ":")),
-            has_flexible_width=True,
+            tsv=lambda one: json.dumps(dict(one.peer.metadata), separators=(",", ":")),
+            is_flexible=True,
         ),
     )
 
 
 def format_peer_address(peer: PeerView) -> str:
     """Return the address at which others reach a member: its host, and its port if it has given one."""
-    return join_address(peer.host, peer.port) if peer.port else peer.host or MISSING_VALUE_TEXT
+    return join_address(peer.host, peer.port) if peer.port else peer.host or MISSING
 
 
 def format_metadata(metadata: JsonObject) -> str:
@@ -272,19 +229,14 @@ def format_metadata(metadata: JsonObject) -> str:
         key: value if isinstance(value, str) else json.dumps(value, separators=(",", ":"))
         for key, value in metadata.items()
     }
-    return " ".join(f"{key}={value}" for key, value in texts.items()) or MISSING_VALUE_TEXT
+    return " ".join(f"{key}={value}" for key, value in texts.items()) or MISSING
 
 
 # Lines for `quaestor status`
 
 
-def format_group_status_lines(
-    groups: Sequence[GroupView], stores: Sequence[GroupEtcdView], now: float
-) -> tuple[str, ...]:
-    """Return one summary line per peer group for `quaestor status`.
-
-    Groups without a leader come first. Groups beyond `MAX_GROUPS_IN_STATUS` are only counted.
-    """
+def format_group_lines(groups: Sequence[GroupView], stores: Sequence[GroupEtcdView], now: float) -> tuple[str, ...]:
+    """Groups without a leader come first."""
     ordered = sorted(groups, key=lambda one: one.leader is not None or not has_elections(one))
     visible_groups, left = ordered[:MAX_GROUPS_IN_STATUS], len(ordered) - MAX_GROUPS_IN_STATUS
     lines = [
@@ -353,7 +305,7 @@ class GroupDocument(TypedDict):
     """The leader's identifier; null: nobody leads, or the group has no elections."""
     token: int | None
     """The token of the current term. It is greater in each term."""
-    why: Annotated[str, Field("leader_change_reason")]
+    why: str
     """The reason of the last change of leader, as readable text; empty: the peers daemon has seen none."""
     leader_changes: Count
     """Changes of leader since the peers daemon started."""

@@ -14,12 +14,7 @@ from quaestor_actors.core.etcd.space import (
     is_database_full_error,
     parse_database_space,
 )
-from quaestor_actors.operations.views.fields import (
-    Count,
-    Field,
-    Filled,
-    Time,
-)
+from quaestor_actors.operations.views.fields import Count, Field, Filled, Time
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
@@ -33,12 +28,9 @@ class EtcdHostView:
     address: str
     is_local: bool
     state: str | None
-    """The host's `EtcdHostState`; None if it is not known yet."""
+    """An `EtcdHostState`, or None if it is not known yet."""
     since: float | None
-    """The time when the host entered its current state, in seconds since the epoch.
-
-    It is None if the host was already in that state when the peers daemon first polled it.
-    """
+    """None if the host was already in that state when the peers daemon first polled it."""
 
 
 class WaitingMember(NamedTuple):
@@ -57,45 +49,31 @@ class GroupEtcdView:
     """The address of the etcd, as shown to the user."""
     lease_s: float
     lease_left_s: float | None
-    """The seconds until the peers daemon's etcd lease expires, or None if it has no lease now."""
+    """None if the peers daemon has no lease now."""
     last_error: str
     """The reason why the etcd does not answer; empty if it answers."""
     hosts: tuple[EtcdHostView, ...] = ()
-    """The hosts that jointly run the etcd, with this host first.
-
-    It is empty for an etcd that the hosts do not run jointly.
-    """
-    members_waiting_to_join: tuple[WaitingMember, ...] = ()
+    """Those that run the etcd jointly, with this host first. Another kind of etcd has none."""
+    waiting: tuple[WaitingMember, ...] = ()
     space: DatabaseSpace | None = None
-    """The storage space that the etcd's database uses on this host.
-
-    It is None if the usage is unknown, or if this etcd is not one that the peers daemon runs.
-    """
+    """On this host. None if it is unknown, or if the peers daemon does not run this etcd."""
 
     @property
-    def are_reported_leaders_valid(self) -> bool:
-        """Whether the group leaders that the peers daemon last read from this etcd can still be trusted.
-
-        They can while etcd answers, and during an outage until this host's etcd lease expires.
-        """
+    def knows_leaders(self) -> bool:
+        """The leaders that were last read hold while etcd answers, and in an outage until this host's lease expires."""
         return not self.last_error or bool(self.lease_left_s)
 
     @property
     def lost_hosts(self) -> tuple[EtcdHostView, ...]:
-        """The etcd hosts that do not answer."""
         return tuple(each for each in self.hosts if each.state == EtcdHostState.LOST)
 
 
 def parse_group_etcds(reply: DaemonSnapshot) -> tuple[GroupEtcdView, ...]:
-    """Parse the state of each etcd in the peers daemon's status reply."""
     return tuple(map(parse_group_etcd, reply["stores"]))
 
 
 def parse_group_etcd(document: DaemonEtcdSnapshot) -> GroupEtcdView:
-    """Parse the state of one etcd from the peers daemon's status reply.
-
-    The daemon may be of an earlier version.
-    """
+    """The daemon may be of an earlier version."""
     return GroupEtcdView(
         name=document["etcd"],
         lease_s=document["lease_s"],
@@ -105,7 +83,7 @@ def parse_group_etcd(document: DaemonEtcdSnapshot) -> GroupEtcdView:
             EtcdHostView(address=each["address"], is_local=each["is_here"], state=each["state"], since=each["since"])
             for each in document.get("hosts", ())
         ),
-        members_waiting_to_join=tuple(
+        waiting=tuple(
             WaitingMember(f"{each['group']}/{each['identifier']}", each["pid"]) for each in document.get("waiting", ())
         ),
         space=parse_database_space(document.get("space")),
@@ -113,7 +91,6 @@ def parse_group_etcd(document: DaemonEtcdSnapshot) -> GroupEtcdView:
 
 
 def format_etcd_problems(stores: Iterable[GroupEtcdView], now: float) -> tuple[str, ...]:
-    """Return one line for each problem of an etcd or of the hosts that run it."""
     lines = []
     for store in stores:
         if store.last_error:
@@ -122,8 +99,8 @@ def format_etcd_problems(stores: Iterable[GroupEtcdView], now: float) -> tuple[s
             lines.append(_describe_lost_hosts(store, now))
         if (shortage := describe_built_in_space_warning(store.space)) is not None:
             lines.append(f"{store.name}: {'; '.join(shortage)}")
-        if store.members_waiting_to_join:
-            members = ", ".join(f"{name} (pid {pid})" for name, pid in store.members_waiting_to_join)
+        if store.waiting:
+            members = ", ".join(f"{name} (pid {pid})" for name, pid in store.waiting)
             lines.append(f"not joined yet: {members}")
     # Members with different leases have their etcd several times.
     return tuple(dict.fromkeys(lines))
@@ -215,7 +192,7 @@ class GroupEtcdDocument(TypedDict):
     """The rest of it; null: the host has no lease."""
     hosts: Sequence[EtcdHostDocument]
     """The hosts that keep this etcd together, this one first; empty: it is another etcd."""
-    waiting: Annotated[Sequence[WaitingDocument], Field("members_waiting_to_join")]
+    waiting: Sequence[WaitingDocument]
     """Members here that have not joined yet."""
     space: NotRequired[SpaceDocument | None]
     """The database of the built-in etcd on this host; null: it is unknown, or this is another etcd."""

@@ -11,38 +11,28 @@ from quaestor_actors.actors.messages.view import MemberView, TreeView
 from quaestor_actors.core.changes.confirmation import join_plan_digests_of_hosts
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction, summarize_actions
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
-from quaestor_actors.core.states import (
-    MemberState,
-    PlanActionKind,
-)
-from quaestor_actors.operations.views.fields import (
-    Field,
-    Filled,
-    build_document,
-)
+from quaestor_actors.core.states import MemberState, PlanActionKind
+from quaestor_actors.operations.views.fields import Field, Filled, build_document
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing
 from quaestor_actors.operations.views.status import sort_members
-from quaestor_actors.operations.views.status_documents import (
-    SchemaVersionAndClusterFields,
-)
+from quaestor_actors.operations.views.status_documents import SchemaVersionAndClusterFields
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
 
 _COLUMNS: tuple[Column[PlanAction], ...] = (
     Column(title="ACTION", text=lambda one: one.verb),
     Column(title="SUBJECT", text=lambda one: one.subject),
-    Column(title="WHY", text=lambda one: one.detail, has_flexible_width=True),
+    Column(title="WHY", text=lambda one: one.detail, is_flexible=True),
 )
 
 _CONTINUATION_INDENT = " " * 9
-"""The indent of continuation lines, which aligns them with the subject."""
+"""It aligns wrapped lines with the subject."""
 
-_RUNNING_ACTION_BY_MEMBER_STATE: dict[str, str] = {
+_UNDER_WAY: dict[str, str] = {
     MemberState.PENDING: PlanActionKind.START.value,
     MemberState.STARTING: PlanActionKind.START.value,
     MemberState.DRAINING: PlanActionKind.STOP.value,
     MemberState.STOPPING: PlanActionKind.STOP.value,
 }
-"""The plan action, `start` or `stop`, that is under way for a member in each of these states."""
 
 
 _ConfigValue = str | float | bool | Sequence[str | int] | None
@@ -114,25 +104,23 @@ class PlanDocument(SchemaVersionAndClusterFields):
     """Changes for the current configuration that the cluster has not finished."""
 
 
-def list_unfinished_actions(tree: TreeView) -> tuple[PlanAction, ...]:
+def list_unfinished(tree: TreeView) -> tuple[PlanAction, ...]:
     """Return the starts, stops and replacements that the configuration in force still needs."""
     to_replace = {name for agent in tree.agents for name in agent.to_replace}
     waiting = {agent.agent for agent in tree.agents if agent.waits_for}
     return tuple(
         PlanAction(
             subject=one.member,
-            verb=PlanActionKind.REPLACE.value
-            if one.member in to_replace
-            else _RUNNING_ACTION_BY_MEMBER_STATE[one.state],
-            detail=_describe_action_progress(one),
+            verb=PlanActionKind.REPLACE.value if one.member in to_replace else _UNDER_WAY[one.state],
+            detail=_describe_progress(one),
         )
         for one in sort_members(tree)
-        if one.member in to_replace or (one.state in _RUNNING_ACTION_BY_MEMBER_STATE and one.agent not in waiting)
+        if one.member in to_replace or (one.state in _UNDER_WAY and one.agent not in waiting)
     )
 
 
-def _describe_action_progress(one: MemberView) -> str:
-    if one.state in _RUNNING_ACTION_BY_MEMBER_STATE:
+def _describe_progress(one: MemberView) -> str:
+    if one.state in _UNDER_WAY:
         return f"under way: {format_state(one.state)}: {one.reason}"
     return "not begun, as it is not its turn yet"
 
@@ -146,22 +134,16 @@ def build_plan_listing(
     unfinished_actions: tuple[PlanAction, ...] = (),
     width: int | None = None,
 ) -> OutputListing[PlanAction]:
-    """Build the listing of the actions in valid configuration plans.
+    """List valid plans, by host. A plan for this host alone has an empty name, and `file` is its new configuration.
 
-    Args:
-        plans: the changes, by host. The name is empty if the plan is only for this host.
-        cluster: its name.
-        file: the new configuration of a host without a name.
-        remarks: the remarks on the new configuration.
-        unfinished_actions: actions for this host's configuration in force that are not finished.
-        width: the width at which long lines are wrapped, or None to leave them whole.
+    `unfinished_actions` are those for this host's configuration in force.
     """
     rows: list[PlanAction] = []
     summary: list[PlanAction] = []
     notes, digest = list(remarks), join_plan_digests_of_hosts(plans.values())
     for host, plan in plans.items():
-        rows += qualify_actions_with_host(plan.actions, host)
-        summary += qualify_actions_with_host(summarize_actions(plan.actions), host)
+        rows += qualify_actions(plan.actions, host)
+        summary += qualify_actions(summarize_actions(plan.actions), host)
         notes += (
             format_plan_steps(plan, host) if plan.actions else [describe_empty_plan(host or file, unfinished_actions)]
         )
@@ -183,41 +165,33 @@ def build_plan_listing(
         rows=(*rows, *unfinished_actions),
         document=document,
         # Lines without a header: scripts and people rely on this form.
-        lines_instead_of_table=tuple(
-            ((line, None),) for each in summary for line in _wrap_action_text(str(each), width)
-        ),
+        lines_instead_of_table=tuple(((line, None),) for each in summary for line in _wrap_action(str(each), width)),
         remarks=(*notes, f"digest: {digest}") if rows else tuple(notes),
     )
 
 
 def format_plan_steps(plan: ChangePlan, host: str = "") -> list[str]:
-    """Return one numbered line for each step of a plan."""
     return [f"step {number}{f' on {host}' if host else ''}: {text}" for number, text in enumerate(plan.steps, 1)]
 
 
-def qualify_actions_with_host(actions: Iterable[PlanAction], host: str) -> tuple[PlanAction, ...]:
-    """Return the actions with the host appended to each subject, as in `Worker/1@a2`.
-
-    If the host name is empty, the subjects are unchanged.
-    """
+def qualify_actions(actions: Iterable[PlanAction], host: str) -> tuple[PlanAction, ...]:
+    """Append the host, if it has a name, to each subject: `Worker/1@a2`."""
     return tuple(replace(action, subject=append_host_to_member_name(action.subject, host)) for action in actions)
 
 
-def _wrap_action_text(text: str, width: int | None) -> list[str]:
+def _wrap_action(text: str, width: int | None) -> list[str]:
     if width is None:
         return [text]
     return wrap(escape_unprintable(text), width, subsequent_indent=_CONTINUATION_INDENT, break_on_hyphens=False)
 
 
 def describe_empty_plan(file: str, unfinished_actions: tuple[PlanAction, ...]) -> str:
-    """Return the remark for a plan without actions, which says whether earlier actions are still running."""
     if unfinished_actions:
         return f"{file}: the cluster has it, and is still carrying it out"
     return f"{file}: nothing would change"
 
 
 def build_action_documents(plans: Mapping[str, ChangePlan]) -> list[PlanActionDocument]:
-    """Return the actions of the hosts' plans as JSON data."""
     return [
         build_document(PlanActionDocument, action, host=host) for host, plan in plans.items() for action in plan.actions
     ]

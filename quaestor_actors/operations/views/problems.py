@@ -9,13 +9,7 @@ import re
 import textwrap
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from quaestor_actors.actors.messages.view import (
-    ActorView,
-    AgentView,
-    HostView,
-    MemberView,
-    collect_current_trees,
-)
+from quaestor_actors.actors.messages.view import ActorView, AgentView, HostView, MemberView, collect_current_trees
 from quaestor_actors.actors.problems import (
     Problem,
     ProblemKind,
@@ -35,8 +29,8 @@ from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.text import escape_unprintable, format_clock_time, format_count
 from quaestor_actors.util.data_classes import dataclass
 
-MAX_DISPLAYED_PROBLEMS = 3
-"""The maximum number of problems that are explained in full. Further problems are only counted."""
+MAX_PROBLEMS = 3
+"""Further problems are only counted."""
 
 _LABEL_WIDTH = 10
 _SYMPTOMS = {
@@ -56,8 +50,8 @@ SERVICE_SYMPTOMS = {
 }
 _DISTINCT_KINDS = frozenset({ProblemKind.GIVEN_UP, ProblemKind.RECOVERED, ProblemKind.JOB_FAILED})
 """The kinds that are shown apart from others with the same cause."""
-_NUMBERS_IN_REASON_PATTERN = re.compile(r"\d+")
-"""The pattern for numbers such as ports and pids, which are ignored when failure reasons are compared."""
+_NUMBERS = re.compile(r"\d+")
+"""Ports, pids and the like are ignored when reasons are compared."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,12 +62,10 @@ class MemberProblem:
     """The names of the affected members, or of an agent, actor or service, with the host if it has one."""
     agent: str
     host: str = ""
-    """The name of the host; empty if the cluster has a single host."""
     symptom: str
-    """The text that says what is wrong and since when, such as `failed 7 times since 03:15:02`."""
+    """What is wrong and since when, such as `failed 7 times since 03:15:02`."""
     reason: str
     remedy: str
-    """The advice that tells the operator how to fix the problem."""
     first: Problem
     """The judgement of the first of them."""
 
@@ -84,20 +76,15 @@ class MemberProblem:
 
     @property
     def has_recovered(self) -> bool:
-        """Whether the members are currently serving again after their failures."""
         return self.first.kind is ProblemKind.RECOVERED
 
     @property
-    def member_names_text(self) -> str:
-        """A text that names the first affected members and counts the others."""
+    def names(self) -> str:
         return f"service {self.members[0]}" if self.first.cause else format_member_list(self.members)
 
     @property
     def selectors(self) -> tuple[str, ...]:
-        """The selectors that address the affected members in a command.
-
-        They are the members' names, or their agent's name if there are many members.
-        """
+        """The members' names for a command, or their agent's name if they are many."""
         return (
             self.members
             if len(self.members) <= MAX_NAMED_MEMBERS
@@ -128,14 +115,13 @@ def find_placement_problems(hosts: Iterable[HostView]) -> list[MemberProblem]:
 
 
 def describe_service_problems(services: Iterable[ServiceView]) -> list[MemberProblem]:
-    """Return the problems of the services that fail their callers."""
     return [each for problem in find_service_problems(services) for each in _group_problems([problem], {}, "")]
 
 
 def _group_problems(problems: Iterable[Problem], agents: Mapping[str, AgentView], host: str) -> list[MemberProblem]:
     found: dict[object, list[Problem]] = {}
     for each in problems:
-        cause = _NUMBERS_IN_REASON_PATTERN.sub("", _describe_cause(each))
+        cause = _NUMBERS.sub("", _describe_cause(each))
         found.setdefault((each.agent, cause, each.kind in _DISTINCT_KINDS and each.kind), []).append(each)
     return sort_problems(
         MemberProblem(
@@ -164,15 +150,9 @@ def sort_problems(problems: Iterable[MemberProblem]) -> list[MemberProblem]:
     )
 
 
-def format_problem_lines(problems: Sequence[MemberProblem], width: int | None) -> tuple[str, ...]:
-    """Format problems as lines of text, each with its remedy and the command that shows details.
-
-    Args:
-        problems: all of them.
-        width: the width at which texts are wrapped, or None to keep each on one line.
-    """
+def format_problems(problems: Sequence[MemberProblem], width: int | None) -> tuple[str, ...]:
     lines: list[str] = []
-    for problem in problems[:MAX_DISPLAYED_PROBLEMS]:
+    for problem in problems[:MAX_PROBLEMS]:
         is_job = problem.first.kind is ProblemKind.JOB_FAILED
         facts = [
             ("why", problem.reason),
@@ -181,22 +161,16 @@ def format_problem_lines(problems: Sequence[MemberProblem], width: int | None) -
             *([("then", format_advised_command("run-now", *problem.selectors))] if is_job else []),
             ("more", format_advised_command("explain", problem.members[0])),
         ]
-        lines += ["", *wrap_text(f"{problem.member_names_text} {problem.symptom}", width)]
+        lines += ["", *wrap_text(f"{problem.names} {problem.symptom}", width)]
         lines += [line for label, text in facts for line in wrap_text(text, width, first=f"  {label:{_LABEL_WIDTH}}  ")]
-    if (more := len(problems) - MAX_DISPLAYED_PROBLEMS) > 0:
+    if (more := len(problems) - MAX_PROBLEMS) > 0:
         those = format_count(more, "more problem")
         lines += ["", *wrap_text(f"{those}: {format_advised_command('top')} shows them first", width)]
     return tuple(lines)
 
 
 def wrap_text(text: str, width: int | None, *, first: str = "") -> list[str]:
-    """Wrap a text to fit a terminal, with escapes for unprintable characters.
-
-    Args:
-        text: may have any characters.
-        width: the terminal's width, or None to keep the text on one line.
-        first: the beginning of the first line; the others are indented as far.
-    """
+    """Escape a text, and wrap it if there is a width. `first` begins the first line; the others are indented as far."""
     text = escape_unprintable(text)
     if width is None:
         return [first + text]
@@ -243,7 +217,7 @@ def _describe_symptom(problem: Problem) -> str:  # noqa: PLR0911 - a table
 
 def _suggest_remedy(problem: Problem, agent: AgentView | None, host: str) -> str:
     if problem.cause is not None:
-        return _suggest_service_remedy(problem.cause, problem.agent or "AGENT")
+        return _advise_service(problem.cause, problem.agent or "AGENT")
     if problem.kind is ProblemKind.WITHHELD:
         return suggest_remedy_for_withholding(problem.reason)
     if problem.member is not None and problem.member.is_excused:
@@ -262,7 +236,7 @@ def _suggest_remedy(problem: Problem, agent: AgentView | None, host: str) -> str
     return suggest_remedy(problem.reason, problem.agent)
 
 
-def _suggest_service_remedy(cause: Cause, agent: str) -> str:
+def _advise_service(cause: Cause, agent: str) -> str:
     logs, restart, start = (f"`{format_advised_command(each, agent)}`" for each in ("logs", "restart", "start"))
     scale, rollback = f"`{format_advised_command('scale', agent, 'N')}`", f"`{format_advised_command('rollback')}`"
     return {

@@ -1,7 +1,4 @@
-"""Formats registry entries, their owners and the changes between two polls as tables and text.
-
-Pure functions.
-"""
+"""Pure functions that format registry entries, their owners and the changes between two polls."""
 
 from __future__ import annotations
 
@@ -15,13 +12,8 @@ from quaestor_actors.actors.messages.view import RegistrationView
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.registry.store_keys import LeaseOwner, build_location_key, parse_location_key
 from quaestor_actors.core.store import NO_LEASE, KeyValue
-from quaestor_actors.operations.views.common_fields import SchemaVersionField
-from quaestor_actors.operations.views.fields import (
-    Field,
-    Port,
-    build_document,
-)
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableDetailLevel
+from quaestor_actors.operations.views.fields import Field, Port, SchemaVersionField, build_document
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, Tier
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
 from quaestor_actors.util.data_classes import dataclass
 
@@ -31,96 +23,72 @@ UNKNOWN_OWNER = "unknown"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemainingLease:
-    """The etcd lease of a registry entry, with its remaining time."""
-
     lease: int | None
-    """The ID of the lease, or None if the queried server did not report it."""
+    """None if the server has not reported the ID."""
     left_s: float
     ttl_s: float | None
-    """The seconds for which the lease was granted, if known."""
 
 
 class HealthState(StrEnum):
-    """The health of a registered service."""
-
     SERVING = "serving"
     NOT_SERVING = "not_serving"
     NO_ANSWER = "no_answer"
     UNKNOWN = "unknown"
-    """The state of a service whose server answers but does not report its health."""
+    """The server answers, but does not report the service's health."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocationHealth:
-    """The result of a health check of one service at one location."""
-
     state: HealthState
     reason: str = ""
-    """The reason for the state; empty if the service is serving."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryEntry:
-    """One registered service location, with its owner and lease."""
-
     location: Location
     owner: str
-    """The display name of the cluster that registered the location.
-
-    The name leaves out the pid of the registering process, so that a restart does not look like a new owner.
-    """
+    """The cluster that has registered it. It has no pid, so that a restart does not look like a new owner."""
     owner_record: LeaseOwner | None = None
-    """The owner's full record, or None if only the owner's name is known."""
+    """None if only the owner's name is known."""
     lease: RemainingLease | None = None
     """The entry's lease; None if it has none, or if the lease was not queried."""
 
     @property
     def key(self) -> str:
-        """The key under which the location is stored in etcd."""
         return build_location_key(self.location)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryContents:
-    """A snapshot of all entries of the registry."""
-
     source: str
-    """The description of the server that was queried: `etcd at HOST:PORT` or `cluster NAME`."""
+    """`etcd at HOST:PORT` or `cluster NAME`."""
     entries: tuple[RegistryEntry, ...]
     """The entries, sorted by service, host and port."""
     unparsable_etcd_keys: tuple[str, ...] = ()
     """The etcd keys under the locations' prefix that cannot be parsed as a location."""
     has_leases: bool
-    """Whether the queried server reports leases.
-
-    If it does not, an entry that shows no lease may still have one.
-    """
+    """Whether the source reports leases. If not, an entry that shows no lease may still have one."""
 
 
 class RegistryChangeKind(StrEnum):
-    """The ways in which a registry entry can change."""
-
     ADDED = "added"
     REMOVED = "removed"
     CHANGED = "changed"
-    """The kind of change in which an entry gets a new owner."""
+    """The entry has a new owner."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryEntryChange:
-    """The addition, removal or change of one registry entry."""
-
     kind: RegistryChangeKind
     entry: RegistryEntry
     """The entry after the change, or the entry that was removed."""
 
 
 def sort_entries(entries: Iterable[RegistryEntry]) -> tuple[RegistryEntry, ...]:
-    """Return the entries sorted by service, host and port."""
-    return tuple(sorted(entries, key=_build_sort_key))
+    return tuple(sorted(entries, key=_rank))
 
 
-def _build_sort_key(entry: RegistryEntry) -> tuple[str, str, int, str, bool]:
+def _rank(entry: RegistryEntry) -> tuple[str, str, int, str, bool]:
     location = entry.location
     return location.service_name, location.host_name, location.port, location.scope, location.use_tls
 
@@ -134,13 +102,7 @@ def find_lease_owner(lease: int, owners: Mapping[int, LeaseOwner]) -> tuple[str,
 def parse_stored_entry(
     key_value: KeyValue, owners: Mapping[int, LeaseOwner], lease: RemainingLease | None = None
 ) -> RegistryEntry | None:
-    """Parse an etcd key into a registry entry, or return None if the key is not a location.
-
-    Args:
-        key_value: the key.
-        owners: by lease.
-        lease: the key's lease, if it was asked for.
-    """
+    """Return None if the key is not a location. `owners` is by lease, and `lease` is the key's, if it was asked for."""
     location = parse_location_key(key_value.key)
     if location is None:
         return None
@@ -149,7 +111,6 @@ def parse_stored_entry(
 
 
 def to_registry_entry(view: RegistrationView) -> RegistryEntry:
-    """Convert a registration that a running cluster reports into a registry entry."""
     location = Location(
         scope=view.scope, service_name=view.service, host_name=view.host, port=view.port, use_tls=view.use_tls
     )
@@ -251,50 +212,39 @@ class RegistryChangeDocument(_ChangeFields, EntryFields):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryRow:
-    """A row of the registry listing: an entry and its health."""
-
     entry: RegistryEntry
-    has_lease_information: bool
-    """Whether the server that listed this entry reports etcd leases at all.
-
-    If it does not, a missing lease means "unknown" rather than "no lease".
-    """
+    has_leases: bool
+    """As in `RegistryContents`."""
     health: LocationHealth | None
-    """The health of the service; None if it was not checked."""
+    """None if it was not checked."""
 
 
 def build_registry_listing(
     contents: RegistryContents, healths: Mapping[Location, LocationHealth], *, extra_remarks: tuple[str, ...] = ()
 ) -> OutputListing[RegistryRow]:
-    """Build the table of registry entries with their health.
-
-    Args:
-        contents: the entries.
-        healths: the health of each service that was checked in time.
-        extra_remarks: added to the list's own remarks.
-    """
+    """`healths` has the services that were checked in time."""
     remarks = [] if contents.entries else [f"{escape_unprintable(contents.source)}: nothing is registered"]
     if contents.unparsable_etcd_keys:
-        remarks.append(describe_unparsable_etcd_keys(contents.unparsable_etcd_keys))
+        remarks.append(describe_other_keys(contents.unparsable_etcd_keys))
     if left := sum(entry.location not in healths for entry in contents.entries):
         remarks.append(
             f"the health of {left} of {len(contents.entries)} services is unknown: there was no time for more requests"
         )
     rows = [
-        RegistryRow(entry=entry, has_lease_information=contents.has_leases, health=healths.get(entry.location))
+        RegistryRow(entry=entry, has_leases=contents.has_leases, health=healths.get(entry.location))
         for entry in contents.entries
     ]
     document: RegistryListDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "source": contents.source,
         "has_leases": contents.has_leases,
-        "registrations": [_build_entry_document(row) for row in rows],
+        "registrations": [_describe_row(row) for row in rows],
         "strangers": list(contents.unparsable_etcd_keys),
     }
     return OutputListing(columns=_COLUMNS, rows=rows, document=document, remarks=(*remarks, *extra_remarks))
 
 
-def _build_entry_document(row: RegistryRow) -> EntryDocument:
+def _describe_row(row: RegistryRow) -> EntryDocument:
     state, reason = (None, None) if row.health is None else (row.health.state, row.health.reason)
     return build_document(EntryDocument, row.entry, health=state, health_reason=reason)
 
@@ -312,36 +262,35 @@ _COLUMNS: tuple[Column[RegistryRow], ...] = (
     Column(
         title="TLS",
         text=lambda one: "yes" if one.entry.location.use_tls else "no",
-        min_detail_level=TableDetailLevel.CONDENSED,
-        row_has_content=lambda one: one.entry.location.use_tls,
+        tier=Tier.CONDENSED,
+        has_content=lambda one: one.entry.location.use_tls,
     ),
     Column(
         title="SCOPE",
         text=lambda one: one.entry.location.scope or None,
-        format_tsv_cell=lambda one: one.entry.location.scope,
-        min_detail_level=TableDetailLevel.CONDENSED,
-        row_has_content=lambda one: bool(one.entry.location.scope),
+        tsv=lambda one: one.entry.location.scope,
+        tier=Tier.CONDENSED,
+        has_content=lambda one: bool(one.entry.location.scope),
     ),
-    Column(title="OWNER", text=lambda one: _format_owner(one.entry), has_flexible_width=True),
+    Column(title="OWNER", text=lambda one: _format_owner(one.entry), is_flexible=True),
     Column(
         title="LEASE",
-        text=lambda one: _format_lease(one.entry.lease, is_known=one.has_lease_information),
-        min_detail_level=TableDetailLevel.CONDENSED,
-        row_has_content=lambda one: one.has_lease_information or one.entry.lease is not None,
+        text=lambda one: _format_lease(one.entry.lease, is_known=one.has_leases),
+        tier=Tier.CONDENSED,
+        has_content=lambda one: one.has_leases or one.entry.lease is not None,
     ),
-    Column(title="KEY", text=lambda one: one.entry.key, min_detail_level=TableDetailLevel.WIDE),
+    Column(title="KEY", text=lambda one: one.entry.key, tier=Tier.WIDE),
     Column(
         title="HEALTH",
         text=lambda one: None if one.health is None else format_state(one.health.state),
-        format_tsv_cell=lambda one: None if one.health is None else one.health.state.value,
+        tsv=lambda one: None if one.health is None else one.health.state.value,
         colour=lambda one: None if one.health is None else _HEALTH_COLOURS[one.health.state],
-        row_has_content=lambda one: one.health is not None,
+        has_content=lambda one: one.health is not None,
     ),
 )
 
 
-def describe_unparsable_etcd_keys(foreign_keys: tuple[str, ...]) -> str:
-    """Describe how many registry keys are not valid locations, with one as an example."""
+def describe_other_keys(foreign_keys: tuple[str, ...]) -> str:
     number = "1 key is not a location" if len(foreign_keys) == 1 else f"{len(foreign_keys)} keys are not locations"
     return f"{number}, e.g. {escape_unprintable(foreign_keys[0])}"
 
@@ -359,17 +308,15 @@ def _format_lease(lease: RemainingLease | None, *, is_known: bool) -> str:
 
 # As single lines.
 
-_SIGN_BY_CHANGE_KIND = {RegistryChangeKind.ADDED: "+", RegistryChangeKind.REMOVED: "-", RegistryChangeKind.CHANGED: "~"}
+_SIGNS = {RegistryChangeKind.ADDED: "+", RegistryChangeKind.REMOVED: "-", RegistryChangeKind.CHANGED: "~"}
 
 
-def format_registry_change(change: RegistryEntryChange, at: datetime) -> str:
-    """Format a registry change as one line of text."""
-    sign, owner = _SIGN_BY_CHANGE_KIND[change.kind], escape_unprintable(change.entry.owner)
+def format_change(change: RegistryEntryChange, at: datetime) -> str:
+    sign, owner = _SIGNS[change.kind], escape_unprintable(change.entry.owner)
     return f"{at:%H:%M:%S} {sign} {format_location(change.entry.location)} by {owner}"
 
 
-def format_registry_change_as_json(change: RegistryEntryChange, at: datetime) -> str:
-    """Format a registry change as one line of JSON."""
+def encode_change(change: RegistryEntryChange, at: datetime) -> str:
     time = at.isoformat(timespec="milliseconds")
     return json.dumps(build_document(RegistryChangeDocument, change.entry, time=time, change=change.kind.value))
 

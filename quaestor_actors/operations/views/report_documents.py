@@ -9,9 +9,8 @@ from collections.abc import Mapping, Sequence
 from typing import NotRequired, TypedDict
 
 from quaestor_actors.operations.views.canary import CanaryCohort
-from quaestor_actors.operations.views.common_fields import OptionalHostNameField, SchemaVersionField
 from quaestor_actors.operations.views.events import EventDocument
-from quaestor_actors.operations.views.fields import Time
+from quaestor_actors.operations.views.fields import OptionalHostNameField, SchemaVersionField, Time
 from quaestor_actors.operations.views.member_documents import MemberDocument
 from quaestor_actors.operations.views.peers import GroupDocument, PeerDocument
 from quaestor_actors.operations.views.status_documents import (

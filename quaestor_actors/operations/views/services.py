@@ -17,7 +17,7 @@ from quaestor_actors.operations.views.status_documents import CallCountsDocument
 from quaestor_actors.operations.views.text import escape_unprintable, format_count, format_state, label_first
 from quaestor_actors.util.data_classes import dataclass
 
-MAX_DISPLAYED_SLOTS = 20
+MAX_SLOTS = 20
 
 
 def format_service_lines(services: Iterable[ServiceView]) -> list[str]:
@@ -68,14 +68,14 @@ class ServiceCalls:
 
     def list_facts(self) -> list[tuple[str, str]]:
         lines = [f"{each.service}: {describe_service(each)}" for each in self.services]
-        holders = [_describe_slot(each) for each in self.slots[:MAX_DISPLAYED_SLOTS]]
-        if len(self.slots) > MAX_DISPLAYED_SLOTS:
-            holders.append(f"and {len(self.slots) - MAX_DISPLAYED_SLOTS} more, with -o json")
+        holders = [_describe_slot(each) for each in self.slots[:MAX_SLOTS]]
+        if len(self.slots) > MAX_SLOTS:
+            holders.append(f"and {len(self.slots) - MAX_SLOTS} more, with -o json")
         return label_first("calls", lines) + label_first("slots", holders)
 
     def list_advice(self) -> list[str]:
         problems = describe_service_problems(self.services)
-        return [f"{each.member_names_text} {each.symptom}: {each.reason}; {each.remedy}" for each in problems]
+        return [f"{each.names} {each.symptom}: {each.reason}; {each.remedy}" for each in problems]
 
 
 def _describe_slot(slot: SlotDocument) -> str:

@@ -12,7 +12,7 @@ from quaestor_actors.core.placeholders import MEMBER_NUMBER_PLACEHOLDER, PORT_PL
 from quaestor_actors.util.data_classes import dataclass
 
 BALANCER_PORT = 5150
-FIRST_EXAMPLE_MEMBER_PORT = 5161
+FIRST_MEMBER_PORT = 5161
 
 _YAML_KEYWORDS = frozenset({"true", "false", "yes", "no", "on", "off", "null", "y", "n"})
 
@@ -27,52 +27,43 @@ _CHECK_TIMING = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InitialConfig:
-    """The settings for a new user's first configuration file, which runs one program.
-
-    The file also sets up a balancer if the program has gRPC services.
-    """
+    """A first configuration, which runs one program, and a balancer if that has gRPC services."""
 
     cluster: str
     agent: str
     program: str
     arguments: tuple[str, ...] = ()
-    environment_variables: tuple[tuple[str, str], ...] = ()
-    """The names and values of the program's environment variables."""
+    variables: tuple[tuple[str, str], ...] = ()
     working_directory: str = "."
     services: tuple[str, ...] = ()
     count: int = 1
-    existing_balancer_config_file: str = ""
-    """The name of an existing file that configures the balancer, or an empty string if there is none."""
-    known_stateful_program: str | None = None
+    balancer_file: str = ""
+    """An existing file that configures the balancer, if any."""
+    stateful_program: str | None = None
     """The program's name if it is a well-known database or queue, or None otherwise."""
     needs: ProgramNeeds | None = None
     """What the program needs, if it is a well-known one."""
 
     @property
     def has_notify_probe(self) -> bool:
-        """Whether the program's own report of its readiness is the health check."""
         return self.needs is not None and self.needs.notifies and not self.services
 
     @property
-    def has_port_placeholder(self) -> bool:
-        """Whether the program gets its port in an argument or an environment variable."""
+    def takes_port(self) -> bool:
         return self.uses(PORT_PLACEHOLDER)
 
     def uses(self, placeholder: str) -> bool:
-        """Return whether an argument or an environment variable has a placeholder."""
-        return any(
-            placeholder in text for text in (*self.arguments, *(value for _, value in self.environment_variables))
-        )
+        return any(placeholder in text for text in (*self.arguments, *(value for _, value in self.variables)))
 
 
-def list_initial_config_warnings(starter: InitialConfig) -> list[str]:
+def list_starter_warnings(starter: InitialConfig) -> list[str]:
     """Return why a well-known program will probably not run as its command says, each with the remedy."""
     if (needs := starter.needs) is None:
         return []
     warnings = []
     if needs.foreground_remedy:
         warnings.append(f"{needs.name} has to stay in the foreground, or it counts as ended; {needs.foreground_remedy}")
-    members_differ = starter.has_port_placeholder or starter.uses(MEMBER_NUMBER_PLACEHOLDER)
+    members_differ = starter.takes_port or starter.uses(MEMBER_NUMBER_PLACEHOLDER)
     if needs.needs_own_address and starter.count > 1 and not members_differ:
         warnings.append(
             f"{starter.count} members of {needs.name} cannot listen on the same address; "
@@ -88,25 +79,25 @@ def render_initial_config(starter: InitialConfig) -> str:
         "# Commented keys show their defaults, or an example.",
         "",
         "clusterConfig:",
-        f"  name: {_format_yaml_scalar(starter.cluster)}",
+        f"  name: {_format_scalar(starter.cluster)}",
         "  applyChanges: manual  # a change waits for `quaestor apply`; by default, saving this file deploys it",
         "  memberMaxStartupRetries: never  # keep trying, however long an outage lasts; by default 25 failed starts",
         "",
         "agents:",
         (
-            f"  - agentType: {_format_yaml_scalar(starter.agent)}  "
+            f"  - agentType: {_format_scalar(starter.agent)}  "
             f"# its members are {starter.agent}/1, {starter.agent}/2 and so on"
         ),
-        f"    executablePath: {_format_yaml_scalar(starter.program)}",
+        f"    executablePath: {_format_scalar(starter.program)}",
         *_render_arguments(starter.arguments),
-        *_render_environment_variables(starter.environment_variables),
-        f"    workingDirectory: {_format_yaml_scalar(starter.working_directory)}  # relative to this file",
+        *_render_variables(starter.variables),
+        f"    workingDirectory: {_format_scalar(starter.working_directory)}  # relative to this file",
         f"    processCount: {starter.count}",
-        *_render_probe_and_ports(starter),
-        *_render_surge_setting(starter),
-        *([] if starter.needs is None else _render_stop_settings(starter.needs)),
+        *_render_probe(starter),
+        *_render_surge(starter),
+        *([] if starter.needs is None else _render_stop(starter.needs)),
         "    # clusterShutdownAction: None  # members keep serving while quaestor is down; Kill stops them with it",
-        *([] if starter.environment_variables else ["    # environmentVariables: {LOG_LEVEL: debug}"]),
+        *([] if starter.variables else ["    # environmentVariables: {LOG_LEVEL: debug}"]),
         *(
             ["    drainSeconds: 10  # time for open calls before the stop signal; keep it above your longest call"]
             if starter.services
@@ -115,7 +106,7 @@ def render_initial_config(starter: InitialConfig) -> str:
         "    # maxShutdownTimeSeconds: 45  # time for running work after the stop signal; then SIGKILL follows",
         "    # restart: permanent  # transient: only after a failure; temporary: never",
         "",
-        *_render_balancer_section(starter),
+        *_render_balancer(starter),
     ]
     return "\n".join(lines) + "\n"
 
@@ -123,35 +114,33 @@ def render_initial_config(starter: InitialConfig) -> str:
 def _render_arguments(arguments: Sequence[str]) -> list[str]:
     if not arguments:
         return []
-    return [f"    commandLineArguments: {_quote_yaml_string(' '.join(map(_quote_argument, arguments)))}"]
+    return [f"    commandLineArguments: {_quote(' '.join(map(_quote_argument, arguments)))}"]
 
 
 def _quote_argument(argument: str) -> str:
-    """Quote a command-line argument if needed, so that it stays one word in `commandLineArguments`."""
     # A shell would need quotes around `{Port}` and `*`, too, which have no meaning here.
     return argument if re.fullmatch(r"[^\s'\"\\]+", argument) else shlex.quote(argument)
 
 
-def _render_environment_variables(variables: Sequence[tuple[str, str]]) -> list[str]:
-    lines = [f"      {_format_yaml_scalar(name)}: {_quote_yaml_string(value)}" for name, value in variables]
+def _render_variables(variables: Sequence[tuple[str, str]]) -> list[str]:
+    lines = [f"      {_format_scalar(name)}: {_quote(value)}" for name, value in variables]
     return ["    environmentVariables:", *lines] if lines else []
 
 
-def _render_probe_and_ports(starter: InitialConfig) -> list[str]:
-    """Return the YAML lines that configure the members' ports and health probe."""
+def _render_probe(starter: InitialConfig) -> list[str]:
     notify = [_NOTIFY_PROBE, _STARTUP_WAIT] if starter.has_notify_probe else []
-    if not starter.has_port_placeholder:
+    if not starter.takes_port:
         return notify or [
             "    probe: none  # a member is healthy as long as it runs. To check its port, write {Port} where the",
             "                 # program takes its port, and `probe: tcp`",
         ]
-    last = FIRST_EXAMPLE_MEMBER_PORT + starter.count - 1
-    ports = f"{FIRST_EXAMPLE_MEMBER_PORT}-{last}" if starter.count > 1 else f"[{last}]"
+    last = FIRST_MEMBER_PORT + starter.count - 1
+    ports = f"{FIRST_MEMBER_PORT}-{last}" if starter.count > 1 else f"[{last}]"
     fixed = f"    # ports: {ports}  # one for each member; by default each gets a free one"
     if notify:
         return [*notify, fixed]
     if starter.services:
-        names = ", ".join(map(_format_yaml_scalar, starter.services))
+        names = ", ".join(map(_format_scalar, starter.services))
         return [
             f"    serviceNames: [{names}]  # gRPC services: their health is checked, and clients find them",
             "    # probe: tcp  # if the program does not answer gRPC's health checks",
@@ -166,20 +155,18 @@ def _render_probe_and_ports(starter: InitialConfig) -> list[str]:
     ]
 
 
-def _render_surge_setting(starter: InitialConfig) -> list[str]:
-    """Return the YAML lines that say whether a member's new process may start before the old one stops."""
-    if starter.known_stateful_program is not None:
+def _render_surge(starter: InitialConfig) -> list[str]:
+    if starter.stateful_program is not None:
         key = "neverRunTwice: true" if starter.count == 1 else "maxSurge: 0"
-        return [f"    {key}  # the old process of {starter.known_stateful_program} stops before the new one starts"]
-    if starter.has_notify_probe and not starter.has_port_placeholder:
+        return [f"    {key}  # the old process of {starter.stateful_program} stops before the new one starts"]
+    if starter.has_notify_probe and not starter.takes_port:
         return ["    maxSurge: 0  # without {Port}, the old process must free its address before the new one starts"]
     if starter.services or starter.count > 1:
         return []
     return ["    # neverRunTwice: true  # for a database or a queue: the old process stops before the new one starts"]
 
 
-def _render_stop_settings(needs: ProgramNeeds) -> list[str]:
-    """Return the YAML lines that stop a well-known program in its own way."""
+def _render_stop(needs: ProgramNeeds) -> list[str]:
     lines = []
     if needs.stop_signal is not None:
         lines.append("    stopSignal: {}  # {}".format(*needs.stop_signal))
@@ -190,12 +177,12 @@ def _render_stop_settings(needs: ProgramNeeds) -> list[str]:
     return lines
 
 
-def _render_balancer_section(starter: InitialConfig) -> list[str]:
+def _render_balancer(starter: InitialConfig) -> list[str]:
     if not starter.services:
         return ["  # - agentType: LoadBalancer  # tells clients which member of a gRPC service has the least load"]
     agent = "  - agentType: LoadBalancer  # tells clients which member has the least load"
-    if starter.existing_balancer_config_file:
-        return [f"{agent}; set up in {starter.existing_balancer_config_file}"]
+    if starter.balancer_file:
+        return [f"{agent}; set up in {starter.balancer_file}"]
     return [
         agent,
         "",
@@ -205,17 +192,13 @@ def _render_balancer_section(starter: InitialConfig) -> list[str]:
     ]
 
 
-def _format_yaml_scalar(text: str) -> str:
-    """Format a string as a YAML scalar, with quotes only if they are needed."""
+def _format_scalar(text: str) -> str:
     is_plain = re.fullmatch(r"(?:[^\W\d]|[./])[\w./-]*", text) and text.lower() not in _YAML_KEYWORDS
-    return text if is_plain else _quote_yaml_string(text)
+    return text if is_plain else _quote(text)
 
 
-def _quote_yaml_string(text: str) -> str:
-    """Quote a string for YAML.
-
-    It gets double quotes with JSON's escapes, or single quotes where that avoids escapes.
-    """
+def _quote(text: str) -> str:
+    """Use double quotes with JSON's escapes, or single quotes where that avoids escapes."""
     if text.isprintable() and "'" not in text and any(each in text for each in '"\\'):
         return f"'{text}'"
     return json.dumps(text, ensure_ascii=not text.isprintable())

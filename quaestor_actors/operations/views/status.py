@@ -41,6 +41,7 @@ from quaestor_actors.core.hosts.selector import (
     select_members,
     split_selector,
 )
+from quaestor_actors.core.job.record import JobRunOutcome
 from quaestor_actors.core.location import QueueLength
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.states import (
@@ -52,27 +53,20 @@ from quaestor_actors.core.states import (
     MemberState,
     StoreConnectionState,
 )
-from quaestor_actors.operations.views import jobs
-from quaestor_actors.operations.views.changes import (
-    format_config_change_lines,
-    mention_waiting_files,
-)
-from quaestor_actors.operations.views.fields import (
-    build_document,
-    build_optional_document,
-)
+from quaestor_actors.operations.views.changes import describe_change, mention_waiting_files
+from quaestor_actors.operations.views.fields import build_document, build_optional_document
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
     Column,
     OutputListing,
     Row,
-    TableDetailLevel,
+    Tier,
     build_since_column,
     build_state_column,
 )
 from quaestor_actors.operations.views.member_documents import HostMemberDocument
-from quaestor_actors.operations.views.next_step import describe_state_reason, has_failed_recently
+from quaestor_actors.operations.views.next_step import describe_reason, has_failed_recently
 from quaestor_actors.operations.views.problems import (
     MemberProblem,
     describe_service_problems,
@@ -93,58 +87,50 @@ from quaestor_actors.operations.views.status_documents import (
     RegistryDocument,
     TreeDocument,
 )
-from quaestor_actors.operations.views.text import (
-    format_state,
-    format_timestamp,
-)
+from quaestor_actors.operations.views.text import format_state, format_timestamp
 from quaestor_actors.util.data_classes import dataclass
 
-IN_MEMORY_STORE_NAME = "memory"
+MEMORY_STORE = "memory"
 """The store name of a registry that is kept in memory and not shared with other machines."""
 
 RECENT_FAILURE_SIGN = "!"
 _STEP = "one-off step"
 
-_TAKEN_PORT_PATTERN = re.compile(r"(?!port \d).*(is taken|already in use|EADDRINUSE|failed to bind)", re.IGNORECASE)
+_TAKEN_PORT = re.compile(r"(?!port \d).*(is taken|already in use|EADDRINUSE|failed to bind)", re.IGNORECASE)
 """The pattern of a reason that tells of a taken port, and does not begin with its number."""
 
 NO_LOADS_WARNING = "balancer: does not answer, so loads and error rates may be missing"
 
-MIN_RATE_FOR_ERRORS_COLUMN = 0.001
+MIN_ERROR_RATE = 0.001
 """The lowest error rate at which a table shows its ERRORS column."""
 
 
-_ETCD_OUTAGE_CONSEQUENCES: dict[str, str] = {
+_OUTAGE_EFFECTS: dict[str, str] = {
     StoreConnectionState.CONNECTING: "",
     StoreConnectionState.FALLBACK: "; balancing what runs here and the Worker agents of the configuration",
     StoreConnectionState.DEGRADED: "; balancers answer from the last known state",
 }
-"""The text that says how an etcd outage affects clients, for each connection state of the registry."""
+"""What an outage of etcd means for clients."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterStatus:
-    """A snapshot of the status that a cluster has reported."""
-
     tree: TreeView
     launcher_pid: int | None
-    """The launcher's pid, or None if the launcher was killed and the actors keep running without it."""
+    """None if the launcher was killed, and the actors keep running without it."""
     launch_command: str = "quaestor cluster"
     """The command that launches the cluster again."""
     now: float
-    """The current time, in seconds since the epoch."""
     own_host: str = ""
-    """The name of the host that reported this status, or an empty string in a single-host cluster."""
+    """The host that has reported this status. Empty on a single machine, like `hosts`."""
     hosts: tuple[HostView, ...] = ()
-    """Every host of the cluster with its last reported state. It is empty in a single-host cluster."""
     selectors: tuple[str, ...] = ()
-    """The selectors that the user gave to filter the members. It is empty if all members are shown."""
+    """Empty if all members are shown."""
     config_errors: tuple[str, ...] = ()
     """The errors in this host's changed configuration files; empty if the files can be used."""
     loads: Mapping[str, Sequence[LoadView]] = field(default_factory=dict)
-    """The member loads that the balancers report, by host. It is empty if they were not queried."""
+    """By host. Empty if the balancers were not asked."""
     are_loads_missing: bool = False
-    """Whether a balancer did not answer, so that loads are missing."""
     queues: Sequence[QueueLength] = ()
     """Those of all balancers."""
     services: Sequence[ServiceView] = ()
@@ -163,8 +149,7 @@ class ClusterStatus:
         return collect_current_trees(self.all_hosts)
 
     @property
-    def output_heading(self) -> str:
-        """The heading of the status output, with the cluster's name and any selectors."""
+    def heading(self) -> str:
         return f"cluster {self.tree.cluster}" + (f", {', '.join(self.selectors)}" if self.selectors else "")
 
     @property
@@ -179,7 +164,6 @@ class MemberRow:
 
     member: MemberView
     host: str
-    """The name of the member's host; empty if the cluster has a single host."""
     state: str
     """The member's state, or `unknown` if its host does not answer."""
     since: float
@@ -190,7 +174,7 @@ class MemberRow:
 def build_member_row(member: MemberView, host: HostView, agents: Mapping[str, AgentView]) -> MemberRow:
     """Return the row of a member. `agents` are those of its host, by name."""
     if host.is_current:
-        state, since, reason = member.state, member.since, _describe_member_state_reason(member, agents)
+        state, since, reason = member.state, member.since, _describe_reason(member, agents)
     else:
         state, since = UNKNOWN_MEMBER_STATE, host.tree_at or host.since
         reason = f"{host.name} {describe_silent_host(host)}; was {format_state(member.state)}"
@@ -206,7 +190,6 @@ def describe_silent_host(host: HostView) -> str:
 def with_member_loads(
     status: ClusterStatus, loads: Mapping[str, Sequence[LoadView]], *, is_complete: bool = True
 ) -> ClusterStatus:
-    """Return a copy of the status with each host's loads and the members' error rates added."""
     status = _map_trees(
         status, lambda tree, host: replace(tree, members=add_error_rates(tree.members, loads.get(host, ())))
     )
@@ -214,7 +197,6 @@ def with_member_loads(
 
 
 def _map_trees(status: ClusterStatus, change: Callable[[TreeView, str], TreeView]) -> ClusterStatus:
-    """Return a status in which each tree has passed through `change`, with the name of its host."""
     hosts = (host if host.tree is None else replace(host, tree=change(host.tree, host.name)) for host in status.hosts)
     return replace(status, hosts=tuple(hosts), tree=change(status.tree, status.own_host))
 
@@ -222,14 +204,14 @@ def _map_trees(status: ClusterStatus, change: Callable[[TreeView, str], TreeView
 def filter_status(status: ClusterStatus, selectors: Sequence[str]) -> tuple[ClusterStatus, list[str]]:
     """Filter a status by selectors, and return the result with the selectors that match nothing."""
     names = [host.name for host in status.all_hosts]
-    parsed_selectors = [(text, *split_selector(text, names)) for text in selectors]
+    parsed = [(text, *split_selector(text, names)) for text in selectors]
     known: set[str] = set()
 
     def filter_tree(tree: TreeView, host: str) -> TreeView:
         agents = [agent.agent for agent in tree.agents]
         members: set[str] = set()
         selected_agents: set[str] = set()
-        for text, name, where in parsed_selectors:
+        for text, name, where in parsed:
             if where not in {None, host}:
                 continue
             found = select_members([name], [member.member for member in tree.members]).members
@@ -247,17 +229,16 @@ def filter_status(status: ClusterStatus, selectors: Sequence[str]) -> tuple[Clus
     part = replace(_map_trees(status, filter_tree), selectors=tuple(selectors))
     chosen = {agent.agent for tree in part.current_trees.values() for agent in tree.agents}
     part = replace(part, services=[each for each in status.services if not chosen.isdisjoint(each.agents)])
-    return part, [text for text, _, _ in parsed_selectors if text not in known]
+    return part, [text for text, _, _ in parsed if text not in known]
 
 
 def build_status_listing(status: ClusterStatus) -> OutputListing[MemberRow]:
-    """Build the status table with its summary lines and the members of all hosts."""
     rows = list_member_rows(status)
     return OutputListing(
         columns=_build_columns(status, rows),
         rows=rows,
         document=partial(build_cluster_document, status, rows),
-        header_lines=build_header_lines(status, rows),
+        header_lines=build_header(status, rows),
     )
 
 
@@ -274,7 +255,7 @@ def list_problems(status: ClusterStatus) -> list[MemberProblem]:
     return sort_problems(chain(found, absent, describe_service_problems(status.services)))
 
 
-def format_recent_failures(status: ClusterStatus) -> str:
+def format_failures(status: ClusterStatus) -> str:
     """Return a line that names the recently failed members, or an empty string if there are none.
 
     They are easy to miss in a long table.
@@ -289,7 +270,6 @@ def format_recent_failures(status: ClusterStatus) -> str:
 
 
 def sort_members(tree: TreeView) -> list[MemberView]:
-    """Return a host's members sorted by agent and number."""
     return sorted(tree.members, key=lambda one: build_member_sort_key(one.member))
 
 
@@ -324,13 +304,14 @@ def list_member_rows(status: ClusterStatus) -> list[MemberRow]:
     return sorted(found, key=lambda row: build_member_sort_key(row.member.member))
 
 
-def _choose_table_state(row: MemberRow) -> str:
+def _choose_state(row: MemberRow) -> str:
     """Return the state that a table shows. An idle job whose last run went wrong shows that instead."""
     member = row.member
     if row.state != member.state:
         return row.state
     if member.job is not None and member.display_state == JobDisplayState.IDLE and member.failed_at is not None:
-        return jobs.choose_failure_state(member.job)
+        states: dict[str, str] = {JobRunOutcome.MISSED: JobRunOutcome.MISSED.value, JobRunOutcome.UNKNOWN: "no_result"}
+        return states.get(member.job.verdict.outcome if member.job.verdict else "", "run_failed")
     return member.display_state
 
 
@@ -342,81 +323,69 @@ def build_member_state_column(now: float) -> Column[MemberRow]:
     """
 
     def format_for_terminal(row: MemberRow) -> str:
-        state = format_state(_choose_table_state(row))
+        state = format_state(_choose_state(row))
         return f"{state} {RECENT_FAILURE_SIGN}" if has_failed_recently(row.member, now) else state
 
-    column = build_state_column(_choose_table_state)
-    return replace(column, format_terminal_cell=format_for_terminal, format_tsv_cell=lambda row: row.state)
+    column = build_state_column(_choose_state)
+    return replace(column, terminal=format_for_terminal, tsv=lambda row: row.state)
 
 
-def build_state_duration_column(now: float, *, tier: TableDetailLevel) -> Column[MemberRow]:
+def build_age_column(now: float, *, tier: Tier) -> Column[MemberRow]:
     """Return the column that shows how long each member has been in the state of `build_member_state_column`."""
     column: Column[MemberRow] = build_since_column(lambda row: row.member.ejected_at or row.since, now, tier=tier)
-    return replace(column, format_tsv_cell=lambda row: format_timestamp(row.since))
+    return replace(column, tsv=lambda row: format_timestamp(row.since))
 
 
-def build_error_rate_column(error_rate: Callable[[Row], float | None]) -> Column[Row]:
-    """Return the ERRORS column, which shows the share of a row's calls that failed.
-
-    The column is hidden unless some row has failed calls. TSV output gives the share as a number from 0 to 1.
-    """
+def build_errors_column(error_rate: Callable[[Row], float | None]) -> Column[Row]:
+    """The share of a row's calls that failed. It is hidden unless some have failed, and in TSV is from 0 to 1."""
     return Column(
         title="ERRORS",
         text=lambda row: None if (rate := error_rate(row)) is None else describe_error_rate(rate),
-        format_tsv_cell=lambda row: None if (rate := error_rate(row)) is None else f"{rate:.4f}",
-        min_detail_level=TableDetailLevel.SMALL,
-        row_has_content=lambda row: (error_rate(row) or 0.0) >= MIN_RATE_FOR_ERRORS_COLUMN,
+        tsv=lambda row: None if (rate := error_rate(row)) is None else f"{rate:.4f}",
+        tier=Tier.SMALL,
+        has_content=lambda row: (error_rate(row) or 0.0) >= MIN_ERROR_RATE,
         is_last_in_tsv=True,
     )
 
 
 def choose_summary_state(member: MemberView) -> str:
-    """Return the state under which the summary line counts a member: its display state, or `done` if completed.
-
-    A member that has completed counts as `done`.
-    """
+    """Return the state under which the summary line counts a member."""
     return DisplayState.DONE.value if member.completed and member.job is None else member.display_state
 
 
-def _describe_member_state_reason(member: MemberView, agents: Mapping[str, AgentView]) -> str:
+def _describe_reason(member: MemberView, agents: Mapping[str, AgentView]) -> str:
     if is_withheld(member, agents.get(member.agent)):
         return f"withheld by the balancer: {member.withholding}"
     if member.state != MemberState.PENDING:
         reason = member.ejection or member.reason
         return f"{reason}; {member.beside}" if member.beside else reason
-    return describe_state_reason(member, agents.get(member.agent))
+    return describe_reason(member, agents.get(member.agent))
 
 
 def _build_columns(status: ClusterStatus, rows: Sequence[MemberRow]) -> tuple[Column[MemberRow], ...]:
     # The PORT column stays in a narrow table, where WHY may lose a taken port's number.
-    needs_port = any(row.member.port is not None and _TAKEN_PORT_PATTERN.match(row.member.reason) for row in rows)
-    port_level = TableDetailLevel.MINI if needs_port else TableDetailLevel.FULL
+    needs_port = any(row.member.port is not None and _TAKEN_PORT.match(row.member.reason) for row in rows)
+    port_level = Tier.MINI if needs_port else Tier.FULL
     host: Column[MemberRow] = Column(title="HOST", text=lambda row: row.host)
     why: Column[MemberRow] = Column(
         title="WHY",
         text=lambda row: row.reason,
-        has_flexible_width=True,
-        get_must_show_text=lambda row: extract_cause(
-            row.reason if row.host else row.member.ejection or row.member.reason
-        ),
+        is_flexible=True,
+        must_show=lambda row: extract_cause(row.reason if row.host else row.member.ejection or row.member.reason),
         # On a single machine, scripts get the reason without additions.
-        format_tsv_cell=lambda row: row.reason if row.host else row.member.reason,
+        tsv=lambda row: row.reason if row.host else row.member.reason,
     )
     return (
         Column(title="MEMBER", text=lambda row: row.member.member),
         *([host] if status.hosts else []),
         build_member_state_column(status.now),
-        build_state_duration_column(status.now, tier=TableDetailLevel.SMALL),
-        Column(title="PID", text=lambda row: row.member.pid, min_detail_level=TableDetailLevel.FULL),
-        Column(
-            title="ADDRESS" if status.hosts else "HOST",
-            text=lambda row: row.member.host,
-            min_detail_level=TableDetailLevel.WIDE,
-        ),
-        Column(title="PORT", text=lambda row: row.member.port, min_detail_level=port_level),
-        Column(title="RESTARTS", text=lambda row: row.member.restarts, min_detail_level=TableDetailLevel.FULL),
-        Column(title="INCARNATION", text=lambda row: row.member.incarnation, min_detail_level=TableDetailLevel.WIDE),
-        build_error_rate_column(lambda row: row.member.error_rate),
+        build_age_column(status.now, tier=Tier.SMALL),
+        Column(title="PID", text=lambda row: row.member.pid, tier=Tier.FULL),
+        Column(title="ADDRESS" if status.hosts else "HOST", text=lambda row: row.member.host, tier=Tier.WIDE),
+        Column(title="PORT", text=lambda row: row.member.port, tier=port_level),
+        Column(title="RESTARTS", text=lambda row: row.member.restarts, tier=Tier.FULL),
+        Column(title="INCARNATION", text=lambda row: row.member.incarnation, tier=Tier.WIDE),
+        build_errors_column(lambda row: row.member.error_rate),
         why,
     )
 
@@ -424,25 +393,25 @@ def _build_columns(status: ClusterStatus, rows: Sequence[MemberRow]) -> tuple[Co
 # The lines above the table.
 
 
-def build_header_lines(status: ClusterStatus, rows: Sequence[MemberRow]) -> tuple[str, ...]:
+def build_header(status: ClusterStatus, rows: Sequence[MemberRow]) -> tuple[str, ...]:
     """Return the services, the summary and the warnings above a table of members."""
     trees = status.current_trees
     current = [row.member for row in rows if row.host in trees]
     summary = summarise_members(current, unknown=len(rows) - len(current))
     if failed := sum(has_failed_recently(member, status.now) for member in current):
         summary += f", {failed} failed recently (marked {RECENT_FAILURE_SIGN})"
-    lines = [f"{status.output_heading}: {summary}{_summarise_hosts(status)}"]
+    lines = [f"{status.heading}: {summary}{_summarise_hosts(status)}"]
     if status.launcher_pid is None:
         launcher = "the launcher of this host" if status.hosts else "its launcher"
-        lines.append(format_launcher_killed_warning(status.launch_command, launcher))
-    lines += [line for host in status.hosts if (line := _format_host_warning(host, status.now)) is not None]
-    lines += describe_host_differences(status.hosts)
+        lines.append(warn_launcher_killed(status.launch_command, launcher))
+    lines += [line for host in status.hosts if (line := _warn_of_host(host, status.now)) is not None]
+    lines += describe_differences(status.hosts)
     for name, tree in trees.items():
         is_elsewhere = name != status.own_host
         refused = () if is_elsewhere else status.config_errors
-        found = format_config_change_lines(tree.change, tree.agents, status.now, refused, is_elsewhere=is_elsewhere)
+        found = describe_change(tree.change, tree.agents, status.now, refused, is_elsewhere=is_elsewhere)
         lines += [f"{name}: {line}" if name else line for line in (*found, *list_tree_warnings(tree, status.now))]
-    lines += list_floating_placement_warnings(_select_best_coordination_view(status))
+    lines += list_placement_warnings(_find_coordination(status))
     lines += [NO_LOADS_WARNING] if status.are_loads_missing else []
     return (*format_service_lines(status.services), *lines)
 
@@ -468,8 +437,7 @@ def build_queue_documents(queues: Iterable[QueueLength]) -> list[QueueDocument]:
     return list(found.values())
 
 
-def format_launcher_killed_warning(launch_command: str, launcher: str = "its launcher") -> str:
-    """Return the warning that the launcher was killed while the cluster keeps running."""
+def warn_launcher_killed(launch_command: str, launcher: str = "its launcher") -> str:
     return f"{launcher} was killed; everything keeps running, and `{launch_command}` adopts the members"
 
 
@@ -497,7 +465,6 @@ def summarise_members(members: Iterable[MemberView], *, unknown: int = 0) -> str
 
 
 def list_tree_warnings(tree: TreeView, now: float) -> list[str]:
-    """Return the warning lines about one host's registry, coordination, agents and actors."""
     coordination = tree.coordination
     coordination_error = "" if coordination is None else coordination.trouble
     return [
@@ -515,17 +482,16 @@ def list_tree_warnings(tree: TreeView, now: float) -> list[str]:
 
 
 def list_registry_warnings(registry: RegistryView | None, now: float) -> list[str]:
-    """Return a warning line if the registry is not in sync with etcd, or else an empty list."""
-    if registry is None or registry.store == IN_MEMORY_STORE_NAME or registry.state not in _ETCD_OUTAGE_CONSEQUENCES:
+    if registry is None or registry.store == MEMORY_STORE or registry.state not in _OUTAGE_EFFECTS:
         return []
     reason = f": {registry.reason}" if registry.reason else ""
     state = f"{format_state(registry.state)} for {format_duration(now - registry.since)}{reason}"
     remedy = f"; {found}" if (found := suggest_etcd_remedy(registry.reason)) else ""
-    return [f"registry: {registry.store}: {state}{_ETCD_OUTAGE_CONSEQUENCES[registry.state]}{remedy}"]
+    return [f"registry: {registry.store}: {state}{_OUTAGE_EFFECTS[registry.state]}{remedy}"]
 
 
 def _summarise_registry(registry: RegistryView | None) -> str:
-    if registry is None or registry.store == IN_MEMORY_STORE_NAME or registry.state in _ETCD_OUTAGE_CONSEQUENCES:
+    if registry is None or registry.store == MEMORY_STORE or registry.state in _OUTAGE_EFFECTS:
         return ""
     return f", registry in {registry.store.partition(' at ')[0]}"
 
@@ -556,8 +522,7 @@ def _list_actor_warnings(actors: Iterable[ActorView]) -> list[str]:
     ]
 
 
-def _format_host_warning(host: HostView, now: float) -> str | None:
-    """Return a warning line about a host that does not answer or reports a problem, or else None."""
+def _warn_of_host(host: HostView, now: float) -> str | None:
     if host.is_current and not host.reason:
         return None
     if host.is_current:
@@ -575,15 +540,15 @@ def find_coordinator(status: ClusterStatus) -> str | None:
 
     Without etcd, the coordinator is the first host in the configuration.
     """
-    if (view := _select_best_coordination_view(status)) is not None:
+    if (view := _find_coordination(status)) is not None:
         return view.coordinator or None
     registry = status.tree.registry
     # With a store, the coordinator is known as soon as the coordinating actor has started.
-    has_store = registry is None or registry.store != IN_MEMORY_STORE_NAME
+    has_store = registry is None or registry.store != MEMORY_STORE
     return None if has_store else status.all_hosts[0].name or None
 
 
-def _select_best_coordination_view(status: ClusterStatus) -> CoordinationView | None:
+def _find_coordination(status: ClusterStatus) -> CoordinationView | None:
     """Return the most reliable report of which host coordinates and where floating members are placed.
 
     Each host reports what it has read from etcd. This host's report is preferred, unless it has an etcd error or no
@@ -595,7 +560,7 @@ def _select_best_coordination_view(status: ClusterStatus) -> CoordinationView | 
     return min(known, key=lambda view: (bool(view.trouble), not view.coordinator), default=None)
 
 
-def list_floating_placement_warnings(view: CoordinationView | None) -> list[str]:
+def list_placement_warnings(view: CoordinationView | None) -> list[str]:
     """Return warnings about floating members that run nowhere and hosts excluded from coordination."""
     if view is None:
         return []
@@ -615,23 +580,13 @@ def list_floating_placement_warnings(view: CoordinationView | None) -> list[str]
 # Differences between the hosts of one cluster: release, version, agents scaled by hand.
 
 
-def describe_host_differences(hosts: Sequence[HostView]) -> tuple[str, ...]:
-    """Describe how the answering hosts differ in release, version or manual scaling.
-
-    Usually they do not differ, and the result is empty.
-
-    Args:
-        hosts: the hosts of one cluster, in the order of the configuration.
-    """
+def describe_differences(hosts: Sequence[HostView]) -> tuple[str, ...]:
+    """Describe how the answering hosts differ in release, version or manual scaling."""
     trees = collect_current_trees(hosts)
-    return (
-        *find_release_differences(trees).values(),
-        *_describe_host_version_differences(trees),
-        *_describe_manual_scaling(trees),
-    )
+    return (*find_release_differences(trees).values(), *_describe_versions(trees), *_describe_scaling(trees))
 
 
-def _describe_host_version_differences(trees: dict[str, TreeView]) -> list[str]:
+def _describe_versions(trees: dict[str, TreeView]) -> list[str]:
     versions = Counter(tree.version for tree in trees.values() if tree.version).most_common()
     groups = [[name for name, tree in trees.items() if tree.version == version] for version, _ in versions]
     if len(groups) < 2:  # noqa: PLR2004 - one or none is no difference
@@ -643,7 +598,7 @@ def _describe_host_version_differences(trees: dict[str, TreeView]) -> list[str]:
     return ["; ".join(parts)]
 
 
-def _describe_manual_scaling(trees: dict[str, TreeView]) -> list[str]:
+def _describe_scaling(trees: dict[str, TreeView]) -> list[str]:
     return [
         f"{name}: the number of members of {_join_names(tree.scaled)} was set by `quaestor scale`"
         for name, tree in trees.items()
@@ -670,11 +625,11 @@ def build_cluster_document(status: ClusterStatus, rows: Sequence[MemberRow] = ()
     document: TreeDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": tree.cluster,
-        **_build_several_hosts_fields(status),
+        **_describe_hosts(status),
         "launcher_pid": status.launcher_pid,
         "balancer_address": tree.balancer_address,
         "registry": build_optional_document(RegistryDocument, tree.registry, now),
-        "members": [_build_member_document(row, now) for row in rows or list_member_rows(status)],
+        "members": [_describe_member(row, now) for row in rows or list_member_rows(status)],
         "agents": [
             build_document(HostAgentDocument, agent, cluster_host=name)
             for name in trees
@@ -688,7 +643,7 @@ def build_cluster_document(status: ClusterStatus, rows: Sequence[MemberRow] = ()
         "change": build_optional_document(ConfigurationDocument, tree.change),
         "refused": list(status.config_errors),
     }
-    if (coordination := _select_best_coordination_view(status)) is not None:
+    if (coordination := _find_coordination(status)) is not None:
         document["coordination"] = build_document(CoordinationDocument, coordination)
     if status.queues:
         document["queues"] = build_queue_documents(status.queues)
@@ -697,17 +652,17 @@ def build_cluster_document(status: ClusterStatus, rows: Sequence[MemberRow] = ()
     return document
 
 
-def _build_several_hosts_fields(status: ClusterStatus) -> OptionalClusterFields:
+def _describe_hosts(status: ClusterStatus) -> OptionalClusterFields:
     if not status.hosts:
         return {}
     return {
         "host": status.own_host,
         "hosts": [build_document(HostDocument, host, status.now) for host in status.hosts],
         "coordinator": find_coordinator(status),
-        "differences": list(describe_host_differences(status.hosts)),
+        "differences": list(describe_differences(status.hosts)),
     }
 
 
-def _build_member_document(row: MemberRow, now: float) -> HostMemberDocument:
+def _describe_member(row: MemberRow, now: float) -> HostMemberDocument:
     is_current = row.state != UNKNOWN_MEMBER_STATE if row.host else None
     return build_document(HostMemberDocument, row.member, now, cluster_host=row.host, is_current=is_current)

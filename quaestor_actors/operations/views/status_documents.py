@@ -13,8 +13,16 @@ from quaestor_actors.core.states import (
     HostConnectionState,
     StoreConnectionState,
 )
-from quaestor_actors.operations.views.common_fields import OptionalHostNameField, SchemaVersionField
-from quaestor_actors.operations.views.fields import Age, Count, Field, Filled, Share, Time
+from quaestor_actors.operations.views.fields import (
+    Age,
+    Count,
+    Field,
+    Filled,
+    OptionalHostNameField,
+    SchemaVersionField,
+    Share,
+    Time,
+)
 from quaestor_actors.operations.views.member_documents import HostMemberDocument
 
 

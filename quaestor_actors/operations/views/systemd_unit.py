@@ -28,16 +28,13 @@ from quaestor_actors.util.data_classes import dataclass
 
 SERVICE_SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """The default PATH of a system service, see systemd.exec(5)."""
-SYSTEMD_TIMEOUT_MARGIN_S = 30.0
+TIMEOUT_MARGIN_S = 30.0
 """The seconds added to the launcher's own deadlines, so that systemd never acts before the launcher."""
-SYSTEMD_WATCHDOG_TIMEOUT_S = 30
+WATCHDOG_S = 30
 RESTART_DELAY_S = 2
 NOFILE_LIMITS = "65536:524288"
-"""The service's soft and hard limits of open files.
-
-The hard limit is systemd's own default.
-"""
-DISABLE_CGROUP_CONTROLLERS_SCRIPT = (
+"""The soft and the hard limit of open files. The hard one is systemd's own default."""
+DISABLE_CONTROLLERS = (
     'own=$$(sed -n s/^0:://p /proc/self/cgroup); echo -cpu -memory > "/sys/fs/cgroup$${own%%/.control}'
     '/cgroup.subtree_control"'
 )
@@ -51,17 +48,15 @@ UnitLines = list[str]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SystemdService:
-    """The settings from which a cluster's systemd unit file is written."""
-
     name: str
     spec: ClusterSpec
     program: Path
-    """The absolute path of the `quaestor` program."""
+    """The absolute path of `quaestor`."""
     subcommand: str
     config_directory: Path
-    """The absolute path of the configuration directory."""
+    """Absolute, too."""
     is_user_service: bool
-    """Whether this is a user service (`systemctl --user`) instead of a system service."""
+    """For `systemctl --user`."""
     run_as_user: str | None = None
     """The user that a system service runs as, or None for root."""
 
@@ -75,23 +70,14 @@ class SystemdService:
 
 
 def render_unit_file(service: SystemdService) -> str:
-    """Return the text of a service's unit file, with comments that explain its settings."""
     install = ["[Install]", f"WantedBy={'default' if service.is_user_service else 'multi-user'}.target"]
-    sections = (
-        _render_unit_section(service),
-        [
-            *_render_start_settings(service),
-            *_render_stop_settings(service),
-            *_render_limit_settings(service),
-            *_render_cgroup_settings(service),
-        ],
-        install,
-    )
+    settings = [*_render_start(service), *_render_stop(service), *_render_limits(service), *_render_cgroups(service)]
+    sections = (_render_unit(service), settings, install)
     return "\n".join("\n".join(lines) + "\n" for lines in sections)
 
 
-def _render_unit_section(service: SystemdService) -> UnitLines:
-    directory = re.sub(r'["\\]', r"\\\g<0>", _escape_specifiers(str(service.config_directory)))
+def _render_unit(service: SystemdService) -> UnitLines:
+    directory = re.sub(r'["\\]', r"\\\g<0>", _escape_percent(str(service.config_directory)))
     lines = [
         (
             "# Written by `quaestor install-service`. "
@@ -99,7 +85,7 @@ def _render_unit_section(service: SystemdService) -> UnitLines:
         ),
         "",
         "[Unit]",
-        f"Description=quaestor cluster {_prevent_line_continuation(_escape_specifiers(service.spec.name))}",
+        f"Description=quaestor cluster {_end_line(_escape_percent(service.spec.name))}",
     ]
     if not service.is_user_service:
         lines += [
@@ -121,11 +107,10 @@ def _render_unit_section(service: SystemdService) -> UnitLines:
 
 
 def format_systemctl(service: SystemdService) -> str:
-    """Return the `systemctl` command that manages a service."""
     return "systemctl --user" if service.is_user_service else "systemctl"
 
 
-def _render_start_settings(service: SystemdService) -> UnitLines:
+def _render_start(service: SystemdService) -> UnitLines:
     ready_s = TREE_START_ALLOWANCE_S + compute_max_startup_s(service.spec)
     arguments = " ".join(
         quote_argument(text) for text in (service.subcommand, "--configDir", str(service.config_directory))
@@ -135,23 +120,23 @@ def _render_start_settings(service: SystemdService) -> UnitLines:
         "# The service counts as started when all members serve, or after the longest start-up deadline,",
         f"# which is {ready_s:g} s with this configuration.",
         "Type=notify",
-        f"TimeoutStartSec={math.ceil(ready_s + SYSTEMD_TIMEOUT_MARGIN_S)}",
+        f"TimeoutStartSec={math.ceil(ready_s + TIMEOUT_MARGIN_S)}",
         "# Only the launcher reports the state of the service, not its members.",
         "NotifyAccess=main",
         f"ExecStart={quote_program(str(service.program))} {arguments}",
         "# SIGHUP reads the configuration again; one with errors is reported and changes nothing.",
         "ExecReload=/bin/kill -HUP $MAINPID",
         "# Members start here unless their agent has a workingDirectory. If it is missing, the history is used.",
-        f"WorkingDirectory=-{format_directory_value(str(service.config_directory))}",
-        *_render_user_settings(service),
+        f"WorkingDirectory=-{format_directory(str(service.config_directory))}",
+        *_render_user(service),
     ]
 
 
-def _render_user_settings(service: SystemdService) -> UnitLines:
+def _render_user(service: SystemdService) -> UnitLines:
     if service.run_as_user is None:
         return []
     return [
-        f"User={_escape_specifiers(service.run_as_user)}",
+        f"User={_escape_percent(service.run_as_user)}",
         "# Its files stay when the service stops. The next start uses them to find the members that keep running.",
         f"RuntimeDirectory={service.directory_name}",
         "RuntimeDirectoryMode=0700",
@@ -169,7 +154,7 @@ def _render_user_settings(service: SystemdService) -> UnitLines:
     ]
 
 
-def _render_stop_settings(service: SystemdService) -> UnitLines:
+def _render_stop(service: SystemdService) -> UnitLines:
     all_stopping = with_members_killed_at_shutdown(service.spec)
     stopped_s = compute_max_member_stop_s(all_stopping)
     down = " ".join(map(quote_argument, (str(service.program), "down", "--members", "--cluster", service.spec.name)))
@@ -185,7 +170,7 @@ def _render_stop_settings(service: SystemdService) -> UnitLines:
         f"ExecStopPost={at_shutdown}",
         f"# With this configuration members have {stopped_s:g} s to finish requests and to end. Then the launcher",
         "# kills them; systemd kills the launcher only if that hangs.",
-        f"TimeoutStopSec={math.ceil(compute_max_shutdown_s(all_stopping) + SYSTEMD_TIMEOUT_MARGIN_S)}",
+        f"TimeoutStopSec={math.ceil(compute_max_shutdown_s(all_stopping) + TIMEOUT_MARGIN_S)}",
         "# Exit code 0 means that the cluster has done its work (autoShutdown), or was stopped: no restart.",
         "Restart=on-failure",
         f"RestartSec={RESTART_DELAY_S}",
@@ -194,14 +179,14 @@ def _render_stop_settings(service: SystemdService) -> UnitLines:
         f"RestartPreventExitStatus={int(ExitCode.USAGE)} {int(ExitCode.CONFLICT)}",
         "# The launcher resets the watchdog while its actors answer. If they hang, systemd kills the launcher and",
         "# starts it again. Members keep running. It uses SIGKILL, because a core dump would contain the cookie.",
-        f"WatchdogSec={SYSTEMD_WATCHDOG_TIMEOUT_S}",
+        f"WatchdogSec={WATCHDOG_S}",
         "WatchdogSignal=SIGKILL",
         "# If the kernel kills a member for its memory, the agent restarts it. The default stops the whole service.",
         "OOMPolicy=continue",
     ]
 
 
-def _render_limit_settings(service: SystemdService) -> UnitLines:
+def _render_limits(service: SystemdService) -> UnitLines:
     lines = [
         "# The actors need a descriptor for each member and a connection for each location; the default is 1024.",
         f"LimitNOFILE={NOFILE_LIMITS}",
@@ -209,7 +194,7 @@ def _render_limit_settings(service: SystemdService) -> UnitLines:
         "TasksMax=infinity",
         "# Members inherit the following restrictions, which do not affect ordinary services.",
     ]
-    if list_agents_of_other_users(service):
+    if list_other_users(service):
         lines += ["# No NoNewPrivileges=yes: agents here start members as other users, with the rights of these users."]
     else:
         lines += ["# Must be `no` if a member needs sudo or file capabilities."]
@@ -222,7 +207,7 @@ def _render_limit_settings(service: SystemdService) -> UnitLines:
     return lines
 
 
-def _render_cgroup_settings(service: SystemdService) -> UnitLines:
+def _render_cgroups(service: SystemdService) -> UnitLines:
     if not any(list_configured_limits(service.spec)):
         return [] if service.is_user_service else ["ProtectControlGroups=yes"]
     return [
@@ -230,16 +215,15 @@ def _render_cgroup_settings(service: SystemdService) -> UnitLines:
         SYSTEMD_DELEGATE_SETTING,
         "# The kernel lets systemd start the next launcher only in a group that gives no controllers to its children.",
         "# So members that keep running have no limits until the next launcher, which sets them again.",
-        f"ExecStopPost=-/bin/sh -c '{DISABLE_CGROUP_CONTROLLERS_SCRIPT}'",
+        f"ExecStopPost=-/bin/sh -c '{DISABLE_CONTROLLERS}'",
     ]
 
 
-def _escape_specifiers(text: str) -> str:
-    """Escape `%` in a text, so that systemd does not expand it as a specifier."""
+def _escape_percent(text: str) -> str:
     return text.replace("%", "%%")
 
 
-def _prevent_line_continuation(text: str) -> str:
+def _end_line(text: str) -> str:
     """Append a space to a text that ends in a backslash, so that systemd does not join the next line."""
     return f"{text} " if text.endswith("\\") else text
 
@@ -248,36 +232,30 @@ def quote_argument(text: str) -> str:
     """Return one argument of a command line, quoted by the rules of systemd.service(5)."""
     if re.fullmatch(r"[A-Za-z0-9_./:=@+-]+", text):
         return text
-    escaped = _escape_specifiers(text).replace("\\", "\\\\").replace('"', '\\"').replace("$", "$$")
+    escaped = _escape_percent(text).replace("\\", "\\\\").replace('"', '\\"').replace("$", "$$")
     return f'"{escaped}"'
 
 
 def quote_program(path: str) -> str:
-    """Quote a program's path for a unit file's command line.
-
-    systemd replaces no variables in that path.
-
-    Raises:
-        OperationError: systemd cannot start a program with such a name.
-    """
+    """A program's path is quoted differently from an argument, because systemd replaces no variables in it."""
     if re.search(r"[\"'\\]", path):
         raise OperationError(f"systemd cannot start a program whose path has quotes or backslashes: move {path}")
-    return _escape_specifiers(path) if re.fullmatch(r"\S+", path) else f'"{_escape_specifiers(path)}"'
+    return _escape_percent(path) if re.fullmatch(r"\S+", path) else f'"{_escape_percent(path)}"'
 
 
-def format_directory_value(path: str) -> str:
+def format_directory(path: str) -> str:
     """Format a directory as an unquoted unit file value, which systemd reads to the end of the line."""
     # systemd would drop a blank at the end, and join the next line after a backslash.
-    return _escape_specifiers(path) + ("/" if path.endswith(("\\", " ")) else "")
+    return _escape_percent(path) + ("/" if path.endswith(("\\", " ")) else "")
 
 
-def list_agents_of_other_users(service: SystemdService) -> list[str]:
+def list_other_users(service: SystemdService) -> list[str]:
     """Return the agents whose members run as another user than the launcher."""
-    own = service.run_as_user or (_get_own_user_name() if service.is_user_service else "root")
+    own = service.run_as_user or (_get_own_user() if service.is_user_service else "root")
     return [f"{agent.agent_type} ({agent.user})" for agent in service.spec.agents if agent.user not in {None, own}]
 
 
-def _get_own_user_name() -> str:
+def _get_own_user() -> str:
     try:
         return pwd.getpwuid(os.geteuid()).pw_name
     except KeyError:

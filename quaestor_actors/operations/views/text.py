@@ -1,4 +1,4 @@
-"""Helpers that escape and truncate text for a terminal, and format durations, times and states.
+"""Escapes, cuts and wraps text for a terminal, and formats times and states.
 
 Commands print untrusted text, which comes from anybody who can write to the registry or run a service.
 
@@ -12,12 +12,11 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from functools import lru_cache
 
-MISSING_VALUE_TEXT = "-"
-"""The placeholder for a missing value."""
-
+MISSING = "-"
 ELLIPSIS = "…"
 
-COLOUR_PATTERN = re.compile(r"(\x1b\[[0-9;]*m)")
+_COLOUR = re.compile(r"(\x1b\[[0-9;]*m)")
+_COLOUR_RESETS = frozenset({"\x1b[m", "\x1b[0m"})
 
 
 def escape_unprintable(text: str) -> str:
@@ -32,38 +31,66 @@ def sanitize_for_terminal(text: str) -> str:
 
     Of a progress bar that redraws itself, only the last state is kept.
     """
-    pieces = COLOUR_PATTERN.split(text.rstrip("\r").rpartition("\r")[2].expandtabs())
-    line = "".join(piece if COLOUR_PATTERN.fullmatch(piece) else escape_unprintable(piece) for piece in pieces)
+    pieces = _COLOUR.split(text.rstrip("\r").rpartition("\r")[2].expandtabs())
+    line = "".join(piece if _COLOUR.fullmatch(piece) else escape_unprintable(piece) for piece in pieces)
     return f"{line}\x1b[0m" if len(pieces) > 1 else line
 
 
-def measure_display_width(text: str) -> int:
-    """Return the width of a text in terminal columns."""
-    return len(text) if text.isascii() else sum(map(_measure_character_width, text))
+def measure_width(text: str) -> int:
+    """In terminal cells."""
+    return len(text) if text.isascii() else sum(map(_measure_character, text))
 
 
 def truncate(text: str, width: int) -> str:
     """Return a text that takes at most `width` cells; a longer one ends with an ellipsis."""
-    if measure_display_width(text) <= width:
+    if measure_width(text) <= width:
         return text
     return clip_to_width(text, width - 1) + ELLIPSIS if width > 0 else ""
 
 
 def clip_to_width(text: str, width: int) -> str:
     """Return the longest prefix of a text that fits into `width` cells."""
-    if measure_display_width(text) <= width:
+    if measure_width(text) <= width:
         return text
     kept = ""
     for character in text:
-        width -= _measure_character_width(character)
+        width -= _measure_character(character)
         if width < 0:
             break
         kept += character
     return kept
 
 
+def wrap_coloured(line: str, width: int) -> list[str]:
+    """Wrap a line that is printable but for its colours, which continue in the next row.
+
+    The width must be at least 2, as some characters take two cells.
+    """
+    if len(line) <= width and line.isascii():
+        return [line]
+    rows, row, left, colours = [], "", width, ""
+    # Text and colour codes alternate.
+    for number, piece in enumerate(_COLOUR.split(line)):
+        if number % 2:
+            colours = "" if piece in _COLOUR_RESETS else colours + piece
+            row += piece
+            continue
+        text = piece
+        while text:
+            part = clip_to_width(text, left)
+            row, text, left = row + part, text[len(part) :], left - measure_width(part)
+            if text:
+                rows.append(f"{row}\x1b[0m" if colours else row)
+                row, left = colours, width
+    return [*rows, row]
+
+
+def strip_colours(line: str) -> str:
+    return _COLOUR.sub("", line)
+
+
 @lru_cache(maxsize=1024)
-def _measure_character_width(character: str) -> int:
+def _measure_character(character: str) -> int:
     # Loading this module takes longer than everything else here, and most texts are ASCII.
     import unicodedata
 
@@ -79,17 +106,10 @@ def format_clock_time(seconds: float) -> str:
 
 
 def format_timestamp(seconds: float) -> str:
-    """Format epoch seconds as an ISO 8601 timestamp."""
     return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds")
 
 
-def format_optional_timestamp(seconds: float | None) -> str | None:
-    """Format epoch seconds as an ISO 8601 timestamp, or return None for None."""
-    return None if seconds is None else format_timestamp(seconds)
-
-
 def format_state(state: str) -> str:
-    """Format a state's name for display, with spaces instead of underscores."""
     return state.replace("_", " ")
 
 

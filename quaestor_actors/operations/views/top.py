@@ -9,33 +9,24 @@ from typing import Annotated, TypedDict
 from quaestor_actors.actors.messages.view import map_loads_to_members
 from quaestor_actors.adapters.members.usage import Usage
 from quaestor_actors.core.states import DisplayState, JobDisplayState, MemberState
-from quaestor_actors.operations.views.fields import (
-    Amount,
-    Count,
-    Field,
-    Percentage,
-    build_document,
-    rounded,
-)
+from quaestor_actors.operations.views.fields import Amount, Count, Field, Percentage, build_document, rounded
 from quaestor_actors.operations.views.folding import extract_cause
-from quaestor_actors.operations.views.listing import Column, OutputListing, TableDetailLevel, build_host_column
+from quaestor_actors.operations.views.listing import Column, OutputListing, Tier, build_host_column
 from quaestor_actors.operations.views.member_documents import HostMemberDocument
 from quaestor_actors.operations.views.next_step import has_failed_recently
 from quaestor_actors.operations.views.status import (
     ClusterStatus,
     MemberRow,
+    build_age_column,
     build_cluster_document,
-    build_error_rate_column,
-    build_header_lines,
+    build_errors_column,
+    build_header,
     build_member_state_column,
-    build_state_duration_column,
     choose_summary_state,
     list_member_rows,
 )
-from quaestor_actors.operations.views.status_documents import (
-    ClusterFields,
-)
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
+from quaestor_actors.operations.views.status_documents import ClusterFields
+from quaestor_actors.operations.views.text import MISSING
 from quaestor_actors.util.data_classes import dataclass
 
 _STATES_WORST_FIRST = (
@@ -45,20 +36,16 @@ _STATES_WORST_FIRST = (
     *(DisplayState.RESTING, DisplayState.DONE),
 )
 _SIZE_UNITS = (("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10))
-_SHOW_DECIMAL_PLACE_BELOW = 10
-"""The limit below which a memory size is shown with one decimal place, as in `9.5M`."""
-_CPU_SORT_GRANULARITY_PERCENT = 10.0
-"""The granularity to which CPU usage is rounded for sorting.
-
-It keeps idle members from swapping places at each poll.
-"""
+_TENTHS_BELOW = 10
+_CPU_STEP_PERCENT = 10.0
+"""CPU usage is rounded to this for sorting, which keeps idle members from swapping places at each poll."""
 
 
 class TopSortOrder(StrEnum):
-    """The sort orders of `quaestor top`. The values are shown to the user."""
+    """The values are shown to the user."""
 
     WRONG = "what is wrong"
-    """The order that puts members with a problem first, then busy members, then the rest by name."""
+    """Members with a problem first, then busy members, then the rest by name."""
     CPU = "CPU"
     MEMORY = "memory"
     LOAD = "load"
@@ -67,8 +54,6 @@ class TopSortOrder(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MachineLoadAndMemory:
-    """The load average, CPU count and memory usage of this machine."""
-
     load_average: float
     """The number of processes that run or wait for a CPU, averaged over the last minute."""
     cpu_count: int
@@ -78,19 +63,15 @@ class MachineLoadAndMemory:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopMeasurements:
-    """The CPU and memory measurements that `quaestor top` adds to the status."""
-
     usage_by_pid: Mapping[int, Usage]
-    """The CPU and memory use of the members on this host, by pid."""
+    """Of the members on this host."""
     machine_usage: MachineLoadAndMemory
     errors: tuple[str, ...] = ()
-    """The error messages of measurements that failed."""
+    """Of measurements that have failed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopRow(MemberRow):
-    """One row of `quaestor top`: a member with its resource usage."""
-
     cpu_percent: float | None
     memory_bytes: int | None
     load: float | None
@@ -135,15 +116,14 @@ class TopDocument(ClusterFields):
 def build_top_listing(
     status: ClusterStatus, measurements: TopMeasurements, order: TopSortOrder = TopSortOrder.WRONG
 ) -> OutputListing[TopRow]:
-    """Build the output of `quaestor top`: status summary, machine load and the sorted members."""
     rows = _build_rows(status, measurements)
     return OutputListing(
         columns=_build_columns(status.now),
         rows=sorted(rows, key=_SORT_KEYS[order]),
         document=lambda: _build_document(status, rows, measurements.machine_usage),
         header_lines=(
-            *build_header_lines(status, rows),
-            _format_machine_load_line(measurements.machine_usage, rows),
+            *build_header(status, rows),
+            _describe_machine(measurements.machine_usage, rows),
             *measurements.errors,
         ),
     )
@@ -171,14 +151,14 @@ def _build_rows(status: ClusterStatus, measurements: TopMeasurements) -> list[To
     return [add_usage(row) for row in list_member_rows(status)]
 
 
-def _build_problems_first_sort_key(row: TopRow) -> tuple[int, bool, float]:
+def _rank_by_problem(row: TopRow) -> tuple[int, bool, float]:
     state = choose_summary_state(row.member) if row.state == row.member.state else row.state
     place = _STATES_WORST_FIRST.index(state) if state in _STATES_WORST_FIRST else 0
-    return place, not row.has_failed_recently, -round((row.cpu_percent or 0.0) / _CPU_SORT_GRANULARITY_PERCENT)
+    return place, not row.has_failed_recently, -round((row.cpu_percent or 0.0) / _CPU_STEP_PERCENT)
 
 
 _SORT_KEYS: Mapping[TopSortOrder, Callable[[TopRow], float | tuple[int, bool, float]]] = {
-    TopSortOrder.WRONG: _build_problems_first_sort_key,
+    TopSortOrder.WRONG: _rank_by_problem,
     TopSortOrder.CPU: lambda row: -(row.cpu_percent or 0.0),
     TopSortOrder.MEMORY: lambda row: -(row.memory_bytes or 0),
     TopSortOrder.LOAD: lambda row: -(row.load or 0.0),
@@ -192,43 +172,39 @@ def _build_columns(now: float) -> tuple[Column[TopRow], ...]:
         Column(title="MEMBER", text=lambda row: row.member.member),
         build_host_column(lambda row: row.host),
         build_member_state_column(now),
-        build_state_duration_column(now, tier=TableDetailLevel.CONDENSED),
+        build_age_column(now, tier=Tier.CONDENSED),
         Column(title="CPU%", text=lambda row: format_decimal(row.cpu_percent, digits=1)),
         Column(
             title="MEM",
             text=lambda row: _format_size(row.memory_bytes),
-            format_tsv_cell=lambda row: row.memory_bytes,
-            min_detail_level=TableDetailLevel.SMALL,
+            tsv=lambda row: row.memory_bytes,
+            tier=Tier.SMALL,
         ),
-        Column(title="LOAD", text=lambda row: format_decimal(row.load), min_detail_level=TableDetailLevel.CONDENSED),
-        build_error_rate_column(lambda row: row.member.error_rate),
-        Column(title="PID", text=lambda row: row.member.pid, min_detail_level=TableDetailLevel.FULL),
-        Column(title="RESTARTS", text=lambda row: row.member.restarts, min_detail_level=TableDetailLevel.FULL),
+        Column(title="LOAD", text=lambda row: format_decimal(row.load), tier=Tier.CONDENSED),
+        build_errors_column(lambda row: row.member.error_rate),
+        Column(title="PID", text=lambda row: row.member.pid, tier=Tier.FULL),
+        Column(title="RESTARTS", text=lambda row: row.member.restarts, tier=Tier.FULL),
         Column(
-            title="WHY",
-            text=lambda row: row.reason,
-            has_flexible_width=True,
-            get_must_show_text=lambda row: extract_cause(row.reason),
+            title="WHY", text=lambda row: row.reason, is_flexible=True, must_show=lambda row: extract_cause(row.reason)
         ),
     )
 
 
 def format_decimal(value: float | None, *, digits: int = 2) -> str:
-    """Format a measurement, or return the placeholder if it is None."""
-    return MISSING_VALUE_TEXT if value is None else f"{value:.{digits}f}"
+    return MISSING if value is None else f"{value:.{digits}f}"
 
 
 def _format_size(count: int | None) -> str:
     """Return a number of bytes in three or four characters, like top(1): `9.5M`, `120M`."""
     if count is None:
-        return MISSING_VALUE_TEXT
+        return MISSING
     for unit, least in _SIZE_UNITS:
         if count >= least:
-            return f"{count / least:.{1 if count < _SHOW_DECIMAL_PLACE_BELOW * least else 0}f}{unit}"
+            return f"{count / least:.{1 if count < _TENTHS_BELOW * least else 0}f}{unit}"
     return str(count)
 
 
-def _format_machine_load_line(machine: MachineLoadAndMemory, rows: list[TopRow]) -> str:
+def _describe_machine(machine: MachineLoadAndMemory, rows: list[TopRow]) -> str:
     memory = "" if machine.memory_percent is None else f", memory {machine.memory_percent:.0f}%"
     cpus = f"{machine.cpu_count} CPU{'s' if machine.cpu_count > 1 else ''}"
     cpu = [row.cpu_percent for row in rows if row.cpu_percent is not None]

@@ -12,8 +12,8 @@ from quaestor_actors.core.duration import format_duration
 from quaestor_actors.operations.views.listing import (
     Column,
     OutputListing,
-    TableDetailLevel,
     TextSpan,
+    Tier,
     build_since_column,
     build_state_column,
     choose_state_colour,
@@ -23,9 +23,7 @@ from quaestor_actors.operations.views.text import format_state
 from quaestor_actors.util.data_classes import dataclass
 
 
-class TreeNodeKind(StrEnum):
-    """The kinds of node in the displayed supervision tree."""
-
+class NodeKind(StrEnum):
     HOST = "host"
     LAUNCHER = "launcher"
     ACTOR = "actor"
@@ -36,9 +34,9 @@ class TreeNodeKind(StrEnum):
 class TreeNode:
     """One host or process in the displayed supervision tree."""
 
-    branch_prefix: str = ""
+    branch: str = ""
     """The box-drawing characters that connect the node to its parent."""
-    kind: TreeNodeKind
+    kind: NodeKind
     name: str
     parent: str = ""
     state: str
@@ -52,13 +50,7 @@ class TreeNode:
 
 
 def build_tree_listing(status: ClusterStatus) -> OutputListing[TreeNode]:
-    """Build the listing of the supervision tree, from the launcher down to the members.
-
-    Actors are below their parents, and members are below their agents.
-
-    Each of several hosts has a tree of its own.
-    """
-    nodes = list(_iter_host_trees(status))
+    nodes = list(_walk_hosts(status))
     return OutputListing(
         columns=_build_columns(status.now, has_hosts=bool(status.hosts)),
         rows=nodes,
@@ -67,7 +59,7 @@ def build_tree_listing(status: ClusterStatus) -> OutputListing[TreeNode]:
     )
 
 
-def _iter_host_trees(status: ClusterStatus) -> Iterator[TreeNode]:
+def _walk_hosts(status: ClusterStatus) -> Iterator[TreeNode]:
     for host in status.all_hosts:
         if host.name:
             yield _build_host_node(host, status.now)
@@ -76,15 +68,15 @@ def _iter_host_trees(status: ClusterStatus) -> Iterator[TreeNode]:
         if host.name == status.own_host:
             pid = status.launcher_pid
             state = "killed" if pid is None else "running"
-            yield TreeNode(kind=TreeNodeKind.LAUNCHER, name="launcher", state=state, pid=pid, host=host.name)
-        for node in _iter_actor_nodes(host.tree):
+            yield TreeNode(kind=NodeKind.LAUNCHER, name="launcher", state=state, pid=pid, host=host.name)
+        for node in _walk_actors(host.tree):
             yield replace(node, host=host.name, state=node.state if host.is_current else UNKNOWN_MEMBER_STATE)
 
 
 def _build_host_node(host: HostView, now: float) -> TreeNode:
     last = "" if host.is_current or host.tree_at is None else f"as of {format_duration(now - host.tree_at)} ago"
     return TreeNode(
-        kind=TreeNodeKind.HOST,
+        kind=NodeKind.HOST,
         name=host.name,
         state=host.state,
         since=host.since,
@@ -93,7 +85,7 @@ def _build_host_node(host: HostView, now: float) -> TreeNode:
     )
 
 
-def _iter_actor_nodes(tree: TreeView) -> Iterator[TreeNode]:
+def _walk_actors(tree: TreeView) -> Iterator[TreeNode]:
     actors_by_parent: dict[str | None, list[ActorView]] = {}
     members_by_parent: dict[str, list[MemberView]] = {}
     for actor in tree.actors:
@@ -101,24 +93,24 @@ def _iter_actor_nodes(tree: TreeView) -> Iterator[TreeNode]:
     for member in sort_members(tree):
         members_by_parent.setdefault(f"agent/{member.agent}", []).append(member)
 
-    def iter_subtree_nodes(actor: ActorView, indent: str, *, is_last: bool) -> Iterator[TreeNode]:
+    def walk(actor: ActorView, indent: str, *, is_last: bool) -> Iterator[TreeNode]:
         joint, below = ("└─ ", "   ") if is_last else ("├─ ", "│  ")
         yield _build_actor_node(actor, indent + joint)
         actors, members = actors_by_parent.get(actor.name, []), members_by_parent.get(actor.name, [])
         count = len(actors) + len(members)
         for position, child in enumerate(actors, start=1):
-            yield from iter_subtree_nodes(child, indent + below, is_last=position == count)
+            yield from walk(child, indent + below, is_last=position == count)
         for position, member in enumerate(members, start=len(actors) + 1):
             yield _build_member_node(member, indent + below + ("└─ " if position == count else "├─ "), actor.name)
 
     for root in actors_by_parent.get(None, []):
-        yield from iter_subtree_nodes(root, "", is_last=True)
+        yield from walk(root, "", is_last=True)
 
 
 def _build_actor_node(actor: ActorView, connectors: str) -> TreeNode:
     return TreeNode(
-        branch_prefix=connectors,
-        kind=TreeNodeKind.ACTOR,
+        branch=connectors,
+        kind=NodeKind.ACTOR,
         name=actor.name,
         parent=actor.parent or "launcher",
         state=actor.state,
@@ -131,8 +123,8 @@ def _build_actor_node(actor: ActorView, connectors: str) -> TreeNode:
 
 def _build_member_node(member: MemberView, connectors: str, parent: str) -> TreeNode:
     return TreeNode(
-        branch_prefix=connectors,
-        kind=TreeNodeKind.MEMBER,
+        branch=connectors,
+        kind=NodeKind.MEMBER,
         name=member.member,
         parent=parent,
         state=member.display_state,
@@ -149,7 +141,7 @@ def _format_node(node: TreeNode, now: float) -> tuple[TextSpan, ...]:
     pid = "" if node.pid is None else f"pid {node.pid}"
     if node.since is None:
         return ("launcher  ", None), (pid or "was killed", None)
-    if node.kind is TreeNodeKind.HOST:
+    if node.kind is NodeKind.HOST:
         why = f": {node.reason}" if node.reason else ""
         return (
             (f"{node.name}  ", None),
@@ -161,11 +153,11 @@ def _format_node(node: TreeNode, now: float) -> tuple[TextSpan, ...]:
         pid,
         "" if node.port is None else f"port {node.port}",
         # `quaestor status` shows the restarts of members.
-        f"{node.restarts} restarts" if node.kind is TreeNodeKind.ACTOR and node.restarts else "",
+        f"{node.restarts} restarts" if node.kind is NodeKind.ACTOR and node.restarts else "",
     ]
-    end = " (process)" if node.kind is TreeNodeKind.MEMBER else ""
+    end = " (process)" if node.kind is NodeKind.MEMBER else ""
     return (
-        (f"{node.branch_prefix}{node.name}  ", None),
+        (f"{node.branch}{node.name}  ", None),
         (format_state(node.state), colour),
         (", ".join(filter(None, details)) + end, None),
     )
@@ -174,14 +166,14 @@ def _format_node(node: TreeNode, now: float) -> tuple[TextSpan, ...]:
 def _build_columns(now: float, *, has_hosts: bool) -> tuple[Column[TreeNode], ...]:
     host: list[Column[TreeNode]] = [Column(title="HOST", text=lambda one: one.host)] if has_hosts else []
     return (
-        Column(title="NAME", text=lambda one: one.branch_prefix + one.name, format_tsv_cell=lambda one: one.name),
+        Column(title="NAME", text=lambda one: one.branch + one.name, tsv=lambda one: one.name),
         *host,
         Column(title="KIND", text=lambda one: one.kind.value),
-        Column(title="PARENT", text=lambda one: one.parent or None, min_detail_level=TableDetailLevel.WIDE),
+        Column(title="PARENT", text=lambda one: one.parent or None, tier=Tier.WIDE),
         build_state_column(lambda one: one.state),
-        build_since_column(lambda one: one.since, now, tier=TableDetailLevel.MINI),
+        build_since_column(lambda one: one.since, now, tier=Tier.MINI),
         Column(title="PID", text=lambda one: one.pid),
         Column(title="PORT", text=lambda one: one.port),
         Column(title="RESTARTS", text=lambda one: one.restarts),
-        Column(title="WHY", text=lambda one: one.reason, has_flexible_width=True),
+        Column(title="WHY", text=lambda one: one.reason, is_flexible=True),
     )

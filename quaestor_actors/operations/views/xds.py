@@ -8,36 +8,25 @@ from typing import Annotated, NotRequired, TypedDict
 
 from quaestor_actors.core.xds.clients import Rejection, XdsClient
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.views.fields import (
-    Amount,
-    Field,
-    Filled,
-    Time,
-    build_document,
-    rounded,
-)
+from quaestor_actors.operations.views.fields import Amount, Field, Filled, Time, build_document, rounded
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
     Colour,
     Column,
     OutputListing,
-    TableDetailLevel,
+    Tier,
     build_host_column,
     build_since_column,
 )
-from quaestor_actors.operations.views.status_documents import (
-    SchemaVersionAndClusterFields,
-)
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, label_first
+from quaestor_actors.operations.views.status_documents import SchemaVersionAndClusterFields
+from quaestor_actors.operations.views.text import MISSING, label_first
 from quaestor_actors.util.data_classes import dataclass
 
 
 class XdsClientState(StrEnum):
-    """The sync state of an xDS client: whether it has accepted the resources that were sent to it."""
-
     CURRENT = "current"
     BEHIND = "behind"
-    """The state of a client that has not yet accepted the newest version of every resource."""
+    """It has not yet accepted the newest version of every resource."""
     REJECTS = "rejects"
 
 
@@ -51,15 +40,12 @@ _MAX_LISTED_ITEMS = 3
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class XdsClientRow:
-    """One row of `quaestor xds`: an xDS client and the host whose balancer it uses."""
-
     host: str
-    """The name of the balancer's host; empty if the cluster has a single host."""
+    """That of its balancer; empty if the cluster has a single host."""
     client: XdsClient
 
     @property
     def state(self) -> XdsClientState:
-        """Whether the xDS client is up to date, is behind, or rejects a resource."""
         if self.client.rejections:
             return XdsClientState.REJECTS
         return XdsClientState.CURRENT if self.client.is_current else XdsClientState.BEHIND
@@ -67,14 +53,13 @@ class XdsClientRow:
     @property
     def user_agent(self) -> str:
         """The name and the version of the client's library."""
-        return f"{self.client.user_agent} {self.client.user_agent_version}".strip() or MISSING_VALUE_TEXT
+        return f"{self.client.user_agent} {self.client.user_agent_version}".strip() or MISSING
 
     @property
     def reason(self) -> str:
-        """A text that lists the client's rejected resources and its services without locations, if any."""
         unserved = self.client.unserved
-        missing = (f"no location of {summarise_service_names(unserved)}",) if unserved else ()
-        return "; ".join((*map(describe_rejection, self.client.rejections), *missing))
+        missing = (f"no location of {_join_services(unserved)}",) if unserved else ()
+        return "; ".join((*map(_describe_rejection, self.client.rejections), *missing))
 
 
 class RejectionDocument(TypedDict):
@@ -127,32 +112,25 @@ class XdsDocument(SchemaVersionAndClusterFields):
 
 
 def build_client_documents(rows: Iterable[XdsClientRow], now: float) -> list[XdsClientDocument]:
-    """Return xDS clients as JSON data."""
     return [
         build_document(XdsClientDocument, row.client, now, cluster_host=row.host, state=row.state.value) for row in rows
     ]
 
 
-def describe_rejection(rejection: Rejection) -> str:
-    """Describe a resource that an xDS client rejects, with the client's reason."""
+def _describe_rejection(rejection: Rejection) -> str:
     return f"the {rejection.kind} {rejection.resource or '(not named)'}: {rejection.reason}"
 
 
-def summarise_service_names(services: Sequence[str]) -> str:
-    """Join the first few service names, and say how many more there are."""
+def _join_services(services: Sequence[str]) -> str:
     rest = len(services) - _MAX_LISTED_ITEMS
     first_names = ", ".join(services[:_MAX_LISTED_ITEMS])
     return f"{first_names} and {rest} more" if rest > 0 else first_names
 
 
 def list_rejection_facts(rows: Sequence[XdsClientRow]) -> list[tuple[str, str]]:
-    """Return the lines of `quaestor explain` that say which xDS client rejects which resource.
-
-    Each line is a (label, text) pair. The first has the label `clients`, and the others have an empty label.
-    """
     facts = [
-        f"{row.client.address} (node {row.client.node_id or MISSING_VALUE_TEXT}, "
-        f"{row.user_agent}) rejects {describe_rejection(each)}"
+        f"{row.client.address} (node {row.client.node_id or MISSING}, "
+        f"{row.user_agent}) rejects {_describe_rejection(each)}"
         for row in rows
         for each in row.client.rejections
     ]
@@ -164,15 +142,6 @@ def list_rejection_facts(rows: Sequence[XdsClientRow]) -> list[tuple[str, str]]:
 def build_xds_clients_listing(
     rows: Sequence[XdsClientRow], *, cluster: str, addresses: Iterable[str], now: float, remarks: tuple[str, ...] = ()
 ) -> OutputListing[XdsClientRow]:
-    """Build the table of xDS clients.
-
-    Args:
-        rows: the clients.
-        cluster: its name.
-        addresses: the addresses on which the balancers serve xDS.
-        now: seconds since the epoch.
-        remarks: remarks beside the list.
-    """
     document: XdsDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": cluster,
@@ -186,17 +155,15 @@ def _build_columns(now: float) -> tuple[Column[XdsClientRow], ...]:
     return (
         Column(title="CLIENT", text=lambda one: one.client.address),
         build_host_column(lambda one: one.host),
-        Column(title="NODE", text=lambda one: one.client.node_id or None, min_detail_level=TableDetailLevel.CONDENSED),
-        Column(title="LIBRARY", text=lambda one: one.user_agent, min_detail_level=TableDetailLevel.FULL),
+        Column(title="NODE", text=lambda one: one.client.node_id or None, tier=Tier.CONDENSED),
+        Column(title="LIBRARY", text=lambda one: one.user_agent, tier=Tier.FULL),
         Column(
             title="SERVICES",
-            text=lambda one: summarise_service_names(one.client.services) or None,
-            format_tsv_cell=lambda one: ",".join(one.client.services),
-            min_detail_level=TableDetailLevel.SMALL,
+            text=lambda one: _join_services(one.client.services) or None,
+            tsv=lambda one: ",".join(one.client.services),
+            tier=Tier.SMALL,
         ),
         Column(title="STATE", text=lambda one: one.state.value, colour=lambda one: _STATE_COLOURS[one.state]),
-        build_since_column(lambda one: now - one.client.connected_s, now, tier=TableDetailLevel.CONDENSED),
-        Column(
-            title="WHY", text=lambda one: one.reason, has_flexible_width=True, get_must_show_text=lambda one: one.reason
-        ),
+        build_since_column(lambda one: now - one.client.connected_s, now, tier=Tier.CONDENSED),
+        Column(title="WHY", text=lambda one: one.reason, is_flexible=True, must_show=lambda one: one.reason),
     )

@@ -27,12 +27,12 @@ class CommandRun:
 
     @property
     def deadline(self) -> float:
-        """The monotonic time at which the command gives up."""
+        """On the monotonic clock."""
         return self.started_at + self.timeout_s
 
     @property
     def left_s(self) -> float:
-        """The seconds until the deadline, and at least the time for one request."""
+        """At least the time for one request."""
         return max(1.0, self.deadline - time.monotonic())
 
     def poll(self, find_blocker: Callable[[], str], *, when: str = "in time") -> None:

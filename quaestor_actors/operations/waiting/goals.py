@@ -12,13 +12,7 @@ from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.job.formatting import summarize_run
 from quaestor_actors.core.job.record import JobRunOutcome
 from quaestor_actors.core.member_name import MemberName
-from quaestor_actors.core.states import (
-    AgentPhase,
-    DisplayState,
-    HostConnectionState,
-    MemberState,
-    PlanActionKind,
-)
+from quaestor_actors.core.states import AgentPhase, DisplayState, HostConnectionState, MemberState, PlanActionKind
 from quaestor_actors.operations.views.next_step import describe_next_step
 from quaestor_actors.operations.views.status import choose_summary_state, sort_members
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
@@ -49,37 +43,27 @@ class WantedState(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberGoal:
-    """The state that a command waits for one member to reach, with the member's state before the command."""
+    """The state that a command waits for one member to reach, and how the member was before the command."""
 
     member: str
     outcome: WantedState
     host: str = ""
-    """The name of the member's host in a multi-host cluster, or an empty string for this host."""
-    state_before_command: str | None = None
-    """The member's state before the command, or None if the member did not exist."""
+    """Empty for this host."""
+    state_before: str | None = None
+    """None if the member did not exist."""
     incarnation: int = 0
-    initial_rolling_restart_count: int | None = None
-    """The number of rolling restarts that the member's agent had counted before the command was sent.
-
-    It shows whether an aborted rolling restart is this command's own. It is None for any other kind of command.
-    """
-    is_config_trial_over: bool = False
-    """Whether the trial of the configuration change that this goal belongs to is over.
-
-    After the trial, the goal depends only on the member's current state, and does not require a new process.
-    """
-    job_run_number_before_command: int = 0
-    """The number of the job's last run before the command, if the member is a job."""
+    rolling_restarts: int | None = None
+    """Of its agent, if the command is a rolling restart. It shows whether one that was aborted is the command's own."""
+    is_trial_over: bool = False
+    """After the trial of its change, the goal depends only on the member's state, and needs no new process."""
+    last_run: int = 0
 
     @property
     def name(self) -> str:
-        """The member's name with its host if it has one, such as `Worker/2@a3`."""
         return append_host_to_member_name(self.member, self.host)
 
 
 class GoalProgress(StrEnum):
-    """The progress of a member towards the state that a command waits for: reached, open or failed."""
-
     REACHED = "reached"
     OPEN = "open"
     FAILED = "failed"
@@ -88,12 +72,9 @@ class GoalProgress(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GoalCheckResult:
-    """The progress of one goal, with the member's current state and its reason."""
-
     goal: MemberGoal
     progress: GoalProgress
     state: str
-    """The current state of the member."""
     reason: str = ""
 
 
@@ -105,10 +86,10 @@ class WaitBlocker:
     state: str
     reason: str
     next_step: str = ""
-    """The text that says what the cluster will do next about this member or host."""
+    """What the cluster will do next about it."""
 
 
-SERVING_OR_DRAINED_STATES = frozenset({MemberState.SERVING, MemberState.DRAINED})
+UP_STATES = frozenset({MemberState.SERVING, MemberState.DRAINED})
 STOPPED_STATES = frozenset({MemberState.STOPPED, MemberState.FAILED})
 _STOPPING_STATES = frozenset({MemberState.DRAINING, MemberState.STOPPING})
 
@@ -116,33 +97,16 @@ _STOPPING_STATES = frozenset({MemberState.DRAINING, MemberState.STOPPING})
 def build_goals(
     tree: TreeView, members: Iterable[str], outcome: WantedState, *, host: str = "", is_rolling: bool = False
 ) -> tuple[MemberGoal, ...]:
-    """Return one goal per member, each with the same wanted state.
-
-    Args:
-        tree: what the host shows before the command.
-        members: by name.
-        outcome: the same for all of them.
-        host: their host among several.
-        is_rolling: they take part in a rolling restart, which may be aborted.
-    """
+    """`tree` is what the host shows before the command. `is_rolling` is for a rolling restart, which may be aborted."""
     known = {member.member: member for member in tree.members}
     rolling = {agent.agent: agent.rolling_restarts for agent in tree.agents} if is_rolling else {}
     found = []
     for name in members:
-        goal = MemberGoal(
-            member=name,
-            outcome=outcome,
-            host=host,
-            initial_rolling_restart_count=rolling.get(MemberName.parse(name).agent),
-        )
+        restarts = rolling.get(MemberName.parse(name).agent)
+        goal = MemberGoal(member=name, outcome=outcome, host=host, rolling_restarts=restarts)
         if (member := known.get(name)) is not None:
             last_run = member.job.runs[-1].number if member.job is not None and member.job.runs else 0
-            goal = replace(
-                goal,
-                state_before_command=member.state,
-                incarnation=member.incarnation,
-                job_run_number_before_command=last_run,
-            )
+            goal = replace(goal, state_before=member.state, incarnation=member.incarnation, last_run=last_run)
         found.append(goal)
     return tuple(found)
 
@@ -150,11 +114,7 @@ def build_goals(
 def build_plan_goals(plan: ChangePlan, spec: ClusterSpec, tree: TreeView, *, host: str = "") -> tuple[MemberGoal, ...]:
     """Return a goal for each member that the plan changes, or that still waits for an earlier replacement.
 
-    Args:
-        plan: the changes.
-        spec: the configuration after them.
-        tree: what the host shows before them.
-        host: the name of the host among several; empty: this one.
+    `tree` is what the host shows before the changes, and `spec` the configuration after them.
     """
     outcomes: dict[str, WantedState] = {
         name: WantedState.REPLACED for agent in tree.agents for name in agent.to_replace
@@ -164,7 +124,7 @@ def build_plan_goals(plan: ChangePlan, spec: ClusterSpec, tree: TreeView, *, hos
         current.setdefault(member.agent, []).append(member.member)
     configured = {agent.agent_type: agent for agent in spec.agents}
     for action in plan.actions:
-        outcomes.update(_derive_wanted_states(action, configured, current))
+        outcomes.update(_derive_states(action, configured, current))
     # A member that was stopped by hand is not replaced. The root of an earlier version plans that all the same.
     stopped = {
         each.member
@@ -176,7 +136,7 @@ def build_plan_goals(plan: ChangePlan, spec: ClusterSpec, tree: TreeView, *, hos
     return tuple(replace(goal, outcome=outcomes[goal.member]) for goal in goals)
 
 
-def _derive_wanted_states(
+def _derive_states(
     action: PlanAction, configured: Mapping[str, AgentSpec], current: Mapping[str, Sequence[str]]
 ) -> dict[str, WantedState]:
     states_by_action: dict[str, WantedState] = {
@@ -195,19 +155,12 @@ def _derive_wanted_states(
 
 
 def check_goals(hosts: Iterable[HostView], goals: Sequence[MemberGoal]) -> list[GoalCheckResult]:
-    """Return the progress of each goal, based on the hosts' current status.
-
-    All goals on a host that does not answer are open.
-
-    Args:
-        hosts: the hosts with their current trees; the only host of a cluster on one machine has an empty name.
-        goals: the goals, on any of these hosts.
-    """
+    """All goals on a host that does not answer are open."""
     found: list[GoalCheckResult] = []
     for host in hosts:
         on_this_host = [goal for goal in goals if goal.host == host.name]
         if host.is_current and host.tree is not None:
-            found += _check_goals_on_host(host.tree, on_this_host)
+            found += _check_host(host.tree, on_this_host)
         else:
             state = (
                 ""
@@ -222,67 +175,53 @@ def check_goals(hosts: Iterable[HostView], goals: Sequence[MemberGoal]) -> list[
     return found
 
 
-def _check_goals_on_host(tree: TreeView, goals: Iterable[MemberGoal]) -> list[GoalCheckResult]:
+def _check_host(tree: TreeView, goals: Iterable[MemberGoal]) -> list[GoalCheckResult]:
     known = {member.member: member for member in tree.members}
     agents = {agent.agent: agent for agent in tree.agents}
     found = []
     for goal in goals:
         agent = agents.get(MemberName.parse(goal.member).agent)
-        state = _evaluate_member_goal(goal, known.get(goal.member), agent)
-        if (
-            goal.is_config_trial_over
-            and goal.member not in known
-            and MemberName.parse(goal.member).agent in tree.scaled
-        ):
+        state = _check_goal(goal, known.get(goal.member), agent)
+        if goal.is_trial_over and goal.member not in known and MemberName.parse(goal.member).agent in tree.scaled:
             # An operator has scaled it away meanwhile.
             continue
-        if goal.initial_rolling_restart_count is not None and agent is not None and state.progress is GoalProgress.OPEN:
-            has_aborted = agent.aborted and agent.rolling_restarts > goal.initial_rolling_restart_count
+        if goal.rolling_restarts is not None and agent is not None and state.progress is GoalProgress.OPEN:
+            has_aborted = agent.aborted and agent.rolling_restarts > goal.rolling_restarts
             if has_aborted:
                 state = replace(state, progress=GoalProgress.FAILED, reason=agent.aborted)
         found.append(state)
     return found
 
 
-def _evaluate_member_goal(goal: MemberGoal, member: MemberView | None, agent: AgentView | None) -> GoalCheckResult:
+def _check_goal(goal: MemberGoal, member: MemberView | None, agent: AgentView | None) -> GoalCheckResult:
     if member is None:
-        return _evaluate_missing_member(goal, agent)
+        return _check_missing(goal, agent)
     if member.state == UNKNOWN_MEMBER_STATE:
         return GoalCheckResult(goal=goal, progress=GoalProgress.OPEN, state=UNKNOWN_MEMBER_STATE, reason=member.reason)
-    if member.job is not None and goal.outcome is not WantedState.GONE and not goal.is_config_trial_over:
-        return _evaluate_job_goal(goal, member, member.job)
+    if member.job is not None and goal.outcome is not WantedState.GONE and not goal.is_trial_over:
+        return _check_job(goal, member, member.job)
     # The run of a removed job may finish, however long that takes.
-    is_final = goal.is_config_trial_over and (goal.outcome is not WantedState.GONE or member.job is not None)
-    progress = (
-        _evaluate_goal_after_config_trial(goal, member, agent)
-        if is_final
-        else _compare_member_with_wanted_state(goal, member, agent)
-    )
+    is_final = goal.is_trial_over and (goal.outcome is not WantedState.GONE or member.job is not None)
+    progress = _judge_after_trial(goal, member, agent) if is_final else _judge_state(goal, member, agent)
     is_tried = (
         agent is not None
         and agent.is_one_off
         and agent.affected
         and goal.outcome in {WantedState.RESTARTED, WantedState.REPLACED}
     )
-    if is_tried and (member.state in SERVING_OR_DRAINED_STATES or (member.completed and member.failed_at is not None)):
+    if is_tried and (member.state in UP_STATES or (member.completed and member.failed_at is not None)):
         # A change needs the step to end, and the verdict reports its failure.
         progress = GoalProgress.OPEN
     return GoalCheckResult(goal=goal, progress=progress, state=choose_summary_state(member), reason=member.reason)
 
 
-def _evaluate_job_goal(goal: MemberGoal, member: MemberView, job: JobView) -> GoalCheckResult:
-    """Check a goal for a job, whose members have a schedule instead of running all the time.
-
-    A job counts as stopped when it is paused and no run is left. It counts as serving or restarted when its schedule
-    is active. The goal `RAN` waits for the result of the requested run.
-    """
+def _check_job(goal: MemberGoal, member: MemberView, job: JobView) -> GoalCheckResult:
+    """A job counts as stopped when it is paused and no run is left, and as serving while its schedule is active."""
     state = GoalCheckResult(
         goal=goal, progress=GoalProgress.OPEN, state=choose_summary_state(member), reason=member.reason
     )
     if goal.outcome is WantedState.RAN:
-        run = next(
-            (run for run in job.runs if run.number > goal.job_run_number_before_command and run.due_at is None), None
-        )
+        run = next((run for run in job.runs if run.number > goal.last_run and run.due_at is None), None)
         if run is None or run.outcome == JobRunOutcome.RUNNING:
             return state
         progress = GoalProgress.REACHED if run.outcome == JobRunOutcome.SUCCEEDED else GoalProgress.FAILED
@@ -295,31 +234,27 @@ def _evaluate_job_goal(goal: MemberGoal, member: MemberView, job: JobView) -> Go
     return state if is_open.get(goal.outcome) else replace(state, progress=GoalProgress.REACHED)
 
 
-def _evaluate_missing_member(goal: MemberGoal, agent: AgentView | None) -> GoalCheckResult:
-    """Return the progress of a goal whose member does not exist yet, or no longer exists."""
+def _check_missing(goal: MemberGoal, agent: AgentView | None) -> GoalCheckResult:
     # A member that a settled change has lost was removed by it, or has moved to another host.
-    is_removed = goal.is_config_trial_over and goal.state_before_command is not None
+    is_removed = goal.is_trial_over and goal.state_before is not None
     if goal.outcome in {WantedState.STOPPED, WantedState.GONE} or is_removed:
         return GoalCheckResult(goal=goal, progress=GoalProgress.REACHED, state=DisplayState.NOT_THERE.value)
     # An agent that runs has reported all its members; before that, one may be missing here. A rolling restart has no
     # time limit, so it must not wait for a member that never comes back.
     is_complete = agent is None or agent.phase == AgentPhase.RUNNING
-    has_no_limit = goal.initial_rolling_restart_count is not None or goal.outcome is WantedState.RAN
-    if has_no_limit and goal.state_before_command is not None and is_complete:
+    has_no_limit = goal.rolling_restarts is not None or goal.outcome is WantedState.RAN
+    if has_no_limit and goal.state_before is not None and is_complete:
         gone = "it was here, and has moved to another host or is no longer configured"
         return GoalCheckResult(goal=goal, progress=GoalProgress.FAILED, state=DisplayState.GONE.value, reason=gone)
     return GoalCheckResult(goal=goal, progress=GoalProgress.OPEN, state=DisplayState.NOT_THERE.value)
 
 
-def _compare_member_with_wanted_state(  # noqa: C901 - a table
+def _judge_state(  # noqa: C901 - a table
     goal: MemberGoal, member: MemberView, agent: AgentView | None
 ) -> GoalProgress:
-    """Return whether a member has reached the goal's state, has failed to reach it, or may still reach it.
-
-    A member that has completed its work counts as serving.
-    """
+    """A member that has completed its work counts as serving."""
     has_new_process = member.incarnation > goal.incarnation
-    has_changed = has_new_process or goal.state_before_command not in {member.state, UNKNOWN_MEMBER_STATE}
+    has_changed = has_new_process or goal.state_before not in {member.state, UNKNOWN_MEMBER_STATE}
     match goal.outcome:
         case WantedState.GONE:
             return GoalProgress.OPEN
@@ -340,15 +275,13 @@ def _compare_member_with_wanted_state(  # noqa: C901 - a table
         case WantedState.RESTARTED:
             # The end of its previous process may cost it its Unix socket.
             is_pending = bool(member.beside) and agent is not None and member.member in agent.to_replace
-            is_up = member.state in SERVING_OR_DRAINED_STATES or member.completed
+            is_up = member.state in UP_STATES or member.completed
             is_reached = is_up and has_new_process and not is_pending
         case WantedState.REPLACED:
             is_pending = agent is None or member.member in agent.to_replace
             # A member that was stopped by hand stays stopped.
-            is_as_before = member.state == goal.state_before_command == MemberState.STOPPED
-            is_reached = not is_pending and (
-                member.state in SERVING_OR_DRAINED_STATES or member.completed or is_as_before
-            )
+            is_as_before = member.state == goal.state_before == MemberState.STOPPED
+            is_reached = not is_pending and (member.state in UP_STATES or member.completed or is_as_before)
         case _:
             assert_never(goal.outcome)
     if is_reached:
@@ -359,11 +292,8 @@ def _compare_member_with_wanted_state(  # noqa: C901 - a table
     return GoalProgress.FAILED if member.state in STOPPED_STATES and has_changed else GoalProgress.OPEN
 
 
-def _evaluate_goal_after_config_trial(goal: MemberGoal, member: MemberView, agent: AgentView | None) -> GoalProgress:
-    """Return whether a member's goal is reached, open or failed, once the configuration's trial is over.
-
-    The goal is reached if the member runs as configured.
-    """
+def _judge_after_trial(goal: MemberGoal, member: MemberView, agent: AgentView | None) -> GoalProgress:
+    """The goal is reached if the member runs as configured."""
     # An agent that is no longer configured is not listed.
     if agent is None or member.member in agent.to_replace:
         return GoalProgress.OPEN
@@ -382,36 +312,24 @@ def _evaluate_goal_after_config_trial(goal: MemberGoal, member: MemberView, agen
         case _:
             # A member in a crash loop serves between its crashes.
             is_stable = member.failures <= 1 or goal.outcome is WantedState.RESTARTED
-            return (
-                GoalProgress.REACHED if member.state in SERVING_OR_DRAINED_STATES and is_stable else GoalProgress.OPEN
-            )
+            return GoalProgress.REACHED if member.state in UP_STATES and is_stable else GoalProgress.OPEN
 
 
 def find_blockers(hosts: Iterable[HostView], states: Sequence[GoalCheckResult], now: float) -> list[WaitBlocker]:
-    """Return the members and hosts for which a command is still waiting.
-
-    Members that currently serve are sorted last.
-
-    A host that does not answer is listed once, in place of its members.
-
-    Args:
-        hosts: the hosts with their current trees.
-        states: the progress of all goals.
-        now: seconds since the epoch.
-    """
+    """Return what a command still waits for, with serving members last. A silent host stands for all its members."""
     found: list[WaitBlocker] = []
     for host in hosts:
         still_open = dict.fromkeys(
             each.goal.member for each in states if each.goal.host == host.name and each.progress is GoalProgress.OPEN
         )
         if host.is_current and host.tree is not None:
-            found += _find_blockers_on_host(host.tree, still_open, now, host.name)
+            found += _find_on_host(host.tree, still_open, now, host.name)
         elif still_open:
             found.append(WaitBlocker(name=f"host {host.name}", state=host.state, reason=host.reason))
     return sorted(found, key=lambda one: one.state in {MemberState.SERVING, DisplayState.RESTING})
 
 
-def _find_blockers_on_host(tree: TreeView, still_open: Collection[str], now: float, host: str) -> list[WaitBlocker]:
+def _find_on_host(tree: TreeView, still_open: Collection[str], now: float, host: str) -> list[WaitBlocker]:
     agents = {agent.agent: agent for agent in tree.agents}
     concerned = {MemberName.parse(name).agent for name in still_open}
     members = sort_members(tree)
@@ -422,7 +340,7 @@ def _find_blockers_on_host(tree: TreeView, still_open: Collection[str], now: flo
         for member in members
         if member.agent in concerned
         and member.member not in still_open
-        and member.state not in {*SERVING_OR_DRAINED_STATES, *STOPPED_STATES, UNKNOWN_MEMBER_STATE}
+        and member.state not in {*UP_STATES, *STOPPED_STATES, UNKNOWN_MEMBER_STATE}
     ]
     ordered = sorted(
         [*there, *others],
@@ -433,19 +351,16 @@ def _find_blockers_on_host(tree: TreeView, still_open: Collection[str], now: flo
         WaitBlocker(
             name=append_host_to_member_name(name, host),
             state=DisplayState.NOT_THERE.value,
-            reason=("its agent has not reported it yet"),
+            reason="its agent has not reported it yet",
         )
         for name in still_open
         if name not in known
     ]
-    return [
-        *(_build_blocker_from_member(member, agents.get(member.agent), now, host) for member in ordered),
-        *missing,
-    ]
+    return [*(_describe(member, agents.get(member.agent), now, host) for member in ordered), *missing]
 
 
-def _build_blocker_from_member(member: MemberView, agent: AgentView | None, now: float, host: str = "") -> WaitBlocker:
-    is_content = member.state in SERVING_OR_DRAINED_STATES and not member.awaits_idle
+def _describe(member: MemberView, agent: AgentView | None, now: float, host: str = "") -> WaitBlocker:
+    is_content = member.state in UP_STATES and not member.awaits_idle
     next_step = "" if agent is None or is_content else describe_next_step(member, agent, now, host=host)
     return WaitBlocker(
         name=append_host_to_member_name(member.member, host),
@@ -464,10 +379,10 @@ def find_shutdown_blockers(
     """
     going = [member for member in members if member.state in _STOPPING_STATES]
     going.sort(key=lambda one: one.deadline or now, reverse=True)
-    return [_build_blocker_from_member(member, agents.get(member.agent), now) for member in going]
+    return [_describe(member, agents.get(member.agent), now) for member in going]
 
 
-def format_blocker_line(found: Sequence[WaitBlocker]) -> str:
+def format_blockers(found: Sequence[WaitBlocker]) -> str:
     """Return a progress line such as `waiting for Worker/1 and 2 more: STATE: REASON`.
 
     The line changes only when the blockers, or the first one's state or reason, change.
@@ -478,18 +393,16 @@ def format_blocker_line(found: Sequence[WaitBlocker]) -> str:
 
 
 def summarise_blocker_names(found: Sequence[WaitBlocker]) -> str:
-    """Return the name of the first blocker, and the number of others."""
     return f"{found[0].name} and {len(found) - 1} more" if len(found) > 1 else found[0].name
 
 
-def format_reached_goal_count(states: Sequence[GoalCheckResult]) -> str:
-    """Format the count of reached goals, such as `2/5`, or return an empty string for a single goal."""
+def count_reached(states: Sequence[GoalCheckResult]) -> str:
+    """Return a text such as `2/5`, or an empty one for a single goal."""
     reached = sum(each.progress is GoalProgress.REACHED for each in states)
     return f"{reached}/{len(states)}" if len(states) > 1 else ""
 
 
-def format_unreached_goals(states: Iterable[GoalCheckResult], headline: str) -> str:
-    """Return a line for each goal that has not been reached, with the reason, below a headline."""
+def format_unreached(states: Iterable[GoalCheckResult], headline: str) -> str:
     lines = [headline]
     for each in states:
         if each.progress is not GoalProgress.REACHED:

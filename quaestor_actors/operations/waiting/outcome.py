@@ -1,6 +1,6 @@
 """Pure functions that decide whether a requested change has succeeded, has failed or is in progress.
 
-The commands and the API judge every change with `evaluate_requested_change`.
+The commands and the API judge every change with `judge_change`.
 """
 
 from __future__ import annotations
@@ -10,12 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from quaestor_actors.core.states import (
-    ActorState,
-    AgentPhase,
-    ConfigurationOutcome,
-    MemberState,
-)
+from quaestor_actors.core.states import ActorState, AgentPhase, ConfigurationOutcome, MemberState
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER
 from quaestor_actors.operations.views.changes import describe_unrecorded
@@ -25,7 +20,7 @@ from quaestor_actors.operations.waiting.goals import (
     MemberGoal,
     WantedState,
     check_goals,
-    format_unreached_goals,
+    format_unreached,
 )
 from quaestor_actors.util.data_classes import dataclass
 
@@ -33,7 +28,7 @@ if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import ConfigurationView, HostView, TreeView
     from quaestor_actors.core.changes.verdict import Canary
 
-FAILED_CONFIG_OUTCOMES = frozenset(
+FAILED_OUTCOMES = frozenset(
     {ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.PAUSED, ConfigurationOutcome.ABORTED}
 )
 
@@ -43,25 +38,19 @@ class AwaitedConfiguration:
     """The configuration that a command waits to see in force, and the conditions for success."""
 
     number: int
-    """The number that the awaited configuration has in the host's configuration history."""
+    """In the host's history."""
     must_pass_trial: bool = True
-    """Whether the configuration must pass its trial before the change counts as done.
-
-    It is False for a configuration that gets no trial, and for a return to the last good configuration.
-    """
-    must_untouched_members_serve: bool = True
+    """False for a configuration that gets no trial, and for a return to the last good one."""
+    needs_untouched: bool = True
     """Whether members that the change does not touch must be serving, too."""
     canary: Canary | None = None
-    """The number or share of each agent's members that get the configuration, or None for all of them."""
-    was_on_trial_at_canary_request: bool = False
-    """Whether this configuration was already on trial when the user asked to apply it as a canary.
-
-    In that case more members may already run it than the canary allows.
-    """
+    """None means all members."""
+    was_on_trial: bool = False
+    """It was on trial before the user asked for a canary, so more members may run it than the canary allows."""
     has_remarks: bool = True
     """False once the user has been told what the calls of its trial have shown."""
-    added_agent_names: frozenset[str] = frozenset()
-    """The names of the agents that the configuration adds. Their members are unknown until they start."""
+    added_agents: frozenset[str] = frozenset()
+    """Their members are unknown until they start."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,137 +58,103 @@ class RequestedChange:
     """A change that a cluster has accepted, with the goals for which a command waits."""
 
     display_name: str
-    """The name of the change as shown to the user, such as `restart Worker`."""
+    """Such as `restart Worker`."""
     goals: tuple[MemberGoal, ...] = ()
     reconfigured_host: str = LOCAL_HOST_PLACEHOLDER
-    """The host whose configuration changes, if the change is a configuration change."""
     configuration: AwaitedConfiguration | None = None
-    """The configuration that the change applies, or None if the change only acts on members."""
+    """None if the change only acts on members."""
     error: str = ""
-    """The error message for a part of the change that is already known to fail, or an empty string."""
+    """About a part of the change that is already known to fail."""
 
     @property
-    def targets_named_hosts(self) -> bool:
-        """Whether the change targets hosts by their names instead of only the local host."""
+    def names_hosts(self) -> bool:
         return bool(self.reconfigured_host) or any(goal.host for goal in self.goals)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeEvaluation:
-    """The current result of a requested change: still open, reached or failed."""
-
     change: RequestedChange
     progress: GoalProgress
-    member_goal_results: Sequence[GoalCheckResult]
+    results: Sequence[GoalCheckResult]
     error: str = ""
-    """The error message for the user if the change has failed."""
     configuration: ConfigurationView | None = None
     """The last configuration change that the host reports, or None if the command only acts on members."""
     remarks: Sequence[str] = ()
     """What the calls have shown in the trial of a configuration that has passed it."""
 
 
-def evaluate_requested_change(change: RequestedChange, hosts: Mapping[str, HostView]) -> ChangeEvaluation:
-    """Evaluate whether a requested change has succeeded, has failed or is still in progress.
-
-    Args:
-        change: the change.
-        hosts: those that it is about, with their current trees; none: the cluster does not answer at the moment.
-    """
+def judge_change(change: RequestedChange, hosts: Mapping[str, HostView]) -> ChangeEvaluation:
+    """`hosts` are those that the change is about. There are none if the cluster does not answer at the moment."""
     host = hosts.get(change.reconfigured_host)
     tree = host.tree if host is not None and host.is_current else None
     if change.configuration is not None and host is not None and tree is not None:
-        return _evaluate_config_change_on_host(change, change.configuration, host, tree)
+        return _judge_configuration(change, change.configuration, host, tree)
     states = check_goals(hosts.values(), change.goals)
-    outcome = ChangeEvaluation(change=change, progress=GoalProgress.OPEN, member_goal_results=states)
-    if not hosts or change.configuration is not None or _is_any_goal_in_state(states, GoalProgress.OPEN):
+    outcome = ChangeEvaluation(change=change, progress=GoalProgress.OPEN, results=states)
+    if not hosts or change.configuration is not None or _has_any(states, GoalProgress.OPEN):
         return outcome
-    if _is_any_goal_in_state(states, GoalProgress.FAILED):
-        return _build_failed_evaluation(outcome, format_unreached_goals(states, ""))
-    return (
-        _build_failed_evaluation(outcome, f" {change.error}")
-        if change.error
-        else replace(outcome, progress=GoalProgress.REACHED)
-    )
+    if _has_any(states, GoalProgress.FAILED):
+        return _fail(outcome, format_unreached(states, ""))
+    return _fail(outcome, f" {change.error}") if change.error else replace(outcome, progress=GoalProgress.REACHED)
 
 
-def _evaluate_config_change_on_host(
+def _judge_configuration(
     change: RequestedChange, wanted: AwaitedConfiguration, host: HostView, tree: TreeView
 ) -> ChangeEvaluation:
-    """Return whether a configuration change on one host has succeeded, has failed or is still in progress.
-
-    Three conditions are checked in order: the trial has succeeded, the commit has removed or replaced its actors, and
-    the members have reached their goals.
-    """
+    """Check in order: the trial has succeeded, the commit has dealt with the actors, and the goals are reached."""
     view = tree.change
-    error = "" if view is None else _find_configuration_error(wanted, view, tree)
+    error = "" if view is None else _find_error(wanted, view, tree)
     is_open = bool(error) or (view is not None and wanted.must_pass_trial and view.result == ConfigurationOutcome.TRIAL)
     is_canary = wanted.canary is not None and view is not None and bool(view.canary)
     is_decided = not is_open and not is_canary
-    goals = _list_goals_including_new_members(change, wanted, tree, is_canary=is_canary)
+    goals = _list_goals(change, wanted, tree, is_canary=is_canary)
     if is_decided and (removed := set(tree.to_remove)):
         # An abort removes the members that the trial has added.
         goals = tuple(replace(goal, outcome=WantedState.GONE) if goal.member in removed else goal for goal in goals)
     # Without a history there is no verdict, so only a new process shows that a member has changed.
-    states = check_goals(
-        [host], [replace(goal, is_config_trial_over=is_decided and view is not None) for goal in goals]
-    )
+    states = check_goals([host], [replace(goal, is_trial_over=is_decided and view is not None) for goal in goals])
     if is_open and view is not None and view.former is not None:
-        states = _reopen_goals_of_unchanged_members(states, tree)
-    outcome = ChangeEvaluation(
-        change=change, progress=GoalProgress.OPEN, member_goal_results=states, configuration=view
-    )
+        states = _reopen_unchanged(states, tree)
+    outcome = ChangeEvaluation(change=change, progress=GoalProgress.OPEN, results=states, configuration=view)
     if error:
-        return _build_failed_evaluation(outcome, f" {error}")
+        return _fail(outcome, f" {error}")
     if is_open:
         return outcome
     if is_decided:
-        states = [*states, *_find_other_members_to_wait_for(wanted, host, tree, goals)]
-        outcome = replace(outcome, member_goal_results=states)
-        if _is_replacing_or_removing_actors(tree):
+        states = [*states, *_check_others(wanted, host, tree, goals)]
+        outcome = replace(outcome, results=states)
+        if _has_moving_actors(tree):
             return outcome
     if failed := [each for each in states if each.progress is GoalProgress.FAILED]:
-        return _build_failed_evaluation(
-            outcome, format_unreached_goals(failed, " not all members serve with the configuration:")
-        )
-    is_reported = is_canary or not _has_new_agent_without_members(wanted, tree)
-    is_done = is_reported and not _is_any_goal_in_state(states, GoalProgress.OPEN)
+        return _fail(outcome, format_unreached(failed, " not all members serve with the configuration:"))
+    is_reported = is_canary or not _awaits_new_agent(wanted, tree)
+    is_done = is_reported and not _has_any(states, GoalProgress.OPEN)
     if is_done and (unrecorded := describe_unrecorded(view)):
-        return _build_failed_evaluation(outcome, f" the members have the change, but {unrecorded}")
+        return _fail(outcome, f" the members have the change, but {unrecorded}")
     prefix = f"{change.reconfigured_host}: " if change.reconfigured_host else ""
     tried = (agent.trial_remarks for agent in tree.agents if wanted.must_pass_trial and wanted.has_remarks)
     remarks = dict.fromkeys(prefix + text for number, texts in tried if number == wanted.number for text in texts)
     return replace(outcome, progress=GoalProgress.REACHED, remarks=list(remarks)) if is_done else outcome
 
 
-def _find_configuration_error(wanted: AwaitedConfiguration, view: ConfigurationView, tree: TreeView) -> str:
-    """Return an error message if the requested configuration has failed, was replaced, or conflicts with a canary.
-
-    Return an empty string if the configuration is in force or may still come into force.
-    """
+def _find_error(wanted: AwaitedConfiguration, view: ConfigurationView, tree: TreeView) -> str:
+    """Return why the configuration is not in force and will not be, or an empty string."""
     if view.number != wanted.number:
         return f"configuration {view.number} has replaced {wanted.number} meanwhile ({view.how} by {view.by})"
     if not wanted.must_pass_trial:
         return ""
-    if view.result in FAILED_CONFIG_OUTCOMES:
+    if view.result in FAILED_OUTCOMES:
         return view.differs or view.reason
     if wanted.canary is None and view.canary:
         others = f"`{format_advised_command('promote')}` gives it to the others"
         return f"configuration {view.number} is a canary, so only some members have it; {others}"
-    return (
-        explain_why_canary_is_too_late(tree, wanted.canary)
-        if wanted.canary is not None and wanted.was_on_trial_at_canary_request
-        else ""
-    )
+    return explain_late_canary(tree, wanted.canary) if wanted.canary is not None and wanted.was_on_trial else ""
 
 
-def explain_why_canary_is_too_late(tree: TreeView, canary: Canary) -> str:
-    """Return an error message if more members already run the configuration than the requested canary allows.
-
-    The message advises an abort or a rollback. Return an empty string if the canary is still possible.
-    """
+def explain_late_canary(tree: TreeView, canary: Canary) -> str:
+    """Return an error message if more members already run the configuration than the canary allows, or else ""."""
     view = tree.change
-    if view is None or view.former is None or view.result in FAILED_CONFIG_OUTCOMES:
+    if view is None or view.former is None or view.result in FAILED_OUTCOMES:
         return ""
     if view.result == ConfigurationOutcome.GOOD:
         who, back = "all members have", format_advised_command("rollback")
@@ -217,7 +172,7 @@ def explain_why_canary_is_too_late(tree: TreeView, canary: Canary) -> str:
     )
 
 
-def _list_goals_including_new_members(
+def _list_goals(
     change: RequestedChange, wanted: AwaitedConfiguration, tree: TreeView, *, is_canary: bool
 ) -> tuple[MemberGoal, ...]:
     """Return a change's goals, plus goals for the members of added agents, or else the goals of its canaries."""
@@ -226,12 +181,12 @@ def _list_goals_including_new_members(
     late = (
         MemberGoal(member=each.member, outcome=WantedState.REPLACED, host=change.reconfigured_host)
         for each in tree.members
-        if (each.is_changed if is_canary else each.agent in wanted.added_agent_names)
+        if (each.is_changed if is_canary else each.agent in wanted.added_agents)
     )
     return (*known, *late)
 
 
-def _reopen_goals_of_unchanged_members(states: Sequence[GoalCheckResult], tree: TreeView) -> list[GoalCheckResult]:
+def _reopen_unchanged(states: Sequence[GoalCheckResult], tree: TreeView) -> list[GoalCheckResult]:
     """Set the restart goals of members that run the old configuration back to `OPEN`.
 
     After a failed trial such a member may have a new process, but that does not mean that it got the change.
@@ -245,18 +200,15 @@ def _reopen_goals_of_unchanged_members(states: Sequence[GoalCheckResult], tree: 
     ]
 
 
-def _find_other_members_to_wait_for(
+def _check_others(
     wanted: AwaitedConfiguration, host: HostView, tree: TreeView, goals: Sequence[MemberGoal]
 ) -> list[GoalCheckResult]:
-    """Check the members that the change has no goal for, and return those that do not run as configured yet.
-
-    Each one gets a goal of its own, so that the command waits for it, too.
-    """
+    """Return the members without a goal that do not run as configured yet, so that the command waits for them, too."""
     touched = {name for agent in tree.agents for name in agent.to_replace}
     kept = (
         each.member
         for each in tree.members
-        if wanted.must_untouched_members_serve
+        if wanted.needs_untouched
         or each.member in touched
         or (each.state == MemberState.STARTING and not each.failures)
     )
@@ -270,7 +222,7 @@ def _find_other_members_to_wait_for(
             outcome=outcome,
             host=host.name,
             incarnation=incarnations.get(name, 0),
-            is_config_trial_over=True,
+            is_trial_over=True,
         )
         for name, outcome in outcomes.items()
         if name not in named
@@ -278,30 +230,27 @@ def _find_other_members_to_wait_for(
     return [each for each in check_goals([host], others) if each.progress is not GoalProgress.REACHED]
 
 
-def _is_replacing_or_removing_actors(tree: TreeView) -> bool:
-    """Return whether any actor of the host, such as a balancer or a supervisor, is starting or stopping."""
+def _has_moving_actors(tree: TreeView) -> bool:
     return any(each.state in {ActorState.STARTING, ActorState.STOPPING} for each in tree.actors)
 
 
-def _has_new_agent_without_members(wanted: AwaitedConfiguration, tree: TreeView) -> bool:
-    """Return whether a new agent has not reported its members yet."""
-    unreported = wanted.added_agent_names - {each.agent for each in tree.members}
+def _awaits_new_agent(wanted: AwaitedConfiguration, tree: TreeView) -> bool:
+    unreported = wanted.added_agents - {each.agent for each in tree.members}
     return any(each.phase == AgentPhase.WAITING and each.agent in unreported for each in tree.agents)
 
 
 def describe_timeout(outcome: ChangeEvaluation, waited_s: float) -> str:
-    """Describe what a change still waits for after `waited_s` seconds."""
     step = "" if outcome.configuration is None else outcome.configuration.step
     headline = (
         f"after {waited_s:g} s {outcome.change.display_name} is not done, "
         f"and continues{f' with {step}' if step else ''}:"
     )
-    return format_unreached_goals(outcome.member_goal_results, headline).removesuffix(":")
+    return format_unreached(outcome.results, headline).removesuffix(":")
 
 
-def _is_any_goal_in_state(states: Sequence[GoalCheckResult], progress: GoalProgress) -> bool:
+def _has_any(states: Sequence[GoalCheckResult], progress: GoalProgress) -> bool:
     return any(each.progress is progress for each in states)
 
 
-def _build_failed_evaluation(outcome: ChangeEvaluation, rest: str) -> ChangeEvaluation:
+def _fail(outcome: ChangeEvaluation, rest: str) -> ChangeEvaluation:
     return replace(outcome, progress=GoalProgress.FAILED, error=f"{outcome.change.display_name} has failed:{rest}")

@@ -15,11 +15,11 @@ from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.retries import poll_until
 from quaestor_actors.operations.waiting.goals import GoalProgress
-from quaestor_actors.operations.waiting.outcome import ChangeEvaluation, RequestedChange, evaluate_requested_change
+from quaestor_actors.operations.waiting.outcome import ChangeEvaluation, RequestedChange, judge_change
 
-FIRST_STATUS_PAUSE_S = 0.01
+FIRST_PAUSE_S = 0.01
 """The seconds before the second look at the status. Many changes are complete after some milliseconds."""
-MAX_STATUS_WAIT_S = 0.5
+MAX_WAIT_S = 0.5
 """The seconds after which an unchanged status comes again, so that a waiter can show its progress."""
 
 
@@ -42,7 +42,7 @@ def watch_hosts(find: Callable[[], RunningCluster], deadline: float, *, only_her
         only_here: leave out the other hosts, and give this one the name `LOCAL_HOST_PLACEHOLDER`.
     """
     asked_at, max_wait_s = time.perf_counter(), 0.0
-    for _ in poll_until(deadline, pause_s=FIRST_STATUS_PAUSE_S):
+    for _ in poll_until(deadline, pause_s=FIRST_PAUSE_S):
         try:
             cluster = find()
             wait_s = max(0.0, min(max_wait_s, deadline - time.monotonic()))
@@ -54,7 +54,7 @@ def watch_hosts(find: Callable[[], RunningCluster], deadline: float, *, only_her
         except NotRunningError as error:
             look = Look({}, error)
         yield look
-        asked_at, max_wait_s = time.perf_counter(), MAX_STATUS_WAIT_S
+        asked_at, max_wait_s = time.perf_counter(), MAX_WAIT_S
 
 
 class _SharedLooks:
@@ -86,8 +86,8 @@ def follow_change(
     find: Callable[[], RunningCluster], change: RequestedChange, deadline: float
 ) -> Iterator[tuple[ChangeEvaluation, Look]]:
     """Yield how far a change is, until it is complete or has failed. If the last one is open, the time is over."""
-    for look in watch_hosts(find, deadline, only_here=not change.targets_named_hosts):
-        outcome = evaluate_requested_change(change, look.hosts)
+    for look in watch_hosts(find, deadline, only_here=not change.names_hosts):
+        outcome = judge_change(change, look.hosts)
         for remark in outcome.remarks:
             emit_remark(remark)
         yield outcome, look

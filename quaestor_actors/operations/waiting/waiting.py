@@ -13,12 +13,7 @@ from quaestor_actors.core.hosts.selector import (
     split_selector,
 )
 from quaestor_actors.core.member_name import MemberName
-from quaestor_actors.core.states import (
-    AgentPhase,
-    DisplayState,
-    JobDisplayState,
-    MemberState,
-)
+from quaestor_actors.core.states import AgentPhase, DisplayState, JobDisplayState, MemberState
 from quaestor_actors.operations.views.next_step import describe_next_step
 from quaestor_actors.operations.views.status import choose_summary_state, sort_members
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
@@ -28,7 +23,7 @@ from quaestor_actors.util.data_classes import dataclass
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView, TreeView
 
-_ACCEPTED_STATES_BY_WANTED_STATE = {
+_ACCEPTED_STATES = {
     WantedState.SERVING: frozenset({MemberState.SERVING, DisplayState.RESTING, DisplayState.DONE, *JobDisplayState}),
     WantedState.STOPPED: frozenset(
         {
@@ -41,13 +36,10 @@ _ACCEPTED_STATES_BY_WANTED_STATE = {
         }
     ),
 }
-"""The member states that satisfy `quaestor wait`, by wanted state."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WaitCommandPollResult:
-    """The result of one poll of a cluster by `quaestor wait`."""
-
+class WaitResult:
     blockers: tuple[WaitBlocker, ...]
     unknown_selectors: tuple[str, ...] = ()
     """The selectors that name no current or future member of the cluster."""
@@ -55,78 +47,57 @@ class WaitCommandPollResult:
 
 def find_wait_blockers(
     hosts: Iterable[HostView], selectors: Sequence[str], outcome: WantedState, *, now: float
-) -> WaitCommandPollResult:
+) -> WaitResult:
     """Return the members that have not reached the wanted state, and the hosts that do not answer.
 
-    Args:
-        hosts: the hosts with their current trees; the only host of a cluster on one machine has an empty name.
-        selectors: `Worker/2` on all hosts, or `Worker/2@a3`; none: all members.
-        outcome: `SERVING` or `STOPPED`.
-        now: seconds since the epoch.
+    No selector means all members. `outcome` is `SERVING` or `STOPPED`.
     """
     hosts = tuple(hosts)
     names = [host.name for host in hosts]
-    parsed_selectors = {text: split_selector(text, names) for text in selectors}
+    parsed = {text: split_selector(text, names) for text in selectors}
     trees = {host.name: host.tree for host in hosts if host.is_current and host.tree is not None}
-    floating = _list_floating_members(trees.values())
-    floats = {
-        text: some for text, (name, _) in parsed_selectors.items() if (some := select_members([name], floating).members)
-    }
+    floating = _list_floating(trees.values())
+    floats = {text: some for text, (name, _) in parsed.items() if (some := select_members([name], floating).members)}
     blockers: list[WaitBlocker] = []
-    unknown = {
-        text: None for text, (_, where) in parsed_selectors.items() if text not in floats or where not in {None, *names}
-    }
+    unknown = {text: None for text, (_, where) in parsed.items() if text not in floats or where not in {None, *names}}
     for host in hosts:
-        wanted = {text: name for text, (name, where) in parsed_selectors.items() if where in {None, host.name}}
+        wanted = {text: name for text, (name, where) in parsed.items() if where in {None, host.name}}
         if selectors and not wanted:
             continue
         if host.is_current and host.tree is not None:
-            found = _find_blockers_on_host(host.tree, list(dict.fromkeys(wanted.values())), outcome, now, host.name)
+            found = _find_on_host(host.tree, list(dict.fromkeys(wanted.values())), outcome, now, host.name)
             blockers += found.blockers
             known = [text for text, name in wanted.items() if name not in found.unknown_selectors]
         else:
             # Floating members leave a lost host, so they are awaited wherever they are.
             fixed = {
-                text: name
-                for text, name in wanted.items()
-                if text not in floats or _must_wait_for_unresponsive_host(*parsed_selectors[text], outcome)
+                text: name for text, name in wanted.items() if text not in floats or _needs_host(*parsed[text], outcome)
             }
-            known = [text for text, name in fixed.items() if _may_host_have_matching_member(host, name)]
+            known = [text for text, name in fixed.items() if _may_have(host, name)]
             if known or not selectors:
                 blockers.append(WaitBlocker(name=f"host {host.name}", state=host.state, reason=host.reason))
         for text in known:
             unknown.pop(text, None)
     if outcome is WantedState.SERVING:
         # `all@a2` means whatever that host has.
-        named = [
-            text
-            for text in floats
-            if parsed_selectors[text][1] is None or parsed_selectors[text][0].lower() not in ALL_SELECTORS
-        ]
-        awaited = [(floats[text], parsed_selectors[text][1]) for text in named] if selectors else [(floating, None)]
-        blockers += [
-            each for members, where in awaited for each in _find_unplaced_floating_members(members, where, trees)
-        ]
-    return WaitCommandPollResult(blockers=tuple(dict.fromkeys(blockers)), unknown_selectors=tuple(unknown))
+        named = [text for text in floats if parsed[text][1] is None or parsed[text][0].lower() not in ALL_SELECTORS]
+        awaited = [(floats[text], parsed[text][1]) for text in named] if selectors else [(floating, None)]
+        blockers += [each for members, where in awaited for each in _find_unplaced(members, where, trees)]
+    return WaitResult(blockers=tuple(dict.fromkeys(blockers)), unknown_selectors=tuple(unknown))
 
 
-def _list_floating_members(trees: Iterable[TreeView]) -> tuple[str, ...]:
+def _list_floating(trees: Iterable[TreeView]) -> tuple[str, ...]:
     """Return the floating members that should run on some host."""
     withheld = [(tree, tree.coordination.withheld if tree.coordination else ()) for tree in trees]
     return tuple(dict.fromkeys(name for tree, left_out in withheld for name in tree.floating if name not in left_out))
 
 
-def _must_wait_for_unresponsive_host(name: str, where: str | None, outcome: WantedState) -> bool:
-    """Return whether `quaestor wait` must wait for an unresponsive host although it selects floating members.
-
-    It must if the selector names a host, if it selects all members, or if the wanted state is `STOPPED`.
-    """
+def _needs_host(name: str, where: str | None, outcome: WantedState) -> bool:
+    """Whether a silent host counts although the selector names floating members."""
     return where is not None or name.lower() in ALL_SELECTORS or outcome is WantedState.STOPPED
 
 
-def _find_unplaced_floating_members(
-    floating: Sequence[str], where: str | None, trees: Mapping[str, TreeView]
-) -> list[WaitBlocker]:
+def _find_unplaced(floating: Sequence[str], where: str | None, trees: Mapping[str, TreeView]) -> list[WaitBlocker]:
     """Return a blocker for each of the given floating members that no host has yet.
 
     If `where` names a host, one of the members on that host is enough. Until then all of them are blockers.
@@ -148,9 +119,7 @@ def _find_unplaced_floating_members(
     ]
 
 
-def _find_blockers_on_host(
-    tree: TreeView, selectors: Sequence[str], outcome: WantedState, now: float, host: str
-) -> WaitCommandPollResult:
+def _find_on_host(tree: TreeView, selectors: Sequence[str], outcome: WantedState, now: float, host: str) -> WaitResult:
     agents = {agent.agent: agent for agent in tree.agents}
     ordered = sort_members(tree)
     # Some agents may not have reported their members yet, so only the tree knows all that `all` means.
@@ -176,22 +145,22 @@ def _find_blockers_on_host(
         WaitBlocker(
             name=append_host_to_member_name(each, host),
             state=DisplayState.UNKNOWN.value,
-            reason=_explain_missing_member(early[each]),
+            reason=_explain_missing(early[each]),
         )
         for each in early
     ]
     missing = {each for each in chosen.unknown_selectors if each not in early and each.removesuffix("/*") not in empty}
     unknown = tuple(text for text, names in meant.items() if names and missing.issuperset(names))
-    return WaitCommandPollResult(blockers=tuple(blockers), unknown_selectors=unknown)
+    return WaitResult(blockers=tuple(blockers), unknown_selectors=unknown)
 
 
 def _has_reached(member: MemberView, outcome: WantedState) -> bool:
     if member.is_step and outcome is WantedState.SERVING:
         return member.counts_as_completed
-    return choose_summary_state(member) in _ACCEPTED_STATES_BY_WANTED_STATE[outcome]
+    return choose_summary_state(member) in _ACCEPTED_STATES[outcome]
 
 
-def _explain_missing_member(agent: AgentView) -> str:
+def _explain_missing(agent: AgentView) -> str:
     return "a change adds it, and has not started it" if agent.affected else "its supervisor has not reported yet"
 
 
@@ -205,15 +174,13 @@ def _build_blocker(member: MemberView, agent: AgentView | None, now: float, host
     )
 
 
-def _may_host_have_matching_member(host: HostView, name: str) -> bool:
-    """Return whether an unresponsive host may have a member that matches the given name."""
+def _may_have(host: HostView, name: str) -> bool:
     if host.tree is None:
         return True
     return bool(select_members([name], [member.member for member in host.tree.members]).members)
 
 
-def format_timeout_report(blockers: Sequence[WaitBlocker], outcome: WantedState, timeout_s: float) -> str:
-    """Return the timeout message, which lists each member that missed the wanted state and the reason."""
+def format_timeout(blockers: Sequence[WaitBlocker], outcome: WantedState, timeout_s: float) -> str:
     have = "do not serve" if outcome is WantedState.SERVING else "have not stopped"
     lines = [f"quaestor: after {timeout_s:g} s these {have}:"]
     lines += [escape_unprintable(f"  {each.name}: {format_state(each.state)}: {each.reason}") for each in blockers]

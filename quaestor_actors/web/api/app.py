@@ -24,15 +24,15 @@ from quaestor_actors.core.hosts.near_names import find_nearest_name
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, QuaestorError
 from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.remarks import collect_remarks
-from quaestor_actors.web.api.guards import RequestGuard, authenticate_request
+from quaestor_actors.web.api.guards import RequestGuard, authenticate
 from quaestor_actors.web.api.host_operations import OPERATIONS as MAINTENANCE
 from quaestor_actors.web.api.openapi import OPERATIONS as DESCRIPTION
 from quaestor_actors.web.api.operations import ApiOperation, ApiRequest, ParameterValues, StreamResult, parse_text
+from quaestor_actors.web.api.page import OPERATIONS as OVERVIEW
 from quaestor_actors.web.api.page import build_page_routes
-from quaestor_actors.web.api.page_operations import OPERATIONS as OVERVIEW
 from quaestor_actors.web.api.read_operations import OPERATIONS as READING
 from quaestor_actors.web.api.responses import build_json_response
-from quaestor_actors.web.api.rights import check_token_rights, filter_response, limit_member_selectors_to_token
+from quaestor_actors.web.api.rights import check_rights, filter_response, limit_to_members
 from quaestor_actors.web.api.silence_operations import OPERATIONS as SILENCES
 from quaestor_actors.web.api.streams import OPERATIONS as STREAMS
 from quaestor_actors.web.api.streams import send_stream
@@ -53,88 +53,73 @@ OPERATIONS: tuple[ApiOperation, ...] = (
 )
 
 T = TypeVar("T")
-ValidTokensGetter = Callable[[], Iterable[ApiToken]]
+GetTokens = Callable[[], Iterable[ApiToken]]
 
 
 def build_application(
-    start: StartApi, cluster: RunningCluster, *, tokens: ValidTokensGetter, host_names: Sequence[str]
+    start: StartApi, cluster: RunningCluster, *, tokens: GetTokens, host_names: Sequence[str]
 ) -> Starlette:
-    """Build the Starlette application with a route for each operation.
-
-    Args:
-        start: the cluster, and its hosts.
-        cluster: the way to its root, which all requests share.
-        tokens: returns the tokens that are valid at the moment.
-        host_names: the names by which clients may reach the server.
-    """
+    """`tokens` returns those that are valid at the moment. Clients may reach the server by the `host_names`."""
     routes = [
-        Route(each.path, partial(_handle_request, each, cluster, tokens), methods=[each.method], name=each.path)
+        Route(each.path, partial(_answer, each, cluster, tokens), methods=[each.method], name=each.path)
         for each in OPERATIONS
     ]
     application = Starlette(
-        routes=[*routes, *build_page_routes(), Mount("/", _reject_unknown_route)],
+        routes=[*routes, *build_page_routes(), Mount("/", _reject_route)],
         middleware=[Middleware(RequestGuard, host_names=host_names, page_url=start.spec.public_url)],
         exception_handlers={
-            HTTPException: _handle_http_error,
-            ClientDisconnect: _handle_client_disconnect,
-            Exception: _handle_unexpected_error,
+            HTTPException: _on_http_error,
+            ClientDisconnect: _on_disconnect,
+            Exception: _on_bug,
         },
     )
     application.state.hosts = start.hosts
     return application
 
 
-async def _handle_request(
-    operation: ApiOperation, cluster: RunningCluster, tokens: ValidTokensGetter, request: Request
-) -> Response:
-    """Authenticate a request, run its API operation, and return the response.
-
-    Documents, errors and streams all go through `filter_response`, which removes what the token may not see.
-    """
-    token = authenticate_request(request, tokens())
+async def _answer(operation: ApiOperation, cluster: RunningCluster, tokens: GetTokens, http: Request) -> Response:
+    """Documents, errors and streams all go through `filter_response`, which removes what the token may not see."""
+    token = authenticate(http, tokens())
     if operation.permission is ApiPermission.OPERATE and token.permission is not ApiPermission.OPERATE:
         raise HTTPException(403, f"the token {token.name} is only for reading")
-    raw_values = await _read_raw_parameters(request)
-    selectors = _pop_select_parameter(operation, raw_values)
+    raw_values = await _read_parameters(http)
+    selectors = _pop_selectors(operation, raw_values)
     agents = [str(each) for each in raw_values.get("agent", [])] if operation.has_agent_parameter else []
-    hosts = request.app.state.hosts
-    check_token_rights(operation, token, [*selectors, *agents], hosts)
+    hosts = http.app.state.hosts
+    check_rights(operation, token, [*selectors, *agents], hosts)
     values = _parse_parameters(operation, raw_values)
-    api_request = ApiRequest(
+    request = ApiRequest(
         cluster=cluster,
         hosts=hosts,
         token=token,
         selectors=selectors,
         values=values,
-        headers=request.headers,
-        may_continue=lambda: token in tokens() and (not values.get("follow") or hosts == request.app.state.hosts),
-        is_disconnected=request.is_disconnected,
+        headers=http.headers,
+        may_continue=lambda: token in tokens() and (not values.get("follow") or hosts == http.app.state.hosts),
+        is_disconnected=http.is_disconnected,
     )
     try:
-        found = await _perform_operation(operation, api_request)
+        found = await _perform(operation, request)
         permitted = (
-            found if operation.has_no_cluster_data else await filter_response(api_request, operation.schema_name, found)
+            found if operation.has_no_cluster_data else await filter_response(request, operation.schema_name, found)
         )
-        return await send_stream(api_request, permitted) if isinstance(permitted, StreamResult) else permitted
+        return await send_stream(request, permitted) if isinstance(permitted, StreamResult) else permitted
     except (HTTPException, QuaestorError) as error:
-        return await filter_response(api_request, "error", _build_error_response(error))
+        return await filter_response(request, "error", _report_error(error))
 
 
-async def _perform_operation(operation: ApiOperation, api_request: ApiRequest) -> Response | StreamResult:
-    if api_request.token.agents and operation.permission is ApiPermission.OPERATE and operation.accepts_selectors:
-        api_request = replace(
-            api_request, selectors=await run_in_threadpool(limit_member_selectors_to_token, api_request)
-        )
+async def _perform(operation: ApiOperation, request: ApiRequest) -> Response | StreamResult:
+    if request.token.agents and operation.permission is ApiPermission.OPERATE and operation.accepts_selectors:
+        request = replace(request, selectors=await run_in_threadpool(limit_to_members, request))
     with collect_remarks() as remarks:
         handler = operation.handler
-        result = handler(api_request) if iscoroutinefunction(handler) else await run_in_threadpool(handler, api_request)
+        result = handler(request) if iscoroutinefunction(handler) else await run_in_threadpool(handler, request)
         found = await result if isinstance(result, Awaitable) else result
     return found if isinstance(found, Response | StreamResult) else build_json_response(found, remarks=remarks)
 
 
-def _pop_select_parameter(operation: ApiOperation, raw_values: dict[str, list[Json]]) -> tuple[str, ...]:
-    """Remove the parameter `select` from a request's parameters, and return its selectors."""
-    named = _parse_parameter_values("select", parse_text, raw_values.pop("select", []))
+def _pop_selectors(operation: ApiOperation, raw_values: dict[str, list[Json]]) -> tuple[str, ...]:
+    named = _parse_each("select", parse_text, raw_values.pop("select", []))
     if named and not operation.accepts_selectors:
         raise HTTPException(400, "this request is not about members: leave out select")
     if operation.needs_selectors and not named:
@@ -142,8 +127,7 @@ def _pop_select_parameter(operation: ApiOperation, raw_values: dict[str, list[Js
     return tuple(named)
 
 
-async def _read_raw_parameters(request: Request) -> dict[str, list[Json]]:
-    """Return the unparsed parameters from a request's query string and JSON body, by name."""
+async def _read_parameters(request: Request) -> dict[str, list[Json]]:
     raw_values: dict[str, list[Json]] = {}
     for name, value in request.query_params.multi_items():
         raw_values.setdefault(name, []).append(value)
@@ -161,7 +145,6 @@ async def _read_raw_parameters(request: Request) -> dict[str, list[Json]]:
 
 
 def _parse_parameters(operation: ApiOperation, raw_values: Mapping[str, Sequence[Json]]) -> ParameterValues:
-    """Parse the parameters of a request, and reject invalid values and unknown names."""
     known = {each.name: each for each in operation.parameters}
     if unknown := [name for name in raw_values if name not in known]:
         names = [*(["select"] if operation.accepts_selectors else []), *known]
@@ -174,20 +157,19 @@ def _parse_parameters(operation: ApiOperation, raw_values: Mapping[str, Sequence
             raise HTTPException(400, f"{name} is missing: {parameter.description}")
         if len(found) > 1 and not parameter.is_repeatable:
             raise HTTPException(400, f"{name} was given {len(found)} times")
-        read = _parse_parameter_values(name, parameter.parse, found)
+        read = _parse_each(name, parameter.parse, found)
         values[name] = tuple(read) if parameter.is_repeatable else read[0] if read else parameter.default
     return cast("ParameterValues", values)
 
 
-def _parse_parameter_values(name: str, read: Callable[[Json], T], values: Sequence[Json]) -> list[T]:
+def _parse_each(name: str, read: Callable[[Json], T], values: Sequence[Json]) -> list[T]:
     try:
         return [read(each) for each in values]
     except ValueError as error:
         raise HTTPException(400, f"{name}: {error}") from error
 
 
-async def _reject_unknown_route(scope: Scope, _receive: Receive, _send: Send) -> NoReturn:
-    """Reject a request that matches no route, and suggest a method or path that the client may mean."""
+async def _reject_route(scope: Scope, _receive: Receive, _send: Send) -> NoReturn:
     method, path = scope["method"], scope["path"]
     if methods := [each.method for each in OPERATIONS if each.path == path]:
         there = " or ".join(methods)
@@ -197,31 +179,31 @@ async def _reject_unknown_route(scope: Scope, _receive: Receive, _send: Send) ->
     raise HTTPException(404, f"there is nothing at {path}; {remedy}")
 
 
-async def _handle_http_error(_request: Request, error: Exception) -> Response:
-    return _build_error_response(error)
+async def _on_http_error(_request: Request, error: Exception) -> Response:
+    return _report_error(error)
 
 
-def _build_error_response(error: Exception) -> Response:
+def _report_error(error: Exception) -> Response:
     if isinstance(error, HTTPException):
-        return _build_error_message_response(error.detail, error.status_code, error.headers)
+        return _refuse(error.detail, error.status_code, error.headers)
     # Programs such as curl repeat a request after most codes above 499. A second restart would restart again.
     status = (
         409 if isinstance(error, ConflictError | ConfigError) else 503 if isinstance(error, NotRunningError) else 500
     )
-    return _build_error_message_response(str(error), status)
+    return _refuse(str(error), status)
 
 
-def _build_error_message_response(message: str, status: int, headers: Mapping[str, str] | None = None) -> Response:
+def _refuse(message: str, status: int, headers: Mapping[str, str] | None = None) -> Response:
     document: ErrorDocument = {"error": message}
     return build_json_response(document, status, headers)
 
 
-async def _handle_client_disconnect(_request: Request, _error: Exception) -> Response:
+async def _on_disconnect(_request: Request, _error: Exception) -> Response:
     # Nobody gets it: the client has closed the connection in the middle of its body.
     return Response()
 
 
-async def _handle_unexpected_error(_request: Request, error: Exception) -> Response:
+async def _on_bug(_request: Request, error: Exception) -> Response:
     # Starlette raises the error again, so that the log has its traceback.
     what = f"this is a bug in quaestor: {type(error).__name__}"
-    return _build_error_message_response(f"{what}; system.log in the cluster's log directory has the details", 500)
+    return _refuse(f"{what}; system.log in the cluster's log directory has the details", 500)

@@ -24,27 +24,18 @@ if TYPE_CHECKING:
     from quaestor_actors.util.json_types import JsonObject
 
 COMMAND_TIMEOUT_S = 30.0
-_ERRORS_BY_EXIT_CODE: dict[int, type[QuaestorError]] = {
+_ERRORS: dict[int, type[QuaestorError]] = {
     ExitCode.NOT_RUNNING: NotRunningError,
     ExitCode.CONFLICT: ConflictError,
 }
 
 
 def run_json_command(directory: Path, *arguments: str) -> JsonObject:
-    """Run a `quaestor` command on a cluster with `-o json`, and return its parsed output.
-
-    Args:
-        directory: the cluster's runtime directory.
-        arguments: the subcommand, and its arguments.
-
-    Raises:
-        QuaestorError: the command has failed, with its message.
-    """
     return run_command(directory, [*arguments, "--cluster", directory.name, "-o", "json"], timeout_s=COMMAND_TIMEOUT_S)
 
 
 def run_command(directory: Path, arguments: Sequence[str], *, timeout_s: float) -> JsonObject:
-    """Run a `quaestor` command that prints JSON, like `run_json_command`, but with exactly these arguments."""
+    """Return the JSON that a command prints. If it fails, raise a `QuaestorError` with its message."""
     program = running_code.build_module_command("quaestor_actors.cli.main")
     command = [*program, *arguments]
     own = {"QUAESTOR_RUNTIME_DIR": str(directory.parent), COOKIE_VARIABLE: settings.get_settings().cookie.hex()}
@@ -62,7 +53,7 @@ def run_command(directory: Path, arguments: Sequence[str], *, timeout_s: float) 
         raise OperationError(f"`quaestor {' '.join(arguments)}` has taken longer than {timeout_s:g} s") from error
     message = result.stderr.removeprefix("quaestor: ").strip()
     if result.returncode != ExitCode.OK:
-        raise _ERRORS_BY_EXIT_CODE.get(result.returncode, OperationError)(message)
+        raise _ERRORS.get(result.returncode, OperationError)(message)
     if message:
         emit_remark(message)
     document: JsonObject = json.loads(result.stdout)

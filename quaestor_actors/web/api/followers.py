@@ -22,40 +22,33 @@ from quaestor_actors.operations.queries.events_of_hosts import MAX_EVENT_DELAY_S
 from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
 from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.queries.output_of_hosts import fetch_output_after
-from quaestor_actors.operations.queries.records import MULTI_HOST_FOLLOW_POLL_INTERVAL_S, require_log_directory
+from quaestor_actors.operations.queries.records import HOSTS_POLL_INTERVAL_S, require_log_directory
 from quaestor_actors.operations.views.events import HostEvent
 from quaestor_actors.util import bounded
 from quaestor_actors.util.data_classes import dataclass
-from quaestor_actors.web.api.received_events import ReceivedEventTracker
+from quaestor_actors.web.api.received_events import ReceivedEvents
 
-MAX_BUFFERED_EVENT_BATCHES = 200
-"""The greatest number of event batches that are kept in memory for slow clients.
-
-A client that needs older batches reads them from the files.
-"""
-MIN_FILE_READ_INTERVAL_S = 0.05
-"""The minimum seconds between two reads of event files that change constantly."""
+MAX_BATCHES = 200
+"""How many are kept in memory for slow clients. A client that needs older ones reads them from the files."""
+MIN_READ_INTERVAL_S = 0.05
+"""Between two reads of files that change constantly."""
 _NEXT_PAGE_DELAY_S = 0.02
 """The seconds for which a request for the next page of another host's output waits for those of other clients."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EventBatch:
-    """A group of events that were read together."""
-
     events: Sequence[HostEvent]
-    all_received_before_by_host: Mapping[str, float]
+    complete_until: Mapping[str, float]
     """A timestamp for each host name. This batch and the earlier ones hold all of that host's events before it."""
 
 
 @dataclass(eq=False, slots=True)
 class FeedPosition:
-    """How far one client has read the feed."""
-
-    next_batch_number: int
+    next_batch: int
 
 
-def open_cluster_events(cluster: RunningCluster, selectors: Sequence[str]) -> AllHostsEventReader:
+def open_events(cluster: RunningCluster, selectors: Sequence[str]) -> AllHostsEventReader:
     return AllHostsEventReader(require_log_directory(cluster.directory), RemoteLogFetcher(cluster), selectors)
 
 
@@ -64,41 +57,37 @@ class EventFeed:
 
     def __init__(self, cluster: RunningCluster, changes: FileChangeDispatcher) -> None:
         self._cluster = cluster
-        self._file_change_dispatcher = changes
-        self._client_positions: set[FeedPosition] = set()
-        self._reader_start_lock = asyncio.Lock()
+        self._changes = changes
+        self._positions: set[FeedPosition] = set()
+        self._start_lock = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
-        self._batches: deque[EventBatch] = deque(maxlen=MAX_BUFFERED_EVENT_BATCHES)
+        self._batches: deque[EventBatch] = deque(maxlen=MAX_BATCHES)
         self._batch_added = asyncio.Event()
-        self.next_batch_number = 0
-        """The sequence number that the next batch of events will get."""
-        self.received_events = ReceivedEventTracker({})
-        """The record of all events that the feed has read, in the same form as a streaming client's record."""
+        self.next_batch = 0
+        self.received = ReceivedEvents({})
+        """All events that the feed has read, in the same form as a client's record."""
 
     @asynccontextmanager
     async def subscribe(self) -> AsyncIterator[FeedPosition]:
-        """Register a client for the duration of the context, and start reading events if it is the first."""
-        position = FeedPosition(self.next_batch_number)
-        self._client_positions.add(position)
+        """The first client starts the reading, and the last one ends it."""
+        position = FeedPosition(self.next_batch)
+        self._positions.add(position)
         try:
-            async with self._reader_start_lock:
+            async with self._start_lock:
                 if not self._tasks:
-                    await self._start_reading_events()
+                    await self._start()
             yield position
         finally:
-            self._client_positions.remove(position)
-            if not self._client_positions:
-                self._stop_reading_events()
+            self._positions.remove(position)
+            if not self._positions:
+                self._stop()
 
-    async def wait_for_batches(self, position: FeedPosition, timeout_s: float) -> list[EventBatch] | None:
-        """Wait for and return the event batches from a client's position on, and advance it.
+    async def wait(self, position: FeedPosition, timeout_s: float) -> list[EventBatch] | None:
+        """Return the batches from a client's position on, and advance it.
 
-        Return an empty list on timeout, or None if the batches were already discarded.
-
-        Raises:
-            QuaestorError: the events cannot be followed.
+        The list is empty on a timeout. None means that they were discarded. An error of the reading is raised here.
         """
-        if (number := position.next_batch_number) == self.next_batch_number:
+        if (number := position.next_batch) == self.next_batch:
             try:
                 async with asyncio.timeout(timeout_s):
                     await self._batch_added.wait()
@@ -107,119 +96,110 @@ class EventFeed:
         for task in self._tasks:
             if task.done():
                 task.result()
-        first, position.next_batch_number = self.next_batch_number - len(self._batches), self.next_batch_number
+        first, position.next_batch = self.next_batch - len(self._batches), self.next_batch
         return None if number < first else list(self._batches)[number - first :]
 
-    async def _start_reading_events(self) -> None:
-        source = await run_in_threadpool(open_cluster_events, self._cluster, ())
-        recent = await run_in_threadpool(source.read_newest_events, Period(since=time.time() - MAX_EVENT_DELAY_S), None)
-        self.received_events = ReceivedEventTracker(source.compute_read_up_to_times_by_host())
-        self.received_events.record_and_return_new_events(recent)
-        self._tasks = [asyncio.create_task(self._watch_local_events(source))]
+    async def _start(self) -> None:
+        source = await run_in_threadpool(open_events, self._cluster, ())
+        recent = await run_in_threadpool(source.read_newest, Period(since=time.time() - MAX_EVENT_DELAY_S), None)
+        self.received = ReceivedEvents(source.find_complete_times())
+        self.received.add(recent)
+        self._tasks = [asyncio.create_task(self._watch_files(source))]
         if source.has_other_hosts:
-            self._tasks.append(asyncio.create_task(self._poll_remote_events(source)))
+            self._tasks.append(asyncio.create_task(self._poll_hosts(source)))
         for task in self._tasks:
             task.add_done_callback(lambda _: self._wake_clients())
 
-    def _stop_reading_events(self) -> None:
+    def _stop(self) -> None:
         for task in self._tasks:
             task.cancel()
         self._tasks = []
         self._batches.clear()
 
-    async def _watch_local_events(self, source: AllHostsEventReader) -> None:
+    async def _watch_files(self, source: AllHostsEventReader) -> None:
         logs = await run_in_threadpool(require_log_directory, self._cluster.directory)
         others = (logs / "cluster.events", source.group_event_path)
-        files = DirectorySubscription(self._file_change_dispatcher, others, directory=logs, suffix=".events")
+        files = DirectorySubscription(self._changes, others, directory=logs, suffix=".events")
         try:
             while True:
                 changed = await files.wait_for_changes()
-                self._add_batch(bounded.write_with_timeout(logs, source.read_new_local_events, changed), source)
-                await asyncio.sleep(MIN_FILE_READ_INTERVAL_S)
+                self._add_batch(bounded.write_with_timeout(logs, source.read_local, changed), source)
+                await asyncio.sleep(MIN_READ_INTERVAL_S)
         finally:
             files.close()
 
-    async def _poll_remote_events(self, source: AllHostsEventReader) -> None:
+    async def _poll_hosts(self, source: AllHostsEventReader) -> None:
         while True:
-            await asyncio.sleep(MULTI_HOST_FOLLOW_POLL_INTERVAL_S)
-            self._add_batch(await run_in_threadpool(source.fetch_new_remote_events), source)
+            await asyncio.sleep(HOSTS_POLL_INTERVAL_S)
+            self._add_batch(await run_in_threadpool(source.fetch_remote), source)
 
     def _add_batch(self, events: Sequence[HostEvent], source: AllHostsEventReader) -> None:
         if events:
-            batch = EventBatch(events=events, all_received_before_by_host=source.compute_read_up_to_times_by_host())
-            self.received_events.record_and_return_new_events(events)
-            self.received_events.forget_events_before(batch.all_received_before_by_host)
-            oldest_needed = min((each.next_batch_number for each in self._client_positions), default=0)
-            while len(self._batches) > self.next_batch_number - oldest_needed:
+            batch = EventBatch(events=events, complete_until=source.find_complete_times())
+            self.received.add(events)
+            self.received.forget_before(batch.complete_until)
+            oldest_needed = min((each.next_batch for each in self._positions), default=0)
+            while len(self._batches) > self.next_batch - oldest_needed:
                 self._batches.popleft()
             self._batches.append(batch)
-            self.next_batch_number += 1
+            self.next_batch += 1
             self._wake_clients()
 
     def _wake_clients(self) -> None:
-        """Wake all clients that are waiting for a new batch of events."""
         self._batch_added.set()
         self._batch_added = asyncio.Event()
 
 
-LogPositionsByHostAndMember = Mapping[str, Mapping[str, OutputPosition]]
-"""The read positions in the members' log output, by host and member."""
+Positions = Mapping[str, Mapping[str, OutputPosition]]
+"""By host and member."""
 
 
 class RemoteOutputPoller:
-    """The poller that fetches new output lines from the other hosts, shared by all API clients."""
+    """Fetches new lines from the other hosts, for all clients together."""
 
     def __init__(self, cluster: RunningCluster) -> None:
         self._cluster = cluster
-        self._waiting_requests_by_delay: dict[
-            float, list[tuple[LogPositionsByHostAndMember, asyncio.Future[Mapping[str, OutputReply]]]]
-        ] = {}
-        self._poll_tasks: set[asyncio.Task[None]] = set()
+        self._waiting: dict[float, list[tuple[Positions, asyncio.Future[Mapping[str, OutputReply]]]]] = {}
+        """The requests, by the delay of their poll."""
+        self._tasks: set[asyncio.Task[None]] = set()
 
-    async def fetch_output_after(
-        self, positions: LogPositionsByHostAndMember, *, is_behind: bool = False
-    ) -> Mapping[str, OutputReply]:
+    async def fetch_after(self, positions: Positions, *, is_behind: bool = False) -> Mapping[str, OutputReply]:
         """Wait for the next poll of the other hosts, and return what their members wrote after the given log positions.
 
         One poll serves several clients, so the result may also contain the output of members that other clients follow.
         Clients whose last reply left lines unread (`is_behind`) share a poll that comes sooner.
         """
         answer: asyncio.Future[Mapping[str, OutputReply]] = asyncio.get_running_loop().create_future()
-        delay_s = _NEXT_PAGE_DELAY_S if is_behind else MULTI_HOST_FOLLOW_POLL_INTERVAL_S
-        if delay_s not in self._waiting_requests_by_delay:
-            task = asyncio.create_task(self._poll_after_delay(delay_s))
-            self._poll_tasks.add(task)
-            task.add_done_callback(self._poll_tasks.discard)
-        self._waiting_requests_by_delay.setdefault(delay_s, []).append((positions, answer))
+        delay_s = _NEXT_PAGE_DELAY_S if is_behind else HOSTS_POLL_INTERVAL_S
+        if delay_s not in self._waiting:
+            task = asyncio.create_task(self._poll(delay_s))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+        self._waiting.setdefault(delay_s, []).append((positions, answer))
         return await answer
 
-    async def _poll_after_delay(self, delay_s: float) -> None:
+    async def _poll(self, delay_s: float) -> None:
         await asyncio.sleep(delay_s)
-        waiting = self._waiting_requests_by_delay.pop(delay_s)
+        waiting = self._waiting.pop(delay_s)
         while waiting:
             # Clients that follow the same member have the same position, but for the first moments.
             merged: dict[str, dict[str, OutputPosition]] = {}
-            served = [answer for positions, answer in waiting if _try_merge_log_read_positions(merged, positions)]
+            served = [answer for positions, answer in waiting if _try_merge(merged, positions)]
             waiting = [each for each in waiting if each[1] not in served]
-            replies = await run_in_threadpool(self._request_output, merged)
+            replies = await run_in_threadpool(self._fetch, merged)
             for answer in served:
                 if not answer.done():
                     answer.set_result(replies)
 
-    def _request_output(self, positions: LogPositionsByHostAndMember) -> Mapping[str, OutputReply]:
+    def _fetch(self, positions: Positions) -> Mapping[str, OutputReply]:
         # The cluster replaces its actors while members keep running.
         with suppress(NotRunningError):
             return fetch_output_after(RemoteLogFetcher(self._cluster), positions)
         return {}
 
 
-def _try_merge_log_read_positions(
-    merged: dict[str, dict[str, OutputPosition]], positions: LogPositionsByHostAndMember
-) -> bool:
-    """Add one client's log read positions to those of a shared poll, and return whether that was possible.
-
-    It is not possible if `merged` already has a different position for one of the members.
-    """
+def _try_merge(merged: dict[str, dict[str, OutputPosition]], positions: Positions) -> bool:
+    """Add a client's positions to those of a shared poll, unless that has another one for any of its members."""
     for host, members in positions.items():
         there = merged.get(host, {})
         if any(there.get(member, position) != position for member, position in members.items()):

@@ -19,42 +19,37 @@ MAX_BODY_BYTES = 65_536
 TOKEN_HEADER = "Quaestor-Token"  # noqa: S105 - it is a name
 """The header for the token where a proxy needs `Authorization` for its own login."""
 _DEFAULT_PORTS = {"http": ":80", "https": ":443"}
-_ALLOWED_SEC_FETCH_SITES = frozenset({"same-origin", "none"})
+_OWN_SITES = frozenset({"same-origin", "none"})
 
 
 class RequestGuard:
     """The ASGI middleware that rejects cross-site browser requests and oversized bodies."""
 
     def __init__(self, app: ASGIApp, host_names: Sequence[str], page_url: str | None) -> None:
-        """Wrap an ASGI application with the request checks.
-
-        The Host header of a request must be one of `host_names`, or any IP address. `page_url` is the address at which
-        people open the page through a proxy, if it is configured.
-        """
+        """The Host header must be one of `host_names`, or any IP address. `page_url` is the page's behind a proxy."""
         self._app = app
-        self._allowed_host_names = frozenset(each.lower() for each in host_names)
+        self._host_names = frozenset(each.lower() for each in host_names)
         self._proxy_origin = None if page_url is None else _format_origin(page_url)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Pass a request to the application, or reject it if a check fails."""
         if scope["type"] != "http":
             return
         headers = Headers(scope=scope)
-        refusal = self._find_rejection_reason(headers, scope["method"], scope["path"])
+        refusal = self._find_refusal(headers, scope["method"], scope["path"])
         if refusal is not None:
             status, why = refusal
             await build_json_response({"error": why}, status)(scope, receive, send)
             return
-        await self._app(scope, _limit_body_size(receive), send)
+        await self._app(scope, _limit_body(receive), send)
 
-    def _find_rejection_reason(self, headers: Headers, method: str, path: str) -> tuple[int, str] | None:
+    def _find_refusal(self, headers: Headers, method: str, path: str) -> tuple[int, str] | None:
         host = headers.get("host", "")
-        if not self._is_allowed_host_header(host):
+        if not self._is_own_host(host):
             # A foreign page may have pointed its own name at this server.
             return 421, f"{host!r} is no name of this server; set it in hostNames of api"
         site = headers.get("sec-fetch-site", "none")
         # A link in a chat or a wiki leads to the page. Its file has no data, and no address makes it change anything.
-        if site not in _ALLOWED_SEC_FETCH_SITES and (method, path) != ("GET", "/"):
+        if site not in _OWN_SITES and (method, path) != ("GET", "/"):
             return 403, "a web page of another site must not use this API"
         # Behind a proxy that is not configured, the page still loads, and shows this refusal.
         is_page_file = method == "GET" and (path == "/" or path.startswith("/page/"))
@@ -72,11 +67,11 @@ class RequestGuard:
         if origin in {None, self._proxy_origin, f"http://{host}", f"https://{host}"}:
             return True
         # A proxy may send another Host than the browser did. Only the browser knows whether the port is the same, too.
-        return site == "same-origin" and _remove_port(str(origin).partition("://")[2]) in self._allowed_host_names
+        return site == "same-origin" and _remove_port(str(origin).partition("://")[2]) in self._host_names
 
-    def _is_allowed_host_header(self, host: str) -> bool:
+    def _is_own_host(self, host: str) -> bool:
         name = _remove_port(host)
-        if name.lower() in self._allowed_host_names:
+        if name.lower() in self._host_names:
             return True
         try:
             ipaddress.ip_address(name.strip("[]"))
@@ -96,8 +91,7 @@ def _format_origin(url: str) -> str:
     return f"{parts.scheme}://{parts.netloc.removesuffix(_DEFAULT_PORTS[parts.scheme])}"
 
 
-def _limit_body_size(receive: Receive) -> Receive:
-    """Wrap an ASGI `receive` function so that it rejects a body larger than `MAX_BODY_BYTES`."""
+def _limit_body(receive: Receive) -> Receive:
     received_bytes = 0
 
     async def receive_with_limit() -> Message:
@@ -111,12 +105,8 @@ def _limit_body_size(receive: Receive) -> Receive:
     return receive_with_limit
 
 
-def authenticate_request(request: Request, tokens: Iterable[ApiToken]) -> ApiToken:
-    """Return the token that matches a request's `TOKEN_HEADER`, or else its Authorization header.
-
-    Raises:
-        HTTPException: the request has no token, or one that is not valid.
-    """
+def authenticate(request: Request, tokens: Iterable[ApiToken]) -> ApiToken:
+    """Return the token in `TOKEN_HEADER`, or else in the Authorization header. Without a valid one, answer 401."""
     scheme, _, credentials = request.headers.get("authorization", "").partition(" ")
     secret = request.headers.get(TOKEN_HEADER, credentials if scheme.lower() == "bearer" else "").strip()
     found = find_matching_token(tokens, secret)

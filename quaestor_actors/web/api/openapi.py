@@ -15,8 +15,7 @@ from quaestor_actors.web.api.operations import JSON_MEDIA_TYPE, ApiOperation, Ap
 OPENAPI_DOCUMENT_PATH = Path(__file__).with_name("openapi.json")
 
 
-def handle_openapi(_api_request: ApiRequest) -> Response:
-    """Return the OpenAPI document."""
+def _get_openapi(_request: ApiRequest) -> Response:
     return Response(running_code.read_files("web/api")[OPENAPI_DOCUMENT_PATH.name], media_type=JSON_MEDIA_TYPE)
 
 
@@ -25,7 +24,7 @@ OPERATIONS = (
         method="GET",
         path="/v1/openapi.json",
         summary="This OpenAPI document. Tools can generate clients from it.",
-        handler=handle_openapi,
+        handler=_get_openapi,
         has_no_cluster_data=True,
     ),
 )

@@ -18,7 +18,6 @@ class DocumentResponse(Response):
     """A JSON response that keeps its unencoded document, so that it can be filtered for a limited token."""
 
     def __init__(self, document: Mapping[str, object], status: int, headers: Mapping[str, str] | None) -> None:
-        """Encode a document as the JSON body of the response."""
         # With an indentation, Python's own encoder would write it, which takes four times as long.
         super().__init__(
             json.dumps(document, separators=(",", ":")) + "\n", status, headers, media_type=JSON_MEDIA_TYPE
@@ -33,39 +32,33 @@ def build_json_response(
     *,
     remarks: Sequence[str] = (),
 ) -> Response:
-    """Return a JSON response for a document, with any remarks added under the key `remarks`.
-
-    The remarks are those that a command would print along with the document.
-    """
+    """`remarks` are those that a command would print along with the document."""
     return DocumentResponse({**document, "remarks": remarks} if remarks else document, status, headers)
 
 
 def coalesce_requests(
     answer: Callable[[ApiRequest], Mapping[str, object]],
 ) -> Callable[[ApiRequest], Awaitable[Response]]:
-    """Wrap a handler so that identical concurrent requests share one response.
+    """Wrap a blocking handler so that identical concurrent requests share one response.
 
     A request that arrives while a response is being computed waits for the next computation. That way a
     client that has changed the cluster sees the change.
-
-    Args:
-        answer: returns the document for a request; it may block.
     """
-    pending_responses: dict[Hashable, asyncio.Future[Response]] = {}
-    """The future responses that new identical requests can still share, because their computation has not begun."""
+    pending: dict[Hashable, asyncio.Future[Response]] = {}
+    """The responses that new requests can still share, because their computation has not begun."""
     locks: WeakValueDictionary[Hashable, asyncio.Lock] = WeakValueDictionary()
 
-    async def build_response(api_request: ApiRequest, request_key: Hashable) -> Response:
-        async with locks.setdefault(request_key, asyncio.Lock()):
-            del pending_responses[request_key]
+    async def compute(request: ApiRequest, key: Hashable) -> Response:
+        async with locks.setdefault(key, asyncio.Lock()):
+            del pending[key]
             with collect_remarks() as remarks:
-                document = await run_in_threadpool(answer, api_request)
+                document = await run_in_threadpool(answer, request)
             return build_json_response(document, remarks=remarks)
 
-    async def handle_coalesced_request(api_request: ApiRequest) -> Response:
-        request_key = (api_request.selectors, api_request.token.agents, *api_request.values.items())
-        if request_key not in pending_responses:
-            pending_responses[request_key] = asyncio.ensure_future(build_response(api_request, request_key))
-        return await pending_responses[request_key]
+    async def handle(request: ApiRequest) -> Response:
+        key = (request.selectors, request.token.agents, *request.values.items())
+        if key not in pending:
+            pending[key] = asyncio.ensure_future(compute(request, key))
+        return await pending[key]
 
-    return handle_coalesced_request
+    return handle

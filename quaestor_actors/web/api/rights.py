@@ -31,18 +31,10 @@ from quaestor_actors.web.api.operations import ApiOperation, ApiRequest, StreamC
 from quaestor_actors.web.api.responses import DocumentResponse, build_json_response
 
 
-def check_token_rights(
-    operation: ApiOperation, token: ApiToken, selectors: Sequence[str], hosts: Sequence[str]
-) -> None:
+def check_rights(operation: ApiOperation, token: ApiToken, selectors: Sequence[str], hosts: Sequence[str]) -> None:
     """Reject a request with HTTP 403 if its token is limited to some agents, and it asks for more than those.
 
     The check ignores which agents exist, so a rejection reveals nothing about them.
-
-    Args:
-        operation: the requested operation.
-        token: the client's token.
-        selectors: the members or agents that the request names.
-        hosts: the names of the cluster's hosts.
     """
     if not token.agents or operation.has_no_cluster_data:
         return
@@ -52,71 +44,53 @@ def check_token_rights(
     if not is_permitted or not all(
         is_selector_allowed(token, each, hosts, may_be_all=operation.accepts_selectors) for each in selectors
     ):
-        raise _build_forbidden_error(token)
+        raise _forbid(token)
 
 
-def limit_member_selectors_to_token(api_request: ApiRequest) -> tuple[str, ...]:
-    """Return a request's selectors, with `all` narrowed to the token's agents that have members.
+def limit_to_members(request: ApiRequest) -> tuple[str, ...]:
+    """Return the selectors, with `all` or none narrowed to the token's agents that have members."""
 
-    A request without selectors is treated like `all`.
-
-    Raises:
-        ConflictError: no agent of the token has a member.
-        NotRunningError: the cluster has stopped, or does not answer.
-    """
-
-    def list_running_agents(host: str | None) -> list[str]:
-        trees = (each.tree for name, each in api_request.cluster.fetch_hosts().items() if host in {None, name})
+    def list_running(host: str | None) -> list[str]:
+        trees = (each.tree for name, each in request.cluster.fetch_hosts().items() if host in {None, name})
         return [member.agent for tree in trees if tree is not None for member in tree.members]
 
-    found = limit_selectors_to_token(api_request.token, api_request.selectors, api_request.hosts, list_running_agents)
-    if api_request.token.agents and not found:
-        raise ConflictError(f"no agent of the token {api_request.token.name} has a member there")
+    found = limit_selectors_to_token(request.token, request.selectors, request.hosts, list_running)
+    if request.token.agents and not found:
+        raise ConflictError(f"no agent of the token {request.token.name} has a member there")
     return found
 
 
-def limit_log_selectors_to_token(api_request: ApiRequest) -> tuple[str, ...]:
-    """Return the selectors for reading logs or events, with `all` narrowed to the agents that the token allows.
+def limit_to_logs(request: ApiRequest) -> tuple[str, ...]:
+    """Return the selectors for logs or events, with `all` or none narrowed to the token's agents.
 
-    A request without selectors is treated like `all`. Narrowing before the read means that the parameter `lines` counts
-    only records that the client may see, and that other agents' records are not read at all.
+    So the parameter `lines` counts only records that the client may see, and other agents' records are not read at all.
     """
 
-    def list_agents_allowed_by_token(_host: str | None) -> list[str]:
-        names = _collect_agent_and_actor_names(api_request.cluster)
-        return [match_name_ignoring_case(each, names) for each in api_request.token.agents]
+    def list_allowed(_host: str | None) -> list[str]:
+        names = _collect_names(request.cluster)
+        return [match_name_ignoring_case(each, names) for each in request.token.agents]
 
-    return limit_selectors_to_token(
-        api_request.token, api_request.selectors, api_request.hosts, list_agents_allowed_by_token
-    )
+    return limit_selectors_to_token(request.token, request.selectors, request.hosts, list_allowed)
 
 
 @overload
-async def filter_response(api_request: ApiRequest, schema: str, answer: Response) -> Response: ...
+async def filter_response(request: ApiRequest, schema: str, answer: Response) -> Response: ...
 @overload
-async def filter_response(api_request: ApiRequest, schema: str, answer: StreamResult) -> StreamResult: ...
-async def filter_response(
-    api_request: ApiRequest, schema: str, answer: Response | StreamResult
-) -> Response | StreamResult:
-    """Filter a response down to the parts that the request's token may see.
-
-    Raises:
-        HTTPException: it may see nothing of it.
-    """
-    if not api_request.token.agents:
+async def filter_response(request: ApiRequest, schema: str, answer: StreamResult) -> StreamResult: ...
+async def filter_response(request: ApiRequest, schema: str, answer: Response | StreamResult) -> Response | StreamResult:
+    """Keep the parts that the token may see. If there are none, answer 403."""
+    if not request.token.agents:
         return answer
-    answer_filter = TokenResponseFilter(
-        api_request.token.agents, partial(_collect_agent_and_actor_names, api_request.cluster)
-    )
+    answer_filter = TokenResponseFilter(request.token.agents, partial(_collect_names, request.cluster))
     if isinstance(answer, StreamResult):
-        return StreamResult(_filter_stream_chunks(answer_filter, schema, answer.chunks))
+        return StreamResult(_filter_stream(answer_filter, schema, answer.chunks))
     if isinstance(answer, DocumentResponse):
         for document in await run_in_threadpool(answer_filter.apply, schema, [answer.document]):
             return build_json_response(document, answer.status_code)
-    raise _build_forbidden_error(api_request.token)
+    raise _forbid(request.token)
 
 
-async def _filter_stream_chunks(
+async def _filter_stream(
     answer_filter: TokenResponseFilter, schema: str, chunks: AsyncGenerator[StreamChunk, None]
 ) -> AsyncGenerator[StreamChunk, None]:
     def filter_lines(lines: str) -> str:
@@ -128,21 +102,18 @@ async def _filter_stream_chunks(
             yield await run_in_threadpool(filter_lines, chunk) if chunk and isinstance(chunk, str) else chunk
 
 
-def _build_forbidden_error(token: ApiToken) -> HTTPException:
+def _forbid(token: ApiToken) -> HTTPException:
     return HTTPException(403, f"the token {token.name} is only for {', '.join(token.agents)}")
 
 
 @cache
-def _get_agent_and_actor_name_cache(_directory: Path) -> set[str]:
+def _get_known_names(_directory: Path) -> set[str]:
     return set()
 
 
-def _collect_agent_and_actor_names(cluster: RunningCluster) -> frozenset[str]:
-    """Return the names of all agents and user-defined actors, including removed ones.
-
-    Old events may name the removed ones.
-    """
-    names = _get_agent_and_actor_name_cache(cluster.directory)
+def _collect_names(cluster: RunningCluster) -> frozenset[str]:
+    """Return the names of all agents and users' actors. Removed ones stay, since old events may name them."""
+    names = _get_known_names(cluster.directory)
     # Events and logs are served while the root is being replaced. No agent can be added meanwhile.
     with suppress(NotRunningError):
         for tree in filter(None, (host.tree for host in cluster.fetch_hosts().values())):

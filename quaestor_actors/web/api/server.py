@@ -38,9 +38,8 @@ from quaestor_actors.web.api.app import build_application
 from quaestor_actors.web.observations import collect_host_facts
 
 MAX_CLIENTS = 500
-"""The maximum number of simultaneous clients, chosen to stay below the usual limit of 1,024 open files."""
+"""At the same time. It stays below the usual limit of 1,024 open files."""
 LISTEN_BACKLOG = 128
-"""The number of connections that may wait to be accepted."""
 REQUEST_TIMEOUT_S = 20.0
 """The seconds within which a client must send its complete request."""
 SEND_TIMEOUT_MS = 60_000
@@ -53,25 +52,16 @@ class ApiServer:
     """The HTTP server of the API. Its coroutines run on the actor's event loop thread."""
 
     def __init__(self, start: StartApi, *, ask: RootSender) -> None:
-        """Prepare the server, without listening yet.
-
-        Args:
-            start: the first message of the actor.
-            ask: sends requests to the root.
-        """
-        spec = self._api_settings = start.spec
+        spec = self._spec = start.spec
         self.url = spec.own_url
-        self._runtime_directory = start.directory
+        self._directory = start.directory
         self._user_name = find_user_name()
-        self._tokens_from_file: tuple[ApiToken, ...] = ()
-        self._last_read_tokens_file_signature: FileSignature = ("", 0, 0, 0, 0, 0)
-        """The signature of the token file when it was last read, used to detect changes.
-
-        The initial value matches no file.
-        """
+        self._file_tokens: tuple[ApiToken, ...] = ()
+        self._signature: FileSignature = ("", 0, 0, 0, 0, 0)
+        """Of the token file when it was last read. The initial value matches no file."""
         cluster = RunningCluster(start.directory, ask)
         names = ("localhost", socket.gethostname(), spec.host, *spec.host_names)
-        self._app = build_application(start, cluster, tokens=self._load_valid_tokens, host_names=names)
+        self._app = build_application(start, cluster, tokens=self._load_tokens, host_names=names)
         self._server: _UvicornServer | None = None
 
     def set_hosts(self, names: tuple[str, ...]) -> None:
@@ -79,17 +69,12 @@ class ApiServer:
         self._app.state.hosts = names
 
     async def start(self) -> None:
-        """Open the port and start serving HTTP requests.
-
-        Raises:
-            ConflictError: another process uses the port; the message names it.
-            OperationError: the host, the port or the certificate cannot be used.
-        """
-        spec = self._api_settings
+        """Raises a `ConflictError` if the port is taken, and an `OperationError` if anything else cannot be used."""
+        spec = self._spec
         if is_taken(spec.host, spec.port):
             raise ConflictError(describe_port_conflict("the API's", "api", spec.host, spec.port))
         # The file may not answer any more at the first request.
-        self._load_valid_tokens()
+        self._load_tokens()
         # No lifespan: nothing of the application has to be opened or closed.
         config = uvicorn.Config(
             self._app,
@@ -107,54 +92,42 @@ class ApiServer:
         config.load()
         if spec.certificate and spec.private_key_file:
             config.ssl = load_server_context(spec.certificate, spec.private_key_file)
-        self._server = _UvicornServer(config, _open_listening_sockets(spec))
+        self._server = _UvicornServer(config, _listen(spec))
         loop = asyncio.get_running_loop()
-        loop.set_exception_handler(partial(_handle_loop_exception, loop.get_exception_handler()))
+        loop.set_exception_handler(partial(_on_loop_error, loop.get_exception_handler()))
         self._server.start_serving()
 
     async def stop(self) -> None:
-        """Stop serving HTTP requests."""
         if self._server is not None:
             await self._server.stop_serving()
 
     async def collect_host_facts(self) -> HostFacts:
-        """Collect this host's warnings and peer groups on a worker thread.
+        return await run_in_threadpool(collect_host_facts, self._directory)
 
-        The dashboard needs them in addition to the supervision tree, which does not contain them.
-        """
-        return await run_in_threadpool(collect_host_facts, self._runtime_directory)
-
-    def _load_valid_tokens(self) -> tuple[ApiToken, ...]:
-        """Return the valid API tokens, and read the token file again if it has changed.
-
-        An unusable file grants no access.
-        """
+    def _load_tokens(self) -> tuple[ApiToken, ...]:
+        """Read the token file again if it has changed. An unusable file grants no access."""
         derived = tuple(
             build_api_token(self._user_name, derive_api_token_from_cookie(each), ApiPermission.OPERATE)
             for each in settings.get_access().cookies
         )
-        if self._api_settings.tokens_file is None:
+        if self._spec.tokens_file is None:
             return derived
-        path = Path(self._api_settings.tokens_file)
+        path = Path(self._spec.tokens_file)
         signature = read_file_signature(path)
-        if signature != self._last_read_tokens_file_signature:
-            self._last_read_tokens_file_signature, self._tokens_from_file = signature, ()
+        if signature != self._signature:
+            self._signature, self._file_tokens = signature, ()
             try:
-                self._tokens_from_file = parse_tokens_file(load_secret(path, RELOADED_SECRET_FILE_RULES))
+                self._file_tokens = parse_tokens_file(load_secret(path, RELOADED_SECRET_FILE_RULES))
             except (OSError, ValueError) as error:
                 if isinstance(error, UnresponsiveError):
                     # The next request tries again.
-                    self._last_read_tokens_file_signature = None
+                    self._signature = None
                 _log.error("no token in %s is valid: %s", path, error)
-        return (*derived, *self._tokens_from_file)
+        return (*derived, *self._file_tokens)
 
 
-def _handle_loop_exception(crash_handler: Any, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """Handle an exception that the event loop reports: only log it if it comes from a client's connection.
-
-    Otherwise one client could crash this process and end all other clients' streams. Exceptions from tasks and futures
-    go to `crash_handler`.
-    """
+def _on_loop_error(crash_handler: Any, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Only log an error of a connection. Otherwise one client could crash this process, and end all others' streams."""
     if "future" in context or "task" in context:
         crash_handler(loop, context)
     else:
@@ -164,33 +137,33 @@ def _handle_loop_exception(crash_handler: Any, loop: asyncio.AbstractEventLoop, 
 class _LimitedHttpProtocol(H11Protocol):
     """Uvicorn's HTTP protocol with a limit on the number of clients and a timeout for requests."""
 
-    _request_deadline_timer: asyncio.TimerHandle | None = None
+    _deadline: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         super().connection_made(transport)
         if len(self.connections) > MAX_CLIENTS:
             transport.abort()
         else:
-            self._update_request_deadline()
+            self._update_deadline()
 
     def data_received(self, data: bytes) -> None:
         super().data_received(data)
-        self._update_request_deadline()
+        self._update_deadline()
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
-        self._cancel_request_deadline()
+        self._cancel_deadline()
 
-    def _update_request_deadline(self) -> None:
+    def _update_deadline(self) -> None:
         if self.conn.their_state not in {h11.IDLE, h11.SEND_BODY}:
-            self._cancel_request_deadline()
-        elif self._request_deadline_timer is None:
-            self._request_deadline_timer = self.loop.call_later(REQUEST_TIMEOUT_S, self.transport.abort)
+            self._cancel_deadline()
+        elif self._deadline is None:
+            self._deadline = self.loop.call_later(REQUEST_TIMEOUT_S, self.transport.abort)
 
-    def _cancel_request_deadline(self) -> None:
-        if self._request_deadline_timer is not None:
-            self._request_deadline_timer.cancel()
-            self._request_deadline_timer = None
+    def _cancel_deadline(self) -> None:
+        if self._deadline is not None:
+            self._deadline.cancel()
+            self._deadline = None
 
 
 class _UvicornServer(uvicorn.Server):
@@ -198,12 +171,12 @@ class _UvicornServer(uvicorn.Server):
 
     def __init__(self, config: uvicorn.Config, sockets: list[socket.socket]) -> None:
         super().__init__(config)
-        self._listening_sockets = sockets
+        self._sockets = sockets
         self._stop_event = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
     def start_serving(self) -> None:
-        self._task = asyncio.create_task(self.serve(self._listening_sockets))
+        self._task = asyncio.create_task(self.serve(self._sockets))
 
     async def main_loop(self) -> None:
         await self._stop_event.wait()
@@ -218,8 +191,7 @@ class _UvicornServer(uvicorn.Server):
             await self._task
 
 
-def _open_listening_sockets(spec: ApiSpec) -> list[socket.socket]:
-    """Return listening sockets on all addresses of the host."""
+def _listen(spec: ApiSpec) -> list[socket.socket]:
     opened: list[socket.socket] = []
     try:
         for family, address in resolve_addresses(spec.host):

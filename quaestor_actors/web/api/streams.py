@@ -27,7 +27,7 @@ from quaestor_actors.core.member.log_search import MAX_PATTERN_CHARS, InvalidPat
 from quaestor_actors.core.member.newest_lines import OutputLines
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.periods import Period, build_period, parse_time_argument
-from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_DISPLAY_LIMIT, AllHostsEventReader
+from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_COUNT, AllHostsEventReader
 from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
 from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.queries.output_of_hosts import (
@@ -35,64 +35,49 @@ from quaestor_actors.operations.queries.output_of_hosts import (
     LINE_COUNT_WITHOUT_SELECTOR,
     AllHostsOutputReader,
     OutputFilter,
-    choose_default_line_count,
-    select_matching_lines,
+    choose_line_count,
+    select_matching,
 )
 from quaestor_actors.operations.queries.records import POLL_INTERVAL_S, require_log_directory
 from quaestor_actors.operations.remarks import collect_remarks, emit_remark
 from quaestor_actors.operations.views.events import HostEvent, build_host_events_listing
-from quaestor_actors.operations.views.listing import resolve_listing_document
+from quaestor_actors.operations.views.listing import resolve_document
 from quaestor_actors.util import bounded
-from quaestor_actors.web.api.followers import (
-    MIN_FILE_READ_INTERVAL_S,
-    EventFeed,
-    RemoteOutputPoller,
-    open_cluster_events,
-)
-from quaestor_actors.web.api.masked_output import OutputMasker
+from quaestor_actors.web.api.followers import MIN_READ_INTERVAL_S, EventFeed, RemoteOutputPoller, open_events
 from quaestor_actors.web.api.operations import (
     JSON_MEDIA_TYPE,
     ApiOperation,
     ApiParameter,
     ApiRequest,
+    ResumePoint,
     StreamChunk,
     StreamResult,
-    StreamResumePoint,
     define_flag,
 )
-from quaestor_actors.web.api.received_events import ReceivedEventTracker, parse_received_events
-from quaestor_actors.web.api.rights import limit_log_selectors_to_token
-from quaestor_actors.web.api.styled_output import MAX_MARKED_LINES, OutputStyle, encode_styled_lines
+from quaestor_actors.web.api.output import MAX_MARKED_LINES, OutputMasker, OutputStyle, encode_styled_lines
+from quaestor_actors.web.api.received_events import ReceivedEvents, parse_received_events
+from quaestor_actors.web.api.rights import limit_to_logs
 
 if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json
     from quaestor_actors.web.documents import LogStreamRemarkDocument
 
-STREAM_KEEP_ALIVE_INTERVAL_S = 15.0
+KEEP_ALIVE_S = 15.0
 """The seconds of silence after which a stream sends a keep-alive, since proxies close idle connections."""
-MAX_EVENTS_PER_RESPONSE = 5_000
-"""The maximum number of events in one response."""
+MAX_EVENTS = 5_000
+"""In one response."""
 MAX_LINE_BYTES = 1 << 18
-"""The length in bytes above which a line of a member's output is sent in parts."""
-_MAX_RESUME_TOKEN_BYTES = 1 << 20
-"""The maximum size of the resume point that a client sends, after decompression."""
-_OUTPUT_CHUNK_CHARS = 65536
-"""The number of characters of member output that are collected before they are sent as one chunk.
-
-Sending each line as a chunk of its own would cost more time than everything else.
-"""
+"""A longer line is sent in parts."""
+_MAX_TOKEN_BYTES = 1 << 20
+"""Of a resume token, after decompression."""
+_CHUNK_CHARS = 65536
+"""Sending each line as a chunk of its own would cost more time than everything else."""
 _BROWSER_RETRY_MS = 1000
-"""The milliseconds after which a browser reconnects to a broken event stream.
-
-Its default is some seconds.
-"""
+"""When a browser reconnects to a broken stream. Its default is some seconds."""
 _NDJSON_MEDIA_TYPE, _SSE_MEDIA_TYPE = "application/x-ndjson", "text/event-stream"
 STREAM_MEDIA_TYPES = (_NDJSON_MEDIA_TYPE, _SSE_MEDIA_TYPE)
 _STREAM_HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
-"""The HTTP headers of every streamed response, which turn off caching and proxy buffering.
-
-`X-Accel-Buffering` is for nginx: https://nginx.org/en/docs/http/ngx_http_proxy_module.html
-"""
+"""`X-Accel-Buffering` is for nginx: https://nginx.org/en/docs/http/ngx_http_proxy_module.html"""
 
 T = TypeVar("T")
 
@@ -100,86 +85,76 @@ _log = logging.getLogger("api")
 
 
 @cache
-def _get_file_change_dispatcher() -> FileChangeDispatcher:
+def _get_dispatcher() -> FileChangeDispatcher:
     return FileChangeDispatcher()
 
 
 @lru_cache(maxsize=1)
 def _get_event_feed(cluster: RunningCluster, _hosts: tuple[str, ...]) -> EventFeed:
-    return EventFeed(cluster, _get_file_change_dispatcher())
+    return EventFeed(cluster, _get_dispatcher())
 
 
 @cache
-def _get_shared_remote_log_poller(cluster: RunningCluster) -> RemoteOutputPoller:
+def _get_poller(cluster: RunningCluster) -> RemoteOutputPoller:
     return RemoteOutputPoller(cluster)
 
 
 # Events
 
 
-async def handle_events(api_request: ApiRequest) -> Mapping[str, object] | StreamResult:
-    """Return the recorded events, or stream them as they happen."""
-    period, count = _parse_period(api_request), api_request.values["lines"]
+async def _get_events(request: ApiRequest) -> Mapping[str, object] | StreamResult:
+    period, count = _parse_period(request), request.values["lines"]
     if count is None:
-        count = MAX_EVENTS_PER_RESPONSE if period else DEFAULT_EVENT_DISPLAY_LIMIT
-    count = min(count, MAX_EVENTS_PER_RESPONSE)
-    if api_request.values["follow"]:
-        known = _parse_resume_point(api_request, parse_received_events)
-        return StreamResult(_stream_events(api_request, period, count, known))
-    source = await run_in_threadpool(_open_event_reader, api_request)
-    found = await run_in_threadpool(_read_newest_events, source, period, count)
-    return resolve_listing_document(build_host_events_listing(found, cluster=api_request.directory.name))
+        count = MAX_EVENTS if period else DEFAULT_EVENT_COUNT
+    count = min(count, MAX_EVENTS)
+    if request.values["follow"]:
+        known = _parse_resume_point(request, parse_received_events)
+        return StreamResult(_stream_events(request, period, count, known))
+    source = await run_in_threadpool(_open_reader, request)
+    found = await run_in_threadpool(_read_newest, source, period, count)
+    return resolve_document(build_host_events_listing(found, cluster=request.directory.name))
 
 
 async def _stream_events(
-    api_request: ApiRequest, period: Period, count: int, received: ReceivedEventTracker | None
+    request: ApiRequest, period: Period, count: int, received: ReceivedEvents | None
 ) -> AsyncGenerator[StreamChunk, None]:
-    cluster = api_request.directory.name
-    feed = _get_event_feed(api_request.cluster, api_request.hosts)
+    cluster = request.directory.name
+    feed = _get_event_feed(request.cluster, request.hosts)
     async with feed.subscribe() as position:
-        source = await run_in_threadpool(_open_event_reader, api_request)
+        source = await run_in_threadpool(_open_reader, request)
         while True:
-            position.next_batch_number = feed.next_batch_number
+            position.next_batch = feed.next_batch
             if received is None:
-                received = feed.received_events.copy()
-                yield await run_in_threadpool(
-                    _encode_newest_events, source, period, count, cluster, received.record_and_return_all_events
-                )
+                received = feed.received.copy()
+                yield await run_in_threadpool(_encode_newest, source, period, count, cluster, received.add_all)
             else:
                 # The client has reconnected, or was too slow for the feed.
                 since = Period(since=min(received.since.values(), default=0.0))
-                yield await run_in_threadpool(
-                    _encode_newest_events,
-                    source,
-                    since,
-                    MAX_EVENTS_PER_RESPONSE,
-                    cluster,
-                    received.record_and_return_missed_events,
-                )
-            yield StreamResumePoint(received.to_resume_token())
-            while (batches := await feed.wait_for_batches(position, STREAM_KEEP_ALIVE_INTERVAL_S)) is not None:
-                new = received.record_and_return_new_events(one for batch in batches for one in batch.events)
+                yield await run_in_threadpool(_encode_newest, source, since, MAX_EVENTS, cluster, received.add_missed)
+            yield ResumePoint(received.to_token())
+            while (batches := await feed.wait(position, KEEP_ALIVE_S)) is not None:
+                new = received.add(one for batch in batches for one in batch.events)
                 for batch in batches:
-                    received.forget_events_before(batch.all_received_before_by_host)
+                    received.forget_before(batch.complete_until)
                 if lines := _encode_events([one for one in new if source.is_selected(one)], cluster):
                     yield lines
-                    yield StreamResumePoint(received.to_resume_token())
+                    yield ResumePoint(received.to_token())
                 else:
                     yield ""
 
 
-def _open_event_reader(api_request: ApiRequest) -> AllHostsEventReader:
-    return open_cluster_events(api_request.cluster, limit_log_selectors_to_token(api_request))
+def _open_reader(request: ApiRequest) -> AllHostsEventReader:
+    return open_events(request.cluster, limit_to_logs(request))
 
 
-def _read_newest_events(source: AllHostsEventReader, period: Period, count: int) -> list[HostEvent]:
-    found = source.read_newest_events(period, count)
-    for warning in (*source.take_remarks_on_missing_events(), *source.warnings):
+def _read_newest(source: AllHostsEventReader, period: Period, count: int) -> list[HostEvent]:
+    found = source.read_newest(period, count)
+    for warning in (*source.take_gaps(), *source.warnings):
         emit_remark(warning)
     return found
 
 
-def _encode_newest_events(
+def _encode_newest(
     source: AllHostsEventReader,
     period: Period,
     count: int,
@@ -187,16 +162,16 @@ def _encode_newest_events(
     select_new: Callable[[list[HostEvent]], list[HostEvent]],
 ) -> str:
     with collect_remarks() as remarks:
-        found = select_new(_read_newest_events(source, period, count))
+        found = select_new(_read_newest(source, period, count))
     return _encode_events(found, cluster, remarks)
 
 
 def _encode_events(found: Iterable[HostEvent], cluster: str, remarks: Iterable[str] = ()) -> str:
     """Encode each event as a line of JSON, like `quaestor events --follow -o json`."""
-    documents = [dict(resolve_listing_document(build_host_events_listing([one], cluster=cluster))) for one in found]
+    documents = [dict(resolve_document(build_host_events_listing([one], cluster=cluster))) for one in found]
     if remarks:
         documents.insert(
-            0, {**resolve_listing_document(build_host_events_listing([], cluster=cluster)), "remarks": list(remarks)}
+            0, {**resolve_document(build_host_events_listing([], cluster=cluster)), "remarks": list(remarks)}
         )
     return "".join([f"{json.dumps(document)}\n" for document in documents])
 
@@ -204,20 +179,19 @@ def _encode_events(found: Iterable[HostEvent], cluster: str, remarks: Iterable[s
 # Output
 
 
-def handle_logs(api_request: ApiRequest) -> StreamResult:
-    """Stream the output of members: the last lines, and with `follow` also the new ones."""
-    period, count = _parse_period(api_request), api_request.values["lines"]
-    selectors = limit_log_selectors_to_token(api_request)
-    pattern = _parse_pattern(api_request)
-    if count is None and api_request.values["limit"] is None:
-        count = choose_default_line_count(selectors, period, is_search=pattern is not None)
-    known = _parse_resume_point(api_request, _decode_output_positions) if api_request.values["follow"] else None
-    stream = partial(_stream_output, api_request, selectors, period, count, known)
-    return StreamResult(stream(None) if pattern is None else _stream_search(pattern, api_request.token.name, stream))
+def _get_logs(request: ApiRequest) -> StreamResult:
+    period, count = _parse_period(request), request.values["lines"]
+    selectors = limit_to_logs(request)
+    pattern = _parse_pattern(request)
+    if count is None and request.values["limit"] is None:
+        count = choose_line_count(selectors, period, is_search=pattern is not None)
+    known = _parse_resume_point(request, _decode_positions) if request.values["follow"] else None
+    stream = partial(_stream_output, request, selectors, period, count, known)
+    return StreamResult(stream(None) if pattern is None else _stream_search(pattern, request.token.name, stream))
 
 
-def _parse_pattern(api_request: ApiRequest) -> LogPattern | None:
-    values = api_request.values
+def _parse_pattern(request: ApiRequest) -> LogPattern | None:
+    values = request.values
     if values["grep"] is None:
         return None
     return LogPattern(text=values["grep"], ignores_case=values["ignore_case"], is_fixed_string=values["fixed_strings"])
@@ -239,11 +213,11 @@ async def _stream_search(
         raise HTTPException(503, str(error)) from error
 
 
-async def _run_while_connected(api_request: ApiRequest, function: Callable[[], T]) -> T:
+async def _run_while_connected(request: ApiRequest, function: Callable[[], T]) -> T:
     """Run a function on a thread, but stop waiting for it if the client leaves, so that its search is ended."""
     call = asyncio.create_task(run_in_threadpool(function))
     while not (await asyncio.wait([call], timeout=POLL_INTERVAL_S))[0]:
-        if await api_request.is_disconnected():
+        if await request.is_disconnected():
             # Nobody is left to be told that the call has failed.
             call.add_done_callback(asyncio.Task.exception)
             raise ClientDisconnect
@@ -251,34 +225,34 @@ async def _run_while_connected(api_request: ApiRequest, function: Callable[[], T
 
 
 async def _stream_output(
-    api_request: ApiRequest,
+    request: ApiRequest,
     selectors: Sequence[str],
     period: Period,
     count: int | None,
     known: Mapping[str, OutputPosition] | None,
     process: SearchProcess | None,
 ) -> AsyncGenerator[StreamChunk, None]:
-    is_following, limit = api_request.values["follow"], api_request.values["limit"]
-    mask = OutputMasker(api_request.directory, max_line_bytes=MAX_LINE_BYTES, is_following=is_following)
-    encode = partial(_encode_output_chunks, style=api_request.values["style"])
+    is_following, limit = request.values["follow"], request.values["limit"]
+    masker = OutputMasker(request.directory, max_line_bytes=MAX_LINE_BYTES, is_following=is_following)
+    encode = partial(_encode_chunks, style=request.values["style"])
     line_filter = None
     # A client that has reconnected gets all that it has missed.
     if known is None and (process is not None or limit is not None):
         line_filter = OutputFilter(
             process=process,
             limit=limit,
-            secrets=mask.read_secrets(),
-            is_count_implicit=api_request.values["lines"] is None,
+            secrets=masker.read_secrets(),
+            is_count_implicit=request.values["lines"] is None,
             is_following=is_following,
         )
 
-    def encode_new_lines(found: list[OutputLines]) -> str:
+    def encode_new(found: list[OutputLines]) -> str:
         with collect_remarks() as remarks:
-            lines = "".join(encode(select_matching_lines(process, mask.mask_secrets_in_lines(found))))
-        return _encode_remarks_as_json_lines(remarks) + lines
+            lines = "".join(encode(select_matching(process, masker.mask(found))))
+        return _encode_remarks(remarks) + lines
 
-    def read_newest_output() -> tuple[AllHostsOutputReader, Iterable[OutputLines], list[str]]:
-        records = RemoteLogFetcher(api_request.cluster)
+    def read_newest() -> tuple[AllHostsOutputReader, Iterable[OutputLines], list[str]]:
+        records = RemoteLogFetcher(request.cluster)
         with collect_remarks() as remarks:
             output = AllHostsOutputReader(
                 log_directory,
@@ -287,34 +261,32 @@ async def _stream_output(
                 count=count,
                 period=period,
                 positions=known,
-                optional_selectors={*selectors} - {*api_request.selectors},
+                optional_selectors={*selectors} - {*request.selectors},
                 line_filter=line_filter,
             )
-            found = output.read_newest_lines(has_times=True, is_following=is_following, max_line_bytes=MAX_LINE_BYTES)
-            found = mask.mask_secrets_in_lines(found)
-            return output, found if known is None else select_matching_lines(process, found), remarks
+            found = output.read_newest(has_times=True, is_following=is_following, max_line_bytes=MAX_LINE_BYTES)
+            found = masker.mask(found)
+            return output, found if known is None else select_matching(process, found), remarks
 
-    log_directory = await run_in_threadpool(require_log_directory, api_request.directory)
-    output, found, remarks = await _run_while_connected(api_request, read_newest_output)
-    yield _encode_remarks_as_json_lines(remarks)
+    log_directory = await run_in_threadpool(require_log_directory, request.directory)
+    output, found, remarks = await _run_while_connected(request, read_newest)
+    yield _encode_remarks(remarks)
     async for text in iterate_in_threadpool(encode(found)):
         yield text
     if not is_following:
         return
-    yield StreamResumePoint(_encode_output_positions(output.collect_read_positions_by_member()))
-    files = FileChangeSubscription(_get_file_change_dispatcher(), output.local_files.values())
+    yield ResumePoint(_encode_positions(output.collect_positions()))
+    files = FileChangeSubscription(_get_dispatcher(), output.local_files.values())
     try:
-        async for added in _stream_new_output(
-            output, files, _get_shared_remote_log_poller(api_request.cluster), encode_new_lines, log_directory
-        ):
+        async for added in _stream_new(output, files, _get_poller(request.cluster), encode_new, log_directory):
             yield added or ""
             if added is not None:
-                yield StreamResumePoint(_encode_output_positions(output.collect_read_positions_by_member()))
+                yield ResumePoint(_encode_positions(output.collect_positions()))
     finally:
         files.close()
 
 
-async def _stream_new_output(
+async def _stream_new(
     output: AllHostsOutputReader,
     files: FileChangeSubscription,
     others: RemoteOutputPoller,
@@ -328,57 +300,49 @@ async def _stream_new_output(
         while True:
             if output.has_other_hosts and answer is None:
                 answer = asyncio.create_task(
-                    others.fetch_output_after(
-                        output.remote_log_read_positions, is_behind=output.has_unread_remote_lines
-                    )
+                    others.fetch_after(output.remote_positions, is_behind=output.is_behind_hosts)
                 )
                 answer.add_done_callback(lambda _: files.wake_reader())
-            again = [*output.members_with_unread_lines, *output.members_with_rotating_logs]
-            timeout_s = (
-                0.0 if output.members_with_unread_lines else POLL_INTERVAL_S if again else STREAM_KEEP_ALIVE_INTERVAL_S
-            )
+            again = [*output.members_behind, *output.members_rotating]
+            timeout_s = 0.0 if output.members_behind else POLL_INTERVAL_S if again else KEEP_ALIVE_S
             changed = [members[path] for path in await files.wait_for_changes(timeout_s)]
             with collect_remarks() as remarks:
-                added = output.read_new_local_lines(dict.fromkeys([*changed, *again]))
+                added = output.read_local(dict.fromkeys([*changed, *again]))
                 found: list[OutputLines] = bounded.write_with_timeout(log_directory, copy_context().run, list, added)
                 if answer is not None and answer.done():
-                    found += output.extract_lines_from_replies(answer.result())
+                    found += output.take_replies(answer.result())
                     answer = None
             # Masking many lines would hold up all other clients.
             lines = await run_in_threadpool(encode, found) if found else ""
-            yield _encode_remarks_as_json_lines(remarks) + lines if found or remarks else None
-            is_behind = output.members_with_unread_lines or (answer is None and output.has_unread_remote_lines)
-            await asyncio.sleep(0.0 if is_behind else MIN_FILE_READ_INTERVAL_S)
+            yield _encode_remarks(remarks) + lines if found or remarks else None
+            is_behind = output.members_behind or (answer is None and output.is_behind_hosts)
+            await asyncio.sleep(0.0 if is_behind else MIN_READ_INTERVAL_S)
     finally:
         if answer is not None:
             answer.cancel()
 
 
-def _encode_remarks_as_json_lines(remarks: Iterable[str]) -> str:
+def _encode_remarks(remarks: Iterable[str]) -> str:
     lines: list[LogStreamRemarkDocument] = [
         {"time": None, "member": "", "text": "", "remarks": [each]} for each in remarks
     ]
     return "".join([f"{json.dumps(line)}\n" for line in lines])
 
 
-def _encode_output_chunks(found: Iterable[OutputLines], style: OutputStyle) -> Iterator[str]:
-    """Encode members' output as JSON lines, and yield them in chunks of about `_OUTPUT_CHUNK_CHARS` characters."""
+def _encode_chunks(found: Iterable[OutputLines], style: OutputStyle) -> Iterator[str]:
     ready: list[str] = []
     length = 0
     for lines in found:
         ready.append(encode_styled_lines(lines, style))
         length += len(ready[-1])
-        if length > _OUTPUT_CHUNK_CHARS:
+        if length > _CHUNK_CHARS:
             yield "".join(ready)
             ready, length = [], 0
     yield "".join(ready)
 
 
-def _encode_output_positions(positions: Mapping[str, OutputPosition]) -> str:
-    """Encode how far a client has read each member's log as a resume token, which `_decode_output_positions` reads.
-
-    The token is compressed, because it must fit into an HTTP header even with a thousand members.
-    """
+def _encode_positions(positions: Mapping[str, OutputPosition]) -> str:
+    """Return a resume token. It is compressed, because it must fit into an HTTP header even with a thousand members."""
     found = {
         # A client that reconnects gets an unfinished line from its beginning.
         # Hosts of 0.4.0 expect a third number.
@@ -388,18 +352,18 @@ def _encode_output_positions(positions: Mapping[str, OutputPosition]) -> str:
     return b64encode(zlib.compress(json.dumps(found, separators=(",", ":")).encode())).decode()
 
 
-def _decode_output_positions(text: str) -> dict[str, OutputPosition]:
+def _decode_positions(text: str) -> dict[str, OutputPosition]:
     try:
-        found = json.loads(zlib.decompressobj().decompress(b64decode(text, validate=True), _MAX_RESUME_TOKEN_BYTES))
+        found = json.loads(zlib.decompressobj().decompress(b64decode(text, validate=True), _MAX_TOKEN_BYTES))
         return {
-            member: OutputPosition(offset=_parse_file_offset(offset), rotated=rotated)
+            member: OutputPosition(offset=_parse_offset(offset), rotated=rotated)
             for member, (offset, rotated, _) in found.items()
         }
     except (AttributeError, OverflowError, TypeError, ValueError, zlib.error) as error:
         raise ValueError(f"{text[:100]!r} is no id of a line") from error
 
 
-def _parse_file_offset(value: float) -> int:
+def _parse_offset(value: float) -> int:
     if not 0 <= value < 1 << 62:
         raise ValueError(f"{value!r} is no offset in a file")
     return int(value)
@@ -408,9 +372,9 @@ def _parse_file_offset(value: float) -> int:
 # Shared by events and output
 
 
-def _parse_period(api_request: ApiRequest) -> Period:
-    since, until = api_request.values["since"], api_request.values["until"]
-    if until is not None and api_request.values["follow"]:
+def _parse_period(request: ApiRequest) -> Period:
+    since, until = request.values["since"], request.values["until"]
+    if until is not None and request.values["follow"]:
         raise HTTPException(400, "follow and until exclude each other: give only one of them")
     try:
         return build_period(since, until, time.time())
@@ -418,10 +382,10 @@ def _parse_period(api_request: ApiRequest) -> Period:
         raise HTTPException(400, str(error).replace("--", "")) from error
 
 
-def _parse_resume_point(api_request: ApiRequest, read: Callable[[str], T]) -> T | None:
+def _parse_resume_point(request: ApiRequest, read: Callable[[str], T]) -> T | None:
     """Parse the Last-Event-ID header of a reconnecting client, or return None for a new client."""
-    text = api_request.headers.get("Last-Event-ID")
-    if not text or not api_request.values["follow"]:
+    text = request.headers.get("Last-Event-ID")
+    if not text or not request.values["follow"]:
         return None
     try:
         return read(text)
@@ -429,37 +393,31 @@ def _parse_resume_point(api_request: ApiRequest, read: Callable[[str], T]) -> T 
         raise HTTPException(400, f"Last-Event-ID: {error}") from error
 
 
-async def send_stream(api_request: ApiRequest, stream: StreamResult) -> Response:
-    """Return a streaming response as server-sent events or JSON lines, whichever the client accepts.
-
-    Raises:
-        QuaestorError: the stream fails before its first chunk.
-    """
+async def send_stream(request: ApiRequest, stream: StreamResult) -> Response:
+    """Send server-sent events or JSON lines, whichever the client accepts. An error of the first chunk is raised."""
     # An error after the first chunk can only end the stream.
     first = await anext(stream.chunks)
-    is_for_browser = api_request.values["follow"] and _SSE_MEDIA_TYPE in api_request.headers.get("Accept", "")
-    body = _generate_stream_body(api_request, first, stream.chunks, is_for_browser=is_for_browser)
+    is_for_browser = request.values["follow"] and _SSE_MEDIA_TYPE in request.headers.get("Accept", "")
+    body = _write_body(request, first, stream.chunks, is_for_browser=is_for_browser)
     return StreamingResponse(
         body, media_type=_SSE_MEDIA_TYPE if is_for_browser else _NDJSON_MEDIA_TYPE, headers=_STREAM_HEADERS
     )
 
 
-async def _generate_stream_body(
-    api_request: ApiRequest, first: StreamChunk, chunks: AsyncGenerator[StreamChunk, None], *, is_for_browser: bool
+async def _write_body(
+    request: ApiRequest, first: StreamChunk, chunks: AsyncGenerator[StreamChunk, None], *, is_for_browser: bool
 ) -> AsyncIterator[str]:
     if is_for_browser:
         yield f"retry: {_BROWSER_RETRY_MS}\n"
     sent_at = time.monotonic()
     async with aclosing(chunks):
         try:
-            async for chunk in _prepend_chunk_to_stream(first, chunks):
-                if not api_request.may_continue():
+            async for chunk in _prepend(first, chunks):
+                if not request.may_continue():
                     return
                 if chunk:
-                    text = (
-                        _format_server_sent_event(chunk) if is_for_browser else chunk if isinstance(chunk, str) else ""
-                    )
-                elif time.monotonic() - sent_at >= STREAM_KEEP_ALIVE_INTERVAL_S:
+                    text = _format_event(chunk) if is_for_browser else chunk if isinstance(chunk, str) else ""
+                elif time.monotonic() - sent_at >= KEEP_ALIVE_S:
                     # A space before a line of JSON means nothing.
                     text = ":\n" if is_for_browser else " "
                 else:
@@ -468,31 +426,25 @@ async def _generate_stream_body(
                     yield text
                     sent_at = time.monotonic()
         except QuaestorError as error:
-            _log.warning("a stream for %s ends: %s", api_request.token.name, error)
+            _log.warning("a stream for %s ends: %s", request.token.name, error)
 
 
-async def _prepend_chunk_to_stream(
-    first: StreamChunk, chunks: AsyncIterator[StreamChunk]
-) -> AsyncIterator[StreamChunk]:
+async def _prepend(first: StreamChunk, chunks: AsyncIterator[StreamChunk]) -> AsyncIterator[StreamChunk]:
     yield first
     async for chunk in chunks:
         yield chunk
 
 
-def _format_server_sent_event(chunk: StreamChunk) -> str:
-    """Format a stream chunk as the `data:` or `id:` lines of a server-sent event.
-
-    An empty line ends the event.
-    """
-    if isinstance(chunk, StreamResumePoint):
-        return f"id: {chunk.resume_token}\n\n"
+def _format_event(chunk: StreamChunk) -> str:
+    if isinstance(chunk, ResumePoint):
+        return f"id: {chunk.token}\n\n"
     return "".join([f"data: {line}\n" for line in chunk.splitlines()])
 
 
 # The operations
 
 
-def _parse_line_count(value: Json) -> int:
+def _parse_count(value: Json) -> int:
     if not str(value).isdecimal():
         raise ValueError(f"{value!r} is no number of lines")
     return int(str(value))
@@ -504,7 +456,7 @@ def _parse_style(value: Json) -> OutputStyle:
     return OutputStyle(str(value))
 
 
-FOLLOW_QUERY_PARAMETER = define_flag("follow", "Keep sending new data until the client closes the connection.")
+FOLLOW_PARAMETER = define_flag("follow", "Keep sending new data until the client closes the connection.")
 _TIME_PARAMETERS = (
     ApiParameter(
         name="since",
@@ -514,7 +466,7 @@ _TIME_PARAMETERS = (
     ApiParameter(
         name="until", description="Send nothing after this time. Same formats as `since`.", parse=parse_time_argument
     ),
-    FOLLOW_QUERY_PARAMETER,
+    FOLLOW_PARAMETER,
 )
 
 OPERATIONS = (
@@ -522,15 +474,15 @@ OPERATIONS = (
         method="GET",
         path="/v1/events",
         summary="The events of all hosts. `follow` streams new events.",
-        handler=handle_events,
+        handler=_get_events,
         accepts_selectors=True,
         parameters=(
             ApiParameter(
                 name="lines",
-                description=f"Send only this many of the newest events. Default: {DEFAULT_EVENT_DISPLAY_LIMIT}. "
-                f"With `since` or `until`, the default is the maximum, {MAX_EVENTS_PER_RESPONSE}.",
+                description=f"Send only this many of the newest events. Default: {DEFAULT_EVENT_COUNT}. "
+                f"With `since` or `until`, the default is the maximum, {MAX_EVENTS}.",
                 schema={"type": "integer", "minimum": 0},
-                parse=_parse_line_count,
+                parse=_parse_count,
             ),
             *_TIME_PARAMETERS,
         ),
@@ -541,7 +493,7 @@ OPERATIONS = (
         method="GET",
         path="/v1/logs",
         summary="The output of members on all hosts, as JSON lines. `follow` streams new lines.",
-        handler=handle_logs,
+        handler=_get_logs,
         accepts_selectors=True,
         parameters=(
             ApiParameter(
@@ -549,14 +501,14 @@ OPERATIONS = (
                 description=f"Send only this many of each member's last lines. Default: {DEFAULT_LINE_COUNT}, or "
                 f"{LINE_COUNT_WITHOUT_SELECTOR} without `select` and `grep`, or all with `since`, `until` or `limit`.",
                 schema={"type": "integer", "minimum": 0},
-                parse=_parse_line_count,
+                parse=_parse_count,
             ),
             ApiParameter(
                 name="limit",
                 description="Send only this many of the newest lines of all members together. "
                 "With `follow`, it limits only the first lines.",
                 schema={"type": "integer", "minimum": 0},
-                parse=_parse_line_count,
+                parse=_parse_count,
             ),
             ApiParameter(
                 name="grep",

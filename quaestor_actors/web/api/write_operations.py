@@ -31,33 +31,33 @@ from quaestor_actors.operations.actions.host_rollout import (
     ConfigurationRefusedError,
     HostRollout,
     OutdatedPlanError,
-    check_confirmed_plan_digest,
+    change_host,
+    check_digest,
     claim_deploy,
     fetch_plans,
     finish_rollout,
-    request_host_config_change,
     roll_out,
 )
 from quaestor_actors.operations.actions.members import run_member_command
-from quaestor_actors.operations.actions.release_rollout import begin_host_rollout, take_back
+from quaestor_actors.operations.actions.release_rollout import plan_rollout, take_back
 from quaestor_actors.operations.actions.scaling import scale_agent
 from quaestor_actors.operations.actions.signals import SignalReport, send_signal
 from quaestor_actors.operations.actions.trial import (
-    PromoteOrAbortDecision,
+    Decision,
     prepare_abort,
     prepare_promotion,
     submit_decision,
 )
-from quaestor_actors.operations.queries.history import read_history, require_history_entry, require_rollback_entry
+from quaestor_actors.operations.queries.history import read_history, require_entry, require_rollback_entry
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
 from quaestor_actors.operations.queries.records import require_log_directory
 from quaestor_actors.operations.remarks import collect_remarks, emit_remark
 from quaestor_actors.operations.views.fields import build_document
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, resolve_listing_document
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, resolve_document
 from quaestor_actors.operations.views.plan import (
     build_action_documents,
     build_plan_listing,
-    list_unfinished_actions,
+    list_unfinished,
 )
 from quaestor_actors.operations.waiting.goals import GoalCheckResult, GoalProgress, WantedState
 from quaestor_actors.operations.waiting.outcome import (
@@ -89,19 +89,14 @@ if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json
 
 
-HTTP_STATUS_CHANGE_DONE, HTTP_STATUS_CHANGE_IN_PROGRESS, HTTP_STATUS_CHANGE_TIMED_OUT, HTTP_STATUS_CHANGE_FAILED = (
-    200,
-    202,
-    417,
-    424,
-)
+STATUS_DONE, STATUS_IN_PROGRESS, STATUS_TIMED_OUT, STATUS_FAILED = 200, 202, 417, 424
 """The HTTP status codes for the outcomes of a request that changes the cluster.
 
 Timeouts and failures avoid 408 and the 5xx codes, because clients such as curl retry after most of them. A retry
 would restart members twice, or undo a rollback by rolling back again.
 """
 
-MAX_WAIT_PARAMETER_S = 86_400.0
+MAX_WAIT_S = 86_400.0
 
 T = TypeVar("T")
 
@@ -109,18 +104,17 @@ T = TypeVar("T")
 # Waiting
 
 
-async def _run_change(api_request: ApiRequest, begin: Callable[[], RequestedChange]) -> Response:
-    """Begin a change, and respond when it is complete, has failed, or the client's wait has ended."""
+async def _run_change(request: ApiRequest, begin: Callable[[], RequestedChange]) -> Response:
 
     def iter_changes() -> Iterator[RequestedChange]:
         yield begin()
 
     with collect_remarks() as remarks:
-        return _build_change_response(api_request, await _wait_for_changes(api_request, iter_changes()), remarks)
+        return _respond(request, await _wait_for_changes(request, iter_changes()), remarks)
 
 
 async def _wait_for_changes(
-    api_request: ApiRequest, changes: Iterable[RequestedChange], after_failure: Iterable[RequestedChange] = ()
+    request: ApiRequest, changes: Iterable[RequestedChange], after_failure: Iterable[RequestedChange] = ()
 ) -> list[ChangeEvaluation]:
     """Follow the changes while the client stays. The cluster continues its change in any case."""
     loop, is_over = asyncio.get_running_loop(), threading.Event()
@@ -128,24 +122,24 @@ async def _wait_for_changes(
     def is_abandoned(outcome: ChangeEvaluation) -> bool:
         return is_over.is_set() or (
             outcome.progress is GoalProgress.OPEN
-            and asyncio.run_coroutine_threadsafe(api_request.is_disconnected(), loop).result()
+            and asyncio.run_coroutine_threadsafe(request.is_disconnected(), loop).result()
         )
 
     try:
-        return await _run_in_own_thread(partial(_follow_changes, api_request, changes, after_failure, is_abandoned))
+        return await _run_in_own_thread(partial(_follow_changes, request, changes, after_failure, is_abandoned))
     finally:
         # A request that is cancelled must not go on to the next host.
         is_over.set()
 
 
 def _follow_changes(
-    api_request: ApiRequest,
+    request: ApiRequest,
     changes: Iterable[RequestedChange],
     after_failure: Iterable[RequestedChange],
     is_abandoned: Callable[[ChangeEvaluation], bool],
 ) -> list[ChangeEvaluation]:
     """Follow changes in turn, until one fails, times out or is abandoned. Return the last outcome on each host."""
-    cluster, wait_s = api_request.cluster, api_request.values["wait"]
+    cluster, wait_s = request.cluster, request.values["wait"]
     outcomes: dict[str, ChangeEvaluation] = {}
     try:
         for change in changes:
@@ -165,9 +159,7 @@ def _follow_changes(
     except (NotRunningError, OperationError) as error:
         # The cluster may have got it or not, so no client must repeat it by itself.
         unknown = RequestedChange(display_name="")
-        failed = ChangeEvaluation(
-            change=unknown, progress=GoalProgress.FAILED, member_goal_results=(), error=str(error)
-        )
+        failed = ChangeEvaluation(change=unknown, progress=GoalProgress.FAILED, results=(), error=str(error))
         return [*outcomes.values(), failed]
     return list(outcomes.values())
 
@@ -191,26 +183,26 @@ async def _run_in_own_thread(function: Callable[[], T]) -> T:
 # The documents
 
 
-def _build_change_response(
-    api_request: ApiRequest,
+def _respond(
+    request: ApiRequest,
     outcomes: Sequence[ChangeEvaluation],
     remarks: Sequence[str],
     actions: Sequence[PlanActionDocument] | None = None,
 ) -> Response:
-    own, wait_s = api_request.cluster.own_host, api_request.values["wait"]
+    own, wait_s = request.cluster.own_host, request.values["wait"]
     last = next((each for each in outcomes if each.progress is not GoalProgress.REACHED), outcomes[-1])
     status, problem = {
-        GoalProgress.REACHED: (HTTP_STATUS_CHANGE_DONE, ""),
-        GoalProgress.FAILED: (HTTP_STATUS_CHANGE_FAILED, last.error),
-        GoalProgress.OPEN: (HTTP_STATUS_CHANGE_IN_PROGRESS, ""),
+        GoalProgress.REACHED: (STATUS_DONE, ""),
+        GoalProgress.FAILED: (STATUS_FAILED, last.error),
+        GoalProgress.OPEN: (STATUS_IN_PROGRESS, ""),
     }[last.progress]
     if last.progress is GoalProgress.OPEN and wait_s:
-        status, problem = HTTP_STATUS_CHANGE_TIMED_OUT, describe_timeout(last, wait_s)
+        status, problem = STATUS_TIMED_OUT, describe_timeout(last, wait_s)
     document: ClusterChangeResponseDocument = {
         "schemaVersion": SCHEMA_VERSION,
-        "cluster": api_request.directory.name,
+        "cluster": request.directory.name,
         "progress": last.progress.value,
-        "members": [_build_goal_document(state, own) for outcome in outcomes for state in outcome.member_goal_results],
+        "members": [_describe_goal(state, own) for outcome in outcomes for state in outcome.results],
         "configurations": [
             build_document(
                 HostConfigurationDocument,
@@ -228,7 +220,7 @@ def _build_change_response(
     return build_json_response(document, status, remarks=remarks)
 
 
-def _build_goal_document(state: GoalCheckResult, own: str) -> MemberGoalProgressDocument:
+def _describe_goal(state: GoalCheckResult, own: str) -> MemberGoalProgressDocument:
     goal = state.goal
     # A member that is replaced if necessary serves in the end, and so does a new one.
     wanted = WantedState.SERVING if goal.outcome is WantedState.REPLACED else goal.outcome
@@ -244,20 +236,18 @@ def _name_host(host: str, own: str) -> str:
 # Members
 
 
-async def handle_member_command(command: MemberCommand, api_request: ApiRequest) -> Response:
-    """Start, stop, restart, drain or run members."""
-    chosen = MemberCommand.RESTART_ROLLING if api_request.values.get("rolling") else command
-    begin = partial(run_member_command, api_request.cluster, chosen, api_request.selectors, by=api_request.token.name)
-    return await _run_change(api_request, begin)
+async def _command_members(command: MemberCommand, request: ApiRequest) -> Response:
+    chosen = MemberCommand.RESTART_ROLLING if request.values.get("rolling") else command
+    begin = partial(run_member_command, request.cluster, chosen, request.selectors, by=request.token.name)
+    return await _run_change(request, begin)
 
 
-def handle_signal(api_request: ApiRequest) -> Response:
-    """Send a signal to members, and respond with the result for each."""
-    cluster, signal = api_request.cluster, api_request.values["signal"]
+def _signal(request: ApiRequest) -> Response:
+    cluster, signal = request.cluster, request.values["signal"]
     own = cluster.own_host
     with collect_remarks() as remarks:
         try:
-            report = send_signal(cluster, signal, api_request.selectors, by=api_request.token.name)
+            report = send_signal(cluster, signal, request.selectors, by=request.token.name)
             problem = "" if report.is_complete else "not every member is known to have got the signal"
         except OperationError as error:
             report, problem = SignalReport(signal=signal, results_by_host={}), str(error)
@@ -273,71 +263,57 @@ def handle_signal(api_request: ApiRequest) -> Response:
     }
     if problem:
         document["error"] = problem
-    status = HTTP_STATUS_CHANGE_FAILED if problem else HTTP_STATUS_CHANGE_DONE
+    status = STATUS_FAILED if problem else STATUS_DONE
     return build_json_response(document, status, remarks=remarks)
 
 
-async def handle_scale(api_request: ApiRequest) -> Response:
-    """Change the number of members of an agent."""
-    cluster, agent, count = api_request.cluster, api_request.values["agent"], api_request.values["count"]
-    return await _run_change(api_request, lambda: scale_agent(cluster, agent, count, by=api_request.token.name).change)
+async def _scale(request: ApiRequest) -> Response:
+    cluster, agent, count = request.cluster, request.values["agent"], request.values["count"]
+    return await _run_change(request, lambda: scale_agent(cluster, agent, count, by=request.token.name).change)
 
 
 # Configurations
 
 
-def handle_plan(api_request: ApiRequest) -> Mapping[str, object]:
-    """Return the plan of what applying the configuration files or a rollback would change.
-
-    Nothing is changed.
-    """
-    goes_back = api_request.values["rollback"]
-    if api_request.values["number"] is not None and not goes_back:
+def _get_plan(request: ApiRequest) -> Mapping[str, object]:
+    goes_back = request.values["rollback"]
+    if request.values["number"] is not None and not goes_back:
         raise HTTPException(400, "number is for the plan of a rollback: add rollback=true")
-    rollout = _build_config_rollout(
-        api_request, _build_rollback_request(api_request) if goes_back else ConfigurationRequest(request_id="")
-    )
+    rollout = _plan_rollout(request, _find_rollback(request) if goes_back else ConfigurationRequest(request_id=""))
     plans = fetch_plans(rollout)
     if rollout.request.entry:
         emit_remark(f"the rollback returns to configuration {rollout.request.entry}")
     is_local = rollout.host_order == (LOCAL_HOST_PLACEHOLDER,)
-    doing = list_unfinished_actions(api_request.cluster.fetch_tree()) if is_local else ()
-    return resolve_listing_document(
-        build_plan_listing(plans, cluster=api_request.directory.name, unfinished_actions=doing)
-    )
+    doing = list_unfinished(request.cluster.fetch_tree()) if is_local else ()
+    return resolve_document(build_plan_listing(plans, cluster=request.directory.name, unfinished_actions=doing))
 
 
-async def handle_apply(api_request: ApiRequest) -> Response:
-    """Make the cluster read its configuration files again and apply them."""
-    canary = api_request.values["canary"]
-    if canary and api_request.values["hosts"]:
+async def _apply(request: ApiRequest) -> Response:
+    canary = request.values["canary"]
+    if canary and request.values["hosts"]:
         raise HTTPException(400, "hosts and canary exclude each other: give only one of them")
-    return await _change_configuration(api_request, "apply", ConfigurationRequest(request_id="", canary=canary))
+    return await _reconfigure(request, "apply", ConfigurationRequest(request_id="", canary=canary))
 
 
-async def handle_rollback(api_request: ApiRequest) -> Response:
-    """Roll back to a previous configuration."""
-    return await _change_configuration(
-        api_request, "rollback", await run_in_threadpool(_build_rollback_request, api_request)
-    )
+async def _roll_back(request: ApiRequest) -> Response:
+    return await _reconfigure(request, "rollback", await run_in_threadpool(_find_rollback, request))
 
 
-def _build_rollback_request(api_request: ApiRequest) -> ConfigurationRequest:
-    number = api_request.values["number"]
-    if api_request.values["hosts"]:
-        if number is not None and [*api_request.values["hosts"]] != ["all"]:
+def _find_rollback(request: ApiRequest) -> ConfigurationRequest:
+    number = request.values["number"]
+    if request.values["hosts"]:
+        if number is not None and [*request.values["hosts"]] != ["all"]:
             raise HTTPException(400, "each named host goes back to its own last good one: leave out number")
         return ConfigurationRequest(request_id="", goes_back=True, entry=number or 0)
-    past = read_history(require_log_directory(api_request.directory))
-    entry = require_rollback_entry(past) if number is None else require_history_entry(past, number)
+    past = read_history(require_log_directory(request.directory))
+    entry = require_rollback_entry(past) if number is None else require_entry(past, number)
     return ConfigurationRequest(request_id="", entry=entry.number)
 
 
-def _build_config_rollout(api_request: ApiRequest, request: ConfigurationRequest) -> HostRollout:
-    """Return the `HostRollout` that sends a configuration request to the named hosts, or else to this host."""
-    if not (named := api_request.values["hosts"]):
-        return HostRollout(cluster=api_request.cluster, request=request)
-    rollout = begin_host_rollout(api_request.cluster, ",".join(named), request)
+def _plan_rollout(request: ApiRequest, wanted: ConfigurationRequest) -> HostRollout:
+    if not (named := request.values["hosts"]):
+        return HostRollout(cluster=request.cluster, request=wanted)
+    rollout = plan_rollout(request.cluster, ",".join(named), wanted)
     for reason in rollout.skipped_hosts.values():
         emit_remark(f"left out: {reason}")
     if rollout.release:
@@ -345,15 +321,14 @@ def _build_config_rollout(api_request: ApiRequest, request: ConfigurationRequest
     return rollout
 
 
-async def _change_configuration(api_request: ApiRequest, command: str, request: ConfigurationRequest) -> Response:
-    """Apply a configuration to one host after another, and stop at the first failure."""
-    if api_request.values["hosts"] and not api_request.values["wait"]:
+async def _reconfigure(request: ApiRequest, command: str, wanted: ConfigurationRequest) -> Response:
+    if request.values["hosts"] and not request.values["wait"]:
         raise HTTPException(400, "hosts needs wait: the seconds that each host may take")
-    request, digest = replace(request, by=api_request.token.name), api_request.values["digest"]
+    wanted, digest = replace(wanted, by=request.token.name), request.values["digest"]
     with collect_remarks() as remarks:
-        rollout = await run_in_threadpool(_build_config_rollout, api_request, request)
+        rollout = await run_in_threadpool(_plan_rollout, request, wanted)
         plans = await run_in_threadpool(fetch_plans, rollout)
-        begin = partial(_begin_change_on_host, rollout, plans, command, is_binding=bool(digest))
+        begin = partial(_begin_on_host, rollout, plans, command, is_binding=bool(digest))
 
         def iter_changes() -> Iterator[RequestedChange]:
             yield from roll_out(rollout, begin)
@@ -362,23 +337,23 @@ async def _change_configuration(api_request: ApiRequest, command: str, request: 
         claim = ExitStack()
         try:
             if digest:
-                await run_in_threadpool(check_confirmed_plan_digest, rollout, plans, digest)
+                await run_in_threadpool(check_digest, rollout, plans, digest)
             await run_in_threadpool(claim.enter_context, claim_deploy(rollout))
-            outcomes = await _wait_for_changes(api_request, iter_changes(), take_back(rollout))
+            outcomes = await _wait_for_changes(request, iter_changes(), take_back(rollout))
         except OutdatedPlanError as error:
             refusal: ErrorDocument = {"error": f"{error}; nothing was done", "is_outdated": True}
             return build_json_response(refusal, 409, remarks=remarks)
         finally:
             # Not awaited: a request that is cancelled must end its claim, too.
             asyncio.get_running_loop().run_in_executor(None, claim.close)
-        return _build_change_response(api_request, outcomes, remarks, build_action_documents(plans))
+        return _respond(request, outcomes, remarks, build_action_documents(plans))
 
 
-def _begin_change_on_host(
+def _begin_on_host(
     rollout: HostRollout, plans: Mapping[str, ChangePlan], command: str, host: str, *, is_binding: bool
 ) -> RequestedChange:
     try:
-        return request_host_config_change(rollout, host, plans[host], command, is_binding=is_binding)
+        return change_host(rollout, host, plans[host], command, is_binding=is_binding)
     except ConflictError as error:
         # 409 says that nothing has changed. That is not known of a host that has not answered.
         if host == rollout.host_order[0] and not isinstance(error, ConfigurationRefusedError):
@@ -388,18 +363,16 @@ def _begin_change_on_host(
         )
 
 
-async def handle_decision(
-    prepare: Callable[[RunningCluster], PromoteOrAbortDecision], api_request: ApiRequest
-) -> Response:
+async def _decide(prepare: Callable[[RunningCluster], Decision], request: ApiRequest) -> Response:
     """Promote or abort the configuration on trial."""
 
     def submit() -> RequestedChange:
-        decision, number = prepare(api_request.cluster), api_request.values["number"]
+        decision, number = prepare(request.cluster), request.values["number"]
         if number not in {None, decision.change.number}:
             raise ConflictError(f"configuration {decision.change.number} is on trial, not {number}; nothing was done")
-        return submit_decision(api_request.cluster, decision, by=api_request.token.name)
+        return submit_decision(request.cluster, decision, by=request.token.name)
 
-    return await _run_change(api_request, submit)
+    return await _run_change(request, submit)
 
 
 # The table of operations
@@ -410,12 +383,12 @@ def _parse_seconds(value: Json) -> float:
         seconds = float(str(value))
     except ValueError:
         seconds = -1.0
-    if not 0 <= seconds <= MAX_WAIT_PARAMETER_S:
-        raise ValueError(f"{value!r} is no number of seconds from 0 to {MAX_WAIT_PARAMETER_S:.0f}")
+    if not 0 <= seconds <= MAX_WAIT_S:
+        raise ValueError(f"{value!r} is no number of seconds from 0 to {MAX_WAIT_S:.0f}")
     return seconds
 
 
-def _parse_whole_number(value: Json) -> int:
+def _parse_number(value: Json) -> int:
     # `+1` could mean one more, and would leave one member.
     if not str(value).isdecimal():
         raise ValueError(f"{value!r} is no whole number")
@@ -426,38 +399,38 @@ def _parse_canary(value: Json) -> str:
     return str(parse_canary(str(value)))
 
 
-def _parse_plan_digest(value: Json) -> str:
+def _parse_digest(value: Json) -> str:
     # An empty variable in a script must not confirm every plan.
     if not (digest := parse_text(value)):
         raise ValueError("it is empty; GET /v1/plan has the digest of a plan")
     return digest
 
 
-_PLAN_DIGEST_PARAMETER = ApiParameter(
+_DIGEST = ApiParameter(
     name="digest",
     description="The digest from /v1/plan. If the plan has changed since, the answer is 409. Default: any plan.",
     schema={"type": "string", "minLength": 1},
-    parse=_parse_plan_digest,
+    parse=_parse_digest,
     default="",
 )
-_CONFIG_NUMBER_PARAMETER = ApiParameter(
+_NUMBER = ApiParameter(
     name="number",
     description="A number from /v1/history. Default: the last good configuration before the current one.",
     schema={"type": "integer", "minimum": 1},
-    parse=_parse_whole_number,
+    parse=_parse_number,
 )
-_CONFIG_ON_TRIAL_NUMBER_PARAMETER = replace(
-    _CONFIG_NUMBER_PARAMETER,
+_NUMBER_ON_TRIAL = replace(
+    _NUMBER,
     description="The configuration that is meant. If another is on trial, the answer is 409. Default: any.",
 )
 WAIT_PARAMETER = ApiParameter(
     name="wait",
     description="Wait up to this many seconds for the change to finish. Default: 0, which answers at once.",
-    schema={"type": "number", "minimum": 0, "maximum": MAX_WAIT_PARAMETER_S},
+    schema={"type": "number", "minimum": 0, "maximum": MAX_WAIT_S},
     parse=_parse_seconds,
     default=0.0,
 )
-_HOSTS_PARAMETER = ApiParameter(
+_HOSTS = ApiParameter(
     name="hosts",
     description="Host names, which each read their own files; or `all`, for one release. Default: only this host.",
     default=(),
@@ -465,7 +438,7 @@ _HOSTS_PARAMETER = ApiParameter(
 )
 
 
-def _build_cluster_change_operation(
+def _define_change(
     path: str,
     summary: str,
     answer: Callable[[ApiRequest], Awaitable[Response]],
@@ -482,16 +455,10 @@ def _build_cluster_change_operation(
         parameters=(*parameters, WAIT_PARAMETER),
         schema_name="change",
         success_statuses=(
-            (HTTP_STATUS_CHANGE_DONE, "The change is done."),
-            (
-                HTTP_STATUS_CHANGE_IN_PROGRESS,
-                "The request had no `wait`. The cluster has received the change and continues it.",
-            ),
-            (
-                HTTP_STATUS_CHANGE_TIMED_OUT,
-                "The change did not finish within `wait` seconds. The cluster continues it.",
-            ),
-            (HTTP_STATUS_CHANGE_FAILED, "The change failed, and will not finish by itself."),
+            (STATUS_DONE, "The change is done."),
+            (STATUS_IN_PROGRESS, "The request had no `wait`. The cluster has received the change and continues it."),
+            (STATUS_TIMED_OUT, "The change did not finish within `wait` seconds. The cluster continues it."),
+            (STATUS_FAILED, "The change failed, and will not finish by itself."),
         ),
         accepts_selectors=is_for_members,
         needs_selectors=is_for_members,
@@ -499,26 +466,22 @@ def _build_cluster_change_operation(
     )
 
 
-def _build_member_command_operation(
-    path: str, summary: str, command: MemberCommand, *parameters: ApiParameter
-) -> ApiOperation:
-    return _build_cluster_change_operation(
-        path, summary, partial(handle_member_command, command), *parameters, is_for_members=True
-    )
+def _define_command(path: str, summary: str, command: MemberCommand, *parameters: ApiParameter) -> ApiOperation:
+    return _define_change(path, summary, partial(_command_members, command), *parameters, is_for_members=True)
 
 
 OPERATIONS = (
-    _build_member_command_operation(
+    _define_command(
         "/v1/start",
         "Start members that were stopped or given up, and put drained members back into discovery.",
         MemberCommand.START,
     ),
-    _build_member_command_operation(
+    _define_command(
         "/v1/stop",
         "Let members finish their requests, and stop them. They stay stopped until you start them.",
         MemberCommand.STOP,
     ),
-    _build_member_command_operation(
+    _define_command(
         "/v1/restart",
         "Stop members gracefully, and start them again. Stopped members start too.",
         MemberCommand.RESTART,
@@ -526,19 +489,19 @@ OPERATIONS = (
             "rolling", "Restart one member after another. Each waits until the previous replacement is serving."
         ),
     ),
-    _build_member_command_operation(
+    _define_command(
         "/v1/drain",
         "Take members out of discovery. They keep running, finish their requests and get no new ones.",
         MemberCommand.DRAIN,
     ),
-    _build_member_command_operation(
+    _define_command(
         "/v1/run-now", "Run jobs now. The change is done when the runs have succeeded.", MemberCommand.RUN_NOW
     ),
     ApiOperation(
         method="POST",
         path="/v1/signal",
         summary="Send a signal once to the main process of members.",
-        handler=handle_signal,
+        handler=_signal,
         permission=ApiPermission.OPERATE,
         parameters=(
             ApiParameter(
@@ -551,22 +514,22 @@ OPERATIONS = (
         ),
         schema_name="signal",
         success_statuses=(
-            (HTTP_STATUS_CHANGE_DONE, "The signal was sent to every member."),
-            (HTTP_STATUS_CHANGE_FAILED, "Some member has not got the signal, or that is not known. Others may have."),
+            (STATUS_DONE, "The signal was sent to every member."),
+            (STATUS_FAILED, "Some member has not got the signal, or that is not known. Others may have."),
         ),
         accepts_selectors=True,
         needs_selectors=True,
     ),
-    _build_cluster_change_operation(
+    _define_change(
         "/v1/scale",
         "Change the number of members of a running agent, until the configuration is read again.",
-        handle_scale,
+        _scale,
         ApiParameter(name="agent", description="The agent. To name another host, write `Worker@a3`.", is_required=True),
         ApiParameter(
             name="count",
             description="The new number of members.",
             schema={"type": "integer", "minimum": 0},
-            parse=_parse_whole_number,
+            parse=_parse_number,
             is_required=True,
         ),
         names_agent=True,
@@ -575,19 +538,19 @@ OPERATIONS = (
         method="GET",
         path="/v1/plan",
         summary="What the configuration files would change in the running cluster.",
-        handler=handle_plan,
+        handler=_get_plan,
         parameters=(
-            _HOSTS_PARAMETER,
+            _HOSTS,
             define_flag("rollback", "Return the plan of /v1/rollback, and not that of the files."),
-            _CONFIG_NUMBER_PARAMETER,
+            _NUMBER,
         ),
         schema_name="plan",
     ),
-    _build_cluster_change_operation(
+    _define_change(
         "/v1/apply",
         "Read the configuration files again, and apply them. By default, the cluster rolls back to the last good "
         "configuration if a new process fails.",
-        handle_apply,
+        _apply,
         ApiParameter(
             name="canary",
             description="Change only this many members of each agent (`1` or `25%`), until /v1/promote or /v1/abort.",
@@ -595,27 +558,27 @@ OPERATIONS = (
             parse=_parse_canary,
             default="",
         ),
-        _HOSTS_PARAMETER,
-        _PLAN_DIGEST_PARAMETER,
+        _HOSTS,
+        _DIGEST,
     ),
-    _build_cluster_change_operation(
+    _define_change(
         "/v1/rollback",
         "Roll back to a previous configuration.",
-        handle_rollback,
-        _CONFIG_NUMBER_PARAMETER,
-        _HOSTS_PARAMETER,
-        _PLAN_DIGEST_PARAMETER,
+        _roll_back,
+        _NUMBER,
+        _HOSTS,
+        _DIGEST,
     ),
-    _build_cluster_change_operation(
+    _define_change(
         "/v1/promote",
         "Give the canaries' configuration to all members.",
-        partial(handle_decision, prepare_promotion),
-        _CONFIG_ON_TRIAL_NUMBER_PARAMETER,
+        partial(_decide, prepare_promotion),
+        _NUMBER_ON_TRIAL,
     ),
-    _build_cluster_change_operation(
+    _define_change(
         "/v1/abort",
         "Abort the trial of a configuration, and roll back to the last good one.",
-        partial(handle_decision, prepare_abort),
-        _CONFIG_ON_TRIAL_NUMBER_PARAMETER,
+        partial(_decide, prepare_abort),
+        _NUMBER_ON_TRIAL,
     ),
 )

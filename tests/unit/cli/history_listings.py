@@ -11,7 +11,7 @@ from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEn
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.states import ConfigurationOutcome
-from quaestor_actors.operations.views.history import build_history_entry_listing, build_history_listing
+from quaestor_actors.operations.views.history import build_entry_listing, build_history_listing
 from quaestor_actors.operations.views.listing import OutputListing
 
 _CONFIGURATION = Configuration(
@@ -59,5 +59,5 @@ def history_listings() -> dict[str, OutputListing[Any]]:
     lines = ("--- /a/b.yml", "+++ /a/b.yml", "@@ -1,2 +1,2 @@", " agents:", "-  - PASSWORD: ***", "+  - PASSWORD: ***")
     return {
         "history": build_history_listing(PAST, cluster="demo", zone=UTC),
-        "history-entry": build_history_entry_listing(PAST, PAST.entries[1], lines, cluster="demo", width=100, zone=UTC),
+        "history-entry": build_entry_listing(PAST, PAST.entries[1], lines, cluster="demo", width=100, zone=UTC),
     }

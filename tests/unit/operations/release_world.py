@@ -25,7 +25,7 @@ from quaestor_actors.daemon.launcher.catch_up import ReleaseCatchUp
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
 from quaestor_actors.daemon.launcher.history_replies import build_history_reply
-from quaestor_actors.operations.actions.release_rollout import begin_host_rollout
+from quaestor_actors.operations.actions.release_rollout import plan_rollout
 from quaestor_actors.operations.actions.trial import prepare_promotion
 
 
@@ -133,10 +133,10 @@ class World:
         """Run a command, which is killed when it has begun so many changes."""
         self._changes_left = killed_after
         request = ConfigurationRequest(request_id="", by="ann", goes_back=command == "rollback", **more)
-        rollout = begin_host_rollout(
+        rollout = plan_rollout(
             self, hosts, request, prepare_promotion(self, on_any_host=True) if command == "promote" else None
         )
-        run_rollout(rollout, ChangeOptions(command_name=command, skips_confirmation=True, timeout_s=5))
+        run_rollout(rollout, ChangeOptions(command=command, yes=True, timeout_s=5))
 
     def rest(self):
         """End all trials, and let each host that is behind try to catch up."""

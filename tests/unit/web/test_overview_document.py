@@ -67,7 +67,7 @@ def overview(*hosts: HostStatusSnapshot) -> Any:
 def test__ejected_member__is_a_problem_and_has_its_errors_beside_its_usage_and_location() -> None:
     measurement, reason = measured(1.0, 0), "9 of 9 calls failed, and 0 of 30 on other members"
     load = replace(measurement.loads[0], error_rate=0.98765, ejected_at=NOW, ejection=reason)
-    found = overview(seen("", WORKER, MAILER, usage_measurement=replace(measurement, loads=(load,))))
+    found = overview(seen("", WORKER, MAILER, measurement=replace(measurement, loads=(load,))))
     (problem,) = found["problems"]
     assert (problem["severity"], problem["members"], problem["why"]) == ("error", ["Worker/1"], reason)
     for entry in (found["usage"]["Worker/1"], found["locations"]["prod/Greeter at h:1"]):
@@ -77,7 +77,7 @@ def test__ejected_member__is_a_problem_and_has_its_errors_beside_its_usage_and_l
 
 def test__problems__have_a_lost_host_first_and_warnings_last() -> None:
     found = overview(
-        seen("a1", WORKER, FAILED, host_facts=HostFacts(warnings=("the disk is full",))),
+        seen("a1", WORKER, FAILED, facts=HostFacts(warnings=("the disk is full",))),
         seen("a2", WORKER, FAILED, is_current=False),
     )
     host, failed, disk = found["problems"]
@@ -90,7 +90,7 @@ def test__problems__have_a_lost_host_first_and_warnings_last() -> None:
 
 def test__requests_a_second__follow_from_two_measurements_of_one_process() -> None:
     def rate(before: int | None, after: int | None) -> float | None:
-        host = seen("", WORKER, previous_usage_measurement=measured(10, before), usage_measurement=measured(12, after))
+        host = seen("", WORKER, previous_measurement=measured(10, before), measurement=measured(12, after))
         return overview(host)["locations"]["prod/Greeter at h:1"]["requests_per_s"]
 
     assert [rate(100, 125), rate(100, 100), rate(100, 3), rate(None, None)] == [12.5, 0, None, None]
@@ -105,11 +105,11 @@ def test__difference__has_changed_entries_and_none_for_removed_ones() -> None:
 
 def test__part_that_builds_on_the_last_one__equals_a_new_one() -> None:
     hosts = [
-        seen("a1", WORKER, MAILER, usage_measurement=(first := measured(1, 1))),
-        seen("a1", WORKER, FAILED, usage_measurement=first),
+        seen("a1", WORKER, MAILER, measurement=(first := measured(1, 1))),
+        seen("a1", WORKER, FAILED, measurement=first),
         seen("a1", WORKER, FAILED, is_current=False),
         replace(hung := seen("a1", WORKER, is_current=False), view=replace(hung.view, state="joined")),
-        seen("a1", FAILED, WORKER, usage_measurement=measured(3, 9)),
+        seen("a1", FAILED, WORKER, measurement=measured(3, 9)),
     ]
     part = None
     for each in hosts:
@@ -120,7 +120,7 @@ def test__part_that_builds_on_the_last_one__equals_a_new_one() -> None:
 def test__token_for_an_agent__sees_nothing_of_others() -> None:
     group = LeaderView(group="mail", members=("Mailer/1",), leader="Mailer/1", pid=2, since=NOW, why="")
     around = HostFacts(warnings=("Mailer has a fault",), groups=(group,))
-    whole = overview(seen("a1", WORKER, FAILED, usage_measurement=measured(1, 1), host_facts=around))
+    whole = overview(seen("a1", WORKER, FAILED, measurement=measured(1, 1), facts=around))
     limited = TokenResponseFilter(["worker"], lambda: frozenset({"Worker", "Mailer"}))
     found, emptied = limited.apply("overview", [whole, diff_overviews(whole, overview(seen("a1")))])
     assert emptied["members"] == {"Worker/1@a1": None}
@@ -134,5 +134,5 @@ def test__token_for_an_agent__sees_nothing_of_others() -> None:
 def test__group__is_there_once_for_hosts_that_share_it() -> None:
     shared = LeaderView(group="mail", members=("x", "y"), leader="y", pid=None, since=NOW, why="")
     views = {"a1": shared, "a2": replace(shared, pid=2), "a3": replace(shared, members=("z",), leader="z")}
-    found = overview(*(seen(name, MAILER, host_facts=HostFacts(groups=(each,))) for name, each in views.items()))
+    found = overview(*(seen(name, MAILER, facts=HostFacts(groups=(each,))) for name, each in views.items()))
     assert [(each["leader"], each["member"]) for each in found["groups"]] == [("y", "Mailer/1@a2"), ("z", None)]

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from quaestor_actors.core.member.newest_lines import OutputLines
-from quaestor_actors.web.api.styled_output import MAX_MARKED_LINES, OutputStyle, encode_styled_lines
+from quaestor_actors.web.api.output import MAX_MARKED_LINES, OutputStyle, encode_styled_lines
 
 
 def send(style: OutputStyle, *texts: str) -> list[dict[str, Any]]:

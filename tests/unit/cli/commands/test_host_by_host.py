@@ -76,8 +76,8 @@ class World:
     def apply(self, hosts: str = "a2,a1,a3", **options: Any) -> None:
         request = ConfigurationRequest(request_id="", by="ann")
         host_by_host.run_rollout(
-            release_rollout.begin_host_rollout(self, hosts, request),
-            host_by_host.ChangeOptions(**{"command_name": "apply", "skips_confirmation": True, **options}),
+            release_rollout.plan_rollout(self, hosts, request),
+            host_by_host.ChangeOptions(**{"command": "apply", "yes": True, **options}),
         )
 
 
@@ -108,7 +108,7 @@ def test__a_host_fails__the_next_ones_do_not_change(world: World, result: str) -
 
 def test__a_host_refuses_it_or_nobody_confirms__no_host_changes(world: World) -> None:
     with pytest.raises(click.UsageError):
-        world.apply(skips_confirmation=False)
+        world.apply(yes=False)
     world.refusals["a3"] = "there is no program w.py"
     with pytest.raises(ConflictError, match=r"^a3: there is no program w\.py\nnothing was done on any host$"):
         world.apply()
@@ -168,7 +168,7 @@ def test__digest_of_other_plans__no_host_changes(world: World, digest: str) -> N
     with pytest.raises(ConflictError, match="has changed: "):
         world.apply(digest=digest)
     assert world.asked == []
-    world.apply(digest="new-1.new-1.new-1", skips_confirmation=False)
+    world.apply(digest="new-1.new-1.new-1", yes=False)
     assert len(world.asked) == 3
 
 

@@ -21,7 +21,7 @@ from quaestor_actors.core.spec import AgentSpec, ClusterSpec, StopSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.views.systemd_unit import (
     SystemdService,
-    format_directory_value,
+    format_directory,
     quote_argument,
     quote_program,
     render_unit_file,
@@ -162,8 +162,8 @@ def test__quoting__is_only_where_needed() -> None:
     assert quote_argument('say "x\\"') == '"say \\"x\\\\\\""'
     assert quote_argument("") == '""'
     assert quote_program("/opt/a$b/quaestor") == "/opt/a$b/quaestor"
-    assert format_directory_value("/opt/a b") == "/opt/a b"
-    assert format_directory_value("/opt/a ") == "/opt/a /"
+    assert format_directory("/opt/a b") == "/opt/a b"
+    assert format_directory("/opt/a ") == "/opt/a /"
     with pytest.raises(OperationError, match="quotes or backslashes"):
         quote_program("/opt/it's/quaestor")
 

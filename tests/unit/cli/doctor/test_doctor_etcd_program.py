@@ -11,7 +11,7 @@ from testbed.etcd import run_etcd
 from testbed.etcd_programs import install
 
 from quaestor_actors.adapters.etcd.program import select_and_record_etcd_program
-from quaestor_actors.cli.doctor.etcd_program import check_etcd_programs
+from quaestor_actors.cli.doctor.installation import check_etcd_programs
 from quaestor_actors.config import load_cluster
 from quaestor_actors.core.diagnosis.problems import Finding
 from quaestor_actors.peers.linked_hosts import locate_etcd_files

@@ -18,7 +18,7 @@ from quaestor_actors.core.etcd.space import DATABASE_FULL_MESSAGE
 from quaestor_actors.operations.views.peers import (
     GroupView,
     build_peers_listing,
-    format_group_status_lines,
+    format_group_lines,
     parse_groups,
 )
 from quaestor_actors.operations.views.peers_etcd import format_etcd_problems, parse_group_etcd, parse_group_etcds
@@ -135,14 +135,14 @@ def test__etcd_that_does_not_answer__leaders_are_known_until_the_end_of_the_leas
 
 def test__many_groups__those_without_a_leader_come_first_and_the_rest_is_counted() -> None:
     many = [group(f"g{number}", peer("a", "leads"), leader="a") for number in range(9)]
-    lines = format_group_status_lines(groups(store(*many, group("lost", peer("a", "standby")))), (), NOW)
+    lines = format_group_lines(groups(store(*many, group("lost", peer("a", "standby")))), (), NOW)
     assert lines[0] == "group lost: no leader (all its members are on standby), 1 member, 1 standby"
     assert lines[-1] == "5 more: `quaestor peers` shows all groups"
     assert len(lines) == 6
 
 
 def test__status_lines__of_groups_of_every_kind() -> None:
-    assert format_group_status_lines(parse_groups(TROUBLED), parse_group_etcds(TROUBLED), NOW) == (
+    assert format_group_lines(parse_groups(TROUBLED), parse_group_etcds(TROUBLED), NOW) == (
         "etcd (the peers daemon's own) does not answer, and no member here leads: no connection: Connection refused",
         "group bank: no leader (etcd does not answer), 1 member, 1 standby",
         "group jobs: no leader (etcd does not answer), 1 member",

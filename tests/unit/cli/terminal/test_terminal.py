@@ -60,7 +60,7 @@ def test__canvas__draws_with_one_write_and_restores_the_terminal() -> None:
     stream = io.StringIO()
     with FullScreenDisplay(stream) as canvas:
         entered = len(stream.getvalue())
-        canvas.draw_text_with_heading("a\nb", heading="now", height=10)
+        canvas.draw_text("a\nb", heading="now", height=10)
         assert stream.getvalue()[entered:] == "\x1b[Hnow\x1b[K\n\x1b[K\na\x1b[K\nb\x1b[K\x1b[J"
         before = len(stream.getvalue())
     assert stream.getvalue()[before:] == "\x1b[H\x1b[J\x1b[?7h\x1b[?25h\x1b[?1049la\nb\n"
@@ -69,7 +69,7 @@ def test__canvas__draws_with_one_write_and_restores_the_terminal() -> None:
 def test__canvas__counts_lines_that_do_not_fit() -> None:
     stream = io.StringIO()
     with FullScreenDisplay(stream) as canvas:
-        canvas.draw_text_with_heading("1\n2\n3\n4", height=3)
+        canvas.draw_text("1\n2\n3\n4", height=3)
         assert "2\x1b[K\n(2 more lines)" in stream.getvalue()
         assert "3\x1b[K" not in stream.getvalue()
 
@@ -78,7 +78,7 @@ def test__canvas__fills_the_terminal_and_leaves_another_text() -> None:
     stream = io.StringIO()
     with FullScreenDisplay(stream) as canvas:
         entered = len(stream.getvalue())
-        canvas.draw_full_screen_lines(["a", "b"], render_final_text=lambda: "kept")
+        canvas.draw_lines(["a", "b"], render_final_text=lambda: "kept")
         assert stream.getvalue()[entered:] == "\x1b[H\x1b[Ka\n\x1b[Kb"
     assert stream.getvalue().endswith("\x1b[?1049lkept\n")
 
@@ -89,7 +89,7 @@ def test__canvas__restores_the_terminal_after_an_error() -> None:
 
     def fail() -> None:
         with FullScreenDisplay(stream) as canvas:
-            canvas.draw_text_with_heading("a", height=10)
+            canvas.draw_text("a", height=10)
             raise ZeroDivisionError
 
     with pytest.raises(ZeroDivisionError):

@@ -23,7 +23,7 @@ def answered(question: object) -> list[object]:
     background = BackgroundRunner(woken.set)
     background.submit(ask, lambda answer: found.extend((answer, get_ident())))
     assert woken.wait(PATIENCE_S)
-    background.pass_results_to_callbacks()
+    background.deliver()
     return found
 
 

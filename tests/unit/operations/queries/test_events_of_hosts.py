@@ -20,7 +20,7 @@ class OtherHost(RemoteLogFetcher):
         super().__init__()
         self._directory = directory
 
-    def split_selectors_by_host(self, selectors):
+    def split_selectors(self, selectors):
         return {"a2": tuple(selectors)}
 
     def fetch_events(self, _selectors, since, count=None, *, until=None):
@@ -36,12 +36,10 @@ def test__cut_replies__get_a_remark_once_for_each_gap(tmp_path):
         log.append([Event(at=time.time(), reason=str(number), **event) for number in range(count)])
 
     write(6)
-    assert len(reader.read_newest_events(UNLIMITED_PERIOD, None)) == 5
-    assert reader.take_remarks_on_missing_events() == ["there are older events on a2 itself"]
+    assert len(reader.read_newest(UNLIMITED_PERIOD, None)) == 5
+    assert reader.take_gaps() == ["there are older events on a2 itself"]
     write(2)
-    assert (len(reader.fetch_new_remote_events()), reader.take_remarks_on_missing_events()) == (2, [])
+    assert (len(reader.fetch_remote()), reader.take_gaps()) == (2, [])
     write(6)
-    assert len(reader.fetch_new_remote_events()) == 5
-    assert reader.take_remarks_on_missing_events() == [
-        "left out: some events of a burst on a2; that host itself has them"
-    ]
+    assert len(reader.fetch_remote()) == 5
+    assert reader.take_gaps() == ["left out: some events of a burst on a2; that host itself has them"]

@@ -14,7 +14,7 @@ from quaestor_actors.operations.views.canary import (
     build_canary_cohorts,
     format_cohort_table,
 )
-from quaestor_actors.operations.views.changes import format_config_change_lines
+from quaestor_actors.operations.views.changes import describe_change
 from quaestor_actors.operations.views.explain import MemberExplanation, build_explain_listing
 from quaestor_actors.operations.views.listing import OutputFormat, render_listing
 from quaestor_actors.operations.views.status import ClusterStatus, build_status_listing
@@ -64,12 +64,12 @@ DECIDE = "`quaestor promote` gives it to all, `quaestor abort` brings back 2"
 def test__last_configuration__has_a_line_unless_it_is_in_force(
     change: ConfigurationView | None, agent: AgentView, line: str
 ) -> None:
-    assert format_config_change_lines(change, [agent], NOW) == ([line] if line else [])
+    assert describe_change(change, [agent], NOW) == ([line] if line else [])
 
 
 def test__files_with_faults__are_told_instead_of_a_failure_before_them() -> None:
-    assert format_config_change_lines(ROLLED_BACK, [CALM], NOW, FAULTS) == [REFUSED]
-    assert format_config_change_lines(TRIAL, [CHANGING], NOW, FAULTS) == [
+    assert describe_change(ROLLED_BACK, [CALM], NOW, FAULTS) == [REFUSED]
+    assert describe_change(TRIAL, [CHANGING], NOW, FAULTS) == [
         f"configuration 3 is on trial {HAS_IT}",
         REFUSED,
     ]
@@ -221,4 +221,4 @@ def test__canary__agents_that_it_does_not_change__are_left_out() -> None:
 
 def test__files_change_during_a_canary__have_a_line_of_their_own():
     differs = "the files have changed since configuration 3"
-    assert format_config_change_lines(replace(CANARY, differs=differs), [CHANGING], NOW)[1:] == [f"{differs}; {RETRY}"]
+    assert describe_change(replace(CANARY, differs=differs), [CHANGING], NOW)[1:] == [f"{differs}; {RETRY}"]

@@ -18,7 +18,7 @@ from quaestor_actors.operations.views.listing import (
     OutputFormat,
     OutputListing,
     render_listing,
-    resolve_listing_document,
+    resolve_document,
 )
 from quaestor_actors.operations.views.status import (
     ClusterStatus,
@@ -40,7 +40,7 @@ def shown(*loads: LoadView) -> ClusterStatus:
 
 
 def checked(listing: OutputListing[Any], schema: str) -> Any:
-    document = json.loads(json.dumps(resolve_listing_document(listing)))
+    document = json.loads(json.dumps(resolve_document(listing)))
     jsonschema.validate(document, json.loads((SCHEMAS / f"{schema}.json").read_text()))
     return document
 

@@ -8,8 +8,8 @@ import pytest
 
 from quaestor_actors.actors.messages.view import CoordinationView, HostView, TreeView
 from quaestor_actors.core.spec import Slot
-from quaestor_actors.operations.views.status import describe_host_differences
-from quaestor_actors.operations.waiting.host_drain import HostsSnapshot
+from quaestor_actors.operations.views.status import describe_differences
+from quaestor_actors.operations.waiting.drain_rules import HostsSnapshot
 from quaestor_actors.web.overview import HostStatusSnapshot, build_host_overview, build_overview
 
 REMEDY = "run `quaestor apply --hosts all --carry` on"
@@ -61,7 +61,7 @@ def host(name: str, configuration: str = "c1", version: str = "0.1.0", *scaled: 
     ],
 )
 def test__difference_lines(hosts: list[HostView], lines: tuple[str, ...]) -> None:
-    assert describe_host_differences(hosts) == lines
+    assert describe_differences(hosts) == lines
 
 
 def test__another_release__is_an_error_on_the_page() -> None:
@@ -78,4 +78,4 @@ def test__host_with_another_release__is_the_last_choice_of_drain_and_rebalance(o
         each.name: replace(each, tree=replace(each.tree, floating=("Mail/1",), coordination=known))
         for each in (host("a1"), host("a2", "c2"))
     }
-    assert HostsSnapshot(host="a1", views=views, agents={}).list_eligible_hosts(Slot("Mail", 1)) == eligible
+    assert HostsSnapshot(host="a1", views=views, agents={}).list_eligible(Slot("Mail", 1)) == eligible

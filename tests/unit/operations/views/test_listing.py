@@ -12,14 +12,14 @@ from support.profiles import examples
 from quaestor_actors.operations.views.listing import (
     Colour,
     Column,
-    TableDetailLevel,
+    Tier,
     choose_state_colour,
     render_line,
     render_table,
     render_tsv,
     render_wide_table,
 )
-from quaestor_actors.operations.views.text import escape_unprintable, measure_display_width, truncate
+from quaestor_actors.operations.views.text import escape_unprintable, measure_width, truncate
 
 Row = tuple[str, str, str]
 
@@ -29,11 +29,11 @@ COLUMNS: tuple[Column[Row], ...] = (
         title="STATE",
         text=lambda row: row[1],
         colour=lambda row: choose_state_colour(row[1]),
-        min_detail_level=TableDetailLevel.CONDENSED,
+        tier=Tier.CONDENSED,
     ),
-    Column(title="EXTRA", text=lambda _: "more", min_detail_level=TableDetailLevel.FULL),
-    Column(title="RARE", text=lambda _: "much more", min_detail_level=TableDetailLevel.WIDE),
-    Column(title="WHY", text=lambda row: row[2], has_flexible_width=True),
+    Column(title="EXTRA", text=lambda _: "more", tier=Tier.FULL),
+    Column(title="RARE", text=lambda _: "much more", tier=Tier.WIDE),
+    Column(title="WHY", text=lambda row: row[2], is_flexible=True),
 )
 ROWS: tuple[Row, ...] = (("a", "serving", "because it was started"), ("bb", "failed", "x"))
 
@@ -69,7 +69,7 @@ def test__tiers__largest_one_with_room_for_the_reason(width: int, header: str) -
 
 def test__flexible_column__is_cut_with_an_ellipsis() -> None:
     assert at(38)[1] == "a     serving  more   because it was …"
-    assert measure_display_width(at(38)[1]) <= 38
+    assert measure_width(at(38)[1]) <= 38
 
 
 def test__very_narrow__the_first_columns_remain() -> None:
@@ -91,7 +91,7 @@ def test__without_rows__only_tsv_has_a_header() -> None:
 
 
 def test__column_without_information__is_omitted_only_from_the_table() -> None:
-    silent: Column[Row] = Column(title="SCOPE", text=lambda row: row[2], row_has_content=lambda row: bool(row[2]))
+    silent: Column[Row] = Column(title="SCOPE", text=lambda row: row[2], has_content=lambda row: bool(row[2]))
     columns = (COLUMNS[0], silent)
     assert render_table(columns, (("a", "", ""),), width=None, has_colours=False) == ["NAME", "a"]
     assert render_table(columns, (("a", "", ""), ("b", "", "x")), width=None, has_colours=False)[0] == "NAME  SCOPE"
@@ -162,7 +162,7 @@ def test__tsv__escapes_tabs_line_ends_and_backslashes() -> None:
 @settings(max_examples=examples(200))
 def test__any_rows__lines_fit_the_terminal_and_are_printable(rows: list[Row], width: int) -> None:
     for line in render_table(COLUMNS, rows, width=width, has_colours=False):
-        assert measure_display_width(line) <= width
+        assert measure_width(line) <= width
         assert line.isprintable()
 
 

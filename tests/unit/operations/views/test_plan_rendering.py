@@ -9,7 +9,7 @@ from support.listings import SHOWN, member
 from quaestor_actors.actors.messages.view import AgentView
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.operations.views.listing import OutputFormat, render_listing
-from quaestor_actors.operations.views.plan import build_plan_listing, list_unfinished_actions
+from quaestor_actors.operations.views.plan import build_plan_listing, list_unfinished
 
 AGENT = AgentView(agent="Worker", phase="running", reason="", waits_for=(), to_replace=("Worker/1", "Worker/2"))
 MEMBERS = (
@@ -22,7 +22,7 @@ MEMBERS = (
 
 
 def test__configuration_in_force__lists_unfinished_and_pending_actions() -> None:
-    doing = list_unfinished_actions(replace(SHOWN.tree, agents=(AGENT,), members=MEMBERS))
+    doing = list_unfinished(replace(SHOWN.tree, agents=(AGENT,), members=MEMBERS))
     assert [str(action) for action in doing] == [
         "replace  Worker/1: under way: stopping: its configuration changed",
         "replace  Worker/2: not begun, as it is not its turn yet",

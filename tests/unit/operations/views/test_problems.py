@@ -12,11 +12,11 @@ from quaestor_actors.actors.messages.view import AgentView
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.operations.views.events import format_event_reason
-from quaestor_actors.operations.views.folding import count_repeated_tail_lines
-from quaestor_actors.operations.views.next_step import describe_state_reason, list_troubleshooting_advice
-from quaestor_actors.operations.views.problems import find_member_problems, format_problem_lines, wrap_text
-from quaestor_actors.operations.views.status import format_recent_failures, list_problems
-from quaestor_actors.operations.views.text import format_clock_time, measure_display_width
+from quaestor_actors.operations.views.folding import count_repeated_tail
+from quaestor_actors.operations.views.next_step import describe_reason, list_advice
+from quaestor_actors.operations.views.problems import find_member_problems, format_problems, wrap_text
+from quaestor_actors.operations.views.status import format_failures, list_problems
+from quaestor_actors.operations.views.text import format_clock_time, measure_width
 
 WORKER = AgentView(agent="Worker", phase="running", reason="", waits_for=())
 AT, SINCE = format_clock_time(NOW - 9), format_clock_time(NOW - 60)
@@ -34,7 +34,7 @@ def failed(number: int, state: str = "backing_off", **changes: Any) -> Any:
 
 
 def shown(*members: Any, agent: AgentView = WORKER, width: int | None = 80) -> list[str]:
-    return list(format_problem_lines(find_member_problems(members, [agent]), width))
+    return list(format_problems(find_member_problems(members, [agent]), width))
 
 
 def test__member_that_fails__has_a_block_with_the_next_command() -> None:
@@ -116,21 +116,21 @@ def test__member_that_is_given_up__has_the_command_that_starts_it() -> None:
     assert "  then        quaestor start Worker/1 Worker/2" in lines
     assert f"Worker/3 failed 3 times since {SINCE}" in lines
     many = [failed(number, "failed") for number in range(1, 9)]
-    assert "  then        quaestor start Worker@a1" in format_problem_lines(
+    assert "  then        quaestor start Worker@a1" in format_problems(
         find_member_problems(many, [WORKER], host="a1"), 80
     )
 
 
 def test__long_list__names_the_marked_members_again() -> None:
-    assert format_recent_failures(TROUBLED) == "failed recently (marked !): Worker/1 and Worker/3"
-    assert format_recent_failures(ON_HOSTS) == "failed recently (marked !): Worker/1@a2 and Worker/3@a2"
-    assert format_recent_failures(SHOWN) == ""
+    assert format_failures(TROUBLED) == "failed recently (marked !): Worker/1 and Worker/3"
+    assert format_failures(ON_HOSTS) == "failed recently (marked !): Worker/1@a2 and Worker/3@a2"
+    assert format_failures(SHOWN) == ""
 
 
 def test__many_members_with_one_cause__are_one_trouble() -> None:
     members = [failed(number, last_failure=f"port {5160 + number} is taken by pid 7") for number in range(1, 301)]
     (trouble,) = find_member_problems(members, [WORKER])
-    assert trouble.member_names_text == "Worker/1, Worker/2, Worker/3 and 297 more"
+    assert trouble.names == "Worker/1, Worker/2, Worker/3 and 297 more"
 
 
 def test__many_causes__some_are_counted() -> None:
@@ -139,12 +139,12 @@ def test__many_causes__some_are_counted() -> None:
 
 
 def test__several_hosts__members_have_their_host_and_silent_hosts_none() -> None:
-    assert [each.member_names_text for each in list_problems(ON_HOSTS)] == ["Worker/2@a1", "Worker/2@a2", "Worker/3@a2"]
+    assert [each.names for each in list_problems(ON_HOSTS)] == ["Worker/2@a1", "Worker/2@a2", "Worker/3@a2"]
 
 
 def test__hostile_reason__is_escaped_and_fits() -> None:
     lines = shown(*(each for each in TROUBLED.tree.members if each.member == "Worker/2"), width=40)
-    assert all(line.isprintable() and measure_display_width(line) < 40 for line in lines)
+    assert all(line.isprintable() and measure_width(line) < 40 for line in lines)
 
 
 def test__wrapped__without_a_width_is_one_line() -> None:
@@ -153,11 +153,11 @@ def test__wrapped__without_a_width_is_one_line() -> None:
 
 def test__advice__after_a_failure_that_is_over__has_the_remedy_and_the_log() -> None:
     back = member(1, failures=0, failed_at=NOW - 60, last_failure="killed for memory when it had 812 MB; (SIGKILL)")
-    assert list_troubleshooting_advice(back, WORKER, NOW) == [
+    assert list_advice(back, WORKER, NOW) == [
         f"it serves again. About its last failure: {suggest_remedy('killed for memory', 'Worker')}",
         "see everything that it has written: quaestor logs Worker/1",
     ]
-    assert list_troubleshooting_advice(back, WORKER, NOW + 3600) == []
+    assert list_advice(back, WORKER, NOW + 3600) == []
 
 
 @pytest.mark.parametrize(
@@ -244,22 +244,20 @@ def test__remedy__is_the_same_for_the_wording_of_an_earlier_version(word: str) -
     ],
 )
 def test__repeated_output__is_found(lines: str, expected: int) -> None:
-    assert count_repeated_tail_lines(lines.split()) == expected
+    assert count_repeated_tail(lines.split()) == expected
 
 
 def test__order__members_that_serve_again_come_last() -> None:
     back = [failed(number, "serving") for number in (1, 2)]
     found = find_member_problems([*back, failed(3, last_failure="no answer within 5 s")], [WORKER])
-    assert [each.member_names_text for each in found] == ["Worker/3", "Worker/1 and Worker/2"]
-    assert "  what to do" not in "\n".join(format_problem_lines(found[1:], 80))
+    assert [each.names for each in found] == ["Worker/3", "Worker/1 and Worker/2"]
+    assert "  what to do" not in "\n".join(format_problems(found[1:], 80))
 
 
 def test__member_of_a_waiting_agent__names_the_other_agent() -> None:
     waiting = replace(WORKER, waits_for=("Store (serving)",))
-    assert describe_state_reason(member(1, "pending"), waiting) == "waits for Store (serving)"
-    assert list_troubleshooting_advice(member(1, "pending"), waiting, NOW) == [
-        "see why Store is not ready: quaestor explain Store"
-    ]
+    assert describe_reason(member(1, "pending"), waiting) == "waits for Store (serving)"
+    assert list_advice(member(1, "pending"), waiting, NOW) == ["see why Store is not ready: quaestor explain Store"]
 
 
 @pytest.mark.parametrize(

@@ -18,10 +18,10 @@ from quaestor_actors.operations.views.registry import (
     RegistryEntryChange,
     RemainingLease,
     build_registry_listing,
-    describe_unparsable_etcd_keys,
+    describe_other_keys,
     diff_entries,
-    format_registry_change,
-    format_registry_change_as_json,
+    encode_change,
+    format_change,
     sort_entries,
     to_registry_entry,
 )
@@ -130,15 +130,15 @@ def test__json__has_a_version_and_stable_fields() -> None:
     ],
 )
 def test__strangers__are_counted(keys: tuple[str, ...], text: str) -> None:
-    assert describe_unparsable_etcd_keys(keys) == text
+    assert describe_other_keys(keys) == text
 
 
 def test__hostile_keys__are_escaped() -> None:
     hostile = entry("a\nb", service_name="\x1b[2JWorker", scope="\x9b1m", owner="me\x07")
     for text in (
         contents_text(contents(hostile)),
-        format_registry_change(RegistryEntryChange(kind=RegistryChangeKind.ADDED, entry=hostile), AT),
-        describe_unparsable_etcd_keys(("services/\x1b]0;x\x07",)),
+        format_change(RegistryEntryChange(kind=RegistryChangeKind.ADDED, entry=hostile), AT),
+        describe_other_keys(("services/\x1b]0;x\x07",)),
     ):
         assert all(line.isprintable() for line in text.splitlines())
     assert len(contents_text(contents(hostile)).splitlines()) == 2
@@ -154,16 +154,16 @@ def test__hostile_keys__are_escaped() -> None:
     ],
 )
 def test__change__is_one_line(kind: RegistryChangeKind, text: str) -> None:
-    assert format_registry_change(RegistryEntryChange(kind=kind, entry=KEPT), AT) == text
+    assert format_change(RegistryEntryChange(kind=kind, entry=KEPT), AT) == text
 
 
 def test__change__names_scope_and_tls() -> None:
     change = RegistryEntryChange(kind=RegistryChangeKind.ADDED, entry=entry("a", scope="blue", use_tls=True, owner="x"))
-    assert format_registry_change(change, AT) == "11:15:03 + Worker at a:5161 (TLS, scope blue) by x"
+    assert format_change(change, AT) == "11:15:03 + Worker at a:5161 (TLS, scope blue) by x"
 
 
 def test__change__as_a_line_of_json() -> None:
-    line = format_registry_change_as_json(RegistryEntryChange(kind=RegistryChangeKind.REMOVED, entry=KEPT), AT)
+    line = encode_change(RegistryEntryChange(kind=RegistryChangeKind.REMOVED, entry=KEPT), AT)
     assert "\n" not in line
     document = json.loads(line)
     assert document["schemaVersion"] == 1

@@ -11,28 +11,27 @@ from support.listings import EXPLAINED, MEASURED, NOW, TROUBLED, member
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.operations.views.explain import build_explain_listing
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing, render_listing
-from quaestor_actors.operations.views.text import measure_display_width
+from quaestor_actors.operations.views.text import measure_width, strip_colours, wrap_coloured
 from quaestor_actors.operations.views.top import TopRow, TopSortOrder, build_top_listing
 from quaestor_actors.operations.views.top_screen import (
-    KeyPressEffect,
-    ScrollableContent,
+    KeyEffect,
     TopPage,
     TopState,
+    Viewport,
     handle_key,
-    move_advice_section_above_events,
-    render_bottom_line,
+    move_advice_up,
     render_help_page,
+    render_keys,
     render_members_page,
     render_text_page,
     wrap_text_rows,
 )
-from quaestor_actors.operations.views.wrapping import strip_colours, wrap_coloured_line
 
-MEMBERS = ScrollableContent(member_names=("Worker/1", "Worker/2", "Worker/3"), visible_row_count=2)
+MEMBERS = Viewport(members=("Worker/1", "Worker/2", "Worker/3"), height=2)
 CAUSE = "ModuleNotFoundError: No module named 'shop'"
 
 
-def after(state: TopState, *keys: str, seen: ScrollableContent = MEMBERS) -> TopState:
+def after(state: TopState, *keys: str, seen: Viewport = MEMBERS) -> TopState:
     """Return the state after several keys."""
     for key in keys:
         state, _ = handle_key(state, key, seen)
@@ -51,7 +50,7 @@ def page(listing: OutputListing[TopRow], state: TopState, *, width: int = 80, he
         listing, state, heading="12:00:00", now=NOW, width=width, height=height, has_colours=True
     )
     assert len(lines) == height
-    assert max(measure_display_width(strip_colours(line)) for line in lines) <= width
+    assert max(measure_width(strip_colours(line)) for line in lines) <= width
     return [strip_colours(f"<{line}>" if line.startswith("\x1b[7m") else line) for line in lines]
 
 
@@ -66,13 +65,13 @@ def page(listing: OutputListing[TopRow], state: TopState, *, width: int = 80, he
     ],
 )
 def test__selecting(keys: tuple[str, ...], selected: str) -> None:
-    assert after(TopState(), *keys).selected_member == selected
+    assert after(TopState(), *keys).selected == selected
 
 
 def test__selected_member__stays_selected_in_another_order() -> None:
     state = after(TopState(), "down")
-    seen = replace(MEMBERS, member_names=("Worker/3", "Worker/2", "Worker/1"))
-    assert after(state, "m", "up", seen=seen).selected_member == "Worker/3"
+    seen = replace(MEMBERS, members=("Worker/3", "Worker/2", "Worker/1"))
+    assert after(state, "m", "up", seen=seen).selected == "Worker/3"
 
 
 @pytest.mark.parametrize(
@@ -81,54 +80,54 @@ def test__selected_member__stays_selected_in_another_order() -> None:
 )
 def test__command__is_asked_about_once(key: str, command: MemberCommand) -> None:
     asked = after(TopState(), "down", key)
-    assert f"{command} Worker/2?" in render_bottom_line(asked, 80)
-    assert handle_key(asked, "y", MEMBERS) == (asked, KeyPressEffect.COMMAND)
+    assert f"{command} Worker/2?" in render_keys(asked, 80)
+    assert handle_key(asked, "y", MEMBERS) == (asked, KeyEffect.COMMAND)
     for other in ("n", "enter", "q", key):
         assert handle_key(asked, other, MEMBERS) == (
-            replace(asked, command_awaiting_confirmation=None),
-            KeyPressEffect.NOTHING,
+            replace(asked, pending=None),
+            KeyEffect.NOTHING,
         )
 
 
 def test__question__keeps_its_member_when_that_is_gone() -> None:
     asked = after(TopState(), "down", "s")
-    state, wish = handle_key(asked, "y", replace(MEMBERS, member_names=("Worker/1", "Worker/3")))
-    assert (state.selected_member, wish) == ("Worker/2", KeyPressEffect.COMMAND)
+    state, wish = handle_key(asked, "y", replace(MEMBERS, members=("Worker/1", "Worker/3")))
+    assert (state.selected, wish) == ("Worker/2", KeyEffect.COMMAND)
 
 
 def test__outcome__stays_until_it_is_settled_and_seen() -> None:
-    state = TopState(status_message="restart Worker/1: stopping", is_status_message_final=False)
-    assert after(state, "down").status_message == state.status_message
-    assert not after(replace(state, is_status_message_final=True), "down").status_message
+    state = TopState(message="restart Worker/1: stopping", is_final=False)
+    assert after(state, "down").message == state.message
+    assert not after(replace(state, is_final=True), "down").message
 
 
 def test__q__goes_back_before_it_ends() -> None:
-    assert handle_key(TopState(), "q", MEMBERS)[1] is KeyPressEffect.QUIT
+    assert handle_key(TopState(), "q", MEMBERS)[1] is KeyEffect.QUIT
     for key, opened in (("enter", TopPage.LOG), ("e", TopPage.WHY), ("?", TopPage.HELP), ("h", TopPage.HELP)):
         state = after(TopState(), key)
-        assert state.current_page is opened
+        assert state.page is opened
         assert handle_key(state, "q", MEMBERS) == (
-            replace(state, current_page=TopPage.MEMBERS, scroll_position=None),
-            KeyPressEffect.NOTHING,
+            replace(state, page=TopPage.MEMBERS, scroll=None),
+            KeyEffect.NOTHING,
         )
 
 
 def test__no_members__only_the_end_is_left() -> None:
-    nothing = ScrollableContent(member_names=())
+    nothing = Viewport(members=())
     assert after(TopState(), "down", "r", "enter", "e", "end", seen=nothing) == TopState()
-    assert handle_key(TopState(), "q", nothing)[1] is KeyPressEffect.QUIT
+    assert handle_key(TopState(), "q", nothing)[1] is KeyEffect.QUIT
 
 
 @pytest.mark.parametrize(("width", "height"), [(80, 24), (60, 15), (200, 50), (20, 6), (2, 1)])
 @pytest.mark.parametrize("selected", [1, 20, 150, 300])
 def test__selected_member__is_visible_among_300(width: int, height: int, selected: int) -> None:
-    lines = page(many(300), TopState(selected_member=f"Worker/{selected}"), width=width, height=height)
+    lines = page(many(300), TopState(selected=f"Worker/{selected}"), width=width, height=height)
     if height > 1:
         assert sum(line.startswith(f"<Worker/{selected}  "[:width]) for line in lines) == 1
 
 
 def test__members_that_do_not_fit__are_counted() -> None:
-    assert page(many(300), TopState(selected_member="Worker/150"))[0].endswith(" of 300 members")
+    assert page(many(300), TopState(selected="Worker/150"))[0].endswith(" of 300 members")
     assert page(many(3), TopState())[0] == "12:00:00"
 
 
@@ -143,25 +142,25 @@ def test__cause__fits_80_columns_and_the_rest_is_below() -> None:
 
 
 def test__last_line__names_the_keys_at_each_width() -> None:
-    assert render_bottom_line(TopState(), 80) == (
+    assert render_keys(TopState(), 80) == (
         "↑↓ select  enter log  e why  r restart  s stop  a start  d drain  ? help  q quit"
     )
-    assert render_bottom_line(TopState(), 40) == "enter log  r restart  ? help  q quit"
-    assert render_bottom_line(TopState(), 12) == "? help  q q…"
+    assert render_keys(TopState(), 40) == "enter log  r restart  ? help  q quit"
+    assert render_keys(TopState(), 12) == "? help  q q…"
 
 
 def test__what_to_do__is_on_the_first_screen_of_an_explanation() -> None:
     text = render_listing(
         build_explain_listing(EXPLAINED, width=80), OutputFormat.TABLE, width=80, has_colours=False
     ).split("\n")
-    shown = move_advice_section_above_events(text)
+    shown = move_advice_up(text)
     assert shown.index("what to do") < shown.index("events, the newest first")
     assert sorted(shown) == sorted(text)
     assert "" not in {before for before, line in pairwise(shown) if not line}
 
 
 def test__help__fits_the_usual_terminal() -> None:
-    shown = render_help_page(TopState(current_page=TopPage.HELP), width=80, height=24)
+    shown = render_help_page(TopState(page=TopPage.HELP), width=80, height=24)
     assert len(shown) == 24
     assert not any("…" in line for line in shown)
 
@@ -169,13 +168,11 @@ def test__help__fits_the_usual_terminal() -> None:
 def test__log__follows_new_lines_until_it_is_scrolled() -> None:
     def shown(state: TopState, count: int, dropped: int = 0) -> list[str]:
         lines = [f"line {number}" for number in range(dropped, count)]
-        seen = ScrollableContent(member_names=(), rows=wrap_text_rows(lines, 80, first=dropped), visible_row_count=3)
+        seen = Viewport(members=(), rows=wrap_text_rows(lines, 80, first=dropped), height=3)
         return render_text_page("log", state, seen, width=80, height=7)[2:5]
 
-    seen = ScrollableContent(
-        member_names=(), rows=wrap_text_rows([f"line {number}" for number in range(10)], 80), visible_row_count=3
-    )
-    state = TopState(selected_member="Worker/1", current_page=TopPage.LOG)
+    seen = Viewport(members=(), rows=wrap_text_rows([f"line {number}" for number in range(10)], 80), height=3)
+    state = TopState(selected="Worker/1", page=TopPage.LOG)
     assert shown(state, 10) == ["line 7", "line 8", "line 9"]
     assert shown(state, 12) == ["line 9", "line 10", "line 11"]
     scrolled = after(state, "up", "page up", seen=seen)
@@ -196,4 +193,4 @@ def test__log__follows_new_lines_until_it_is_scrolled() -> None:
     ],
 )
 def test__long_line__continues_below_in_its_colour(line: str, rows: list[str]) -> None:
-    assert wrap_coloured_line(line, 4) == rows
+    assert wrap_coloured(line, 4) == rows

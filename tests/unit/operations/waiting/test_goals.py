@@ -18,10 +18,10 @@ from quaestor_actors.operations.waiting.goals import (
     build_goals,
     build_plan_goals,
     check_goals,
+    count_reached,
     find_blockers,
-    format_blocker_line,
-    format_reached_goal_count,
-    format_unreached_goals,
+    format_blockers,
+    format_unreached,
 )
 
 AGENT = AgentView(agent="Worker", phase="running", reason="", waits_for=())
@@ -139,9 +139,9 @@ def test__blockers__members_that_are_away_come_before_members_that_still_serve()
     told = find_blockers(here(now), of_all, NOW)
     assert [each.name for each in told] == ["Worker/3", "Worker/2"]
     assert told[0].next_step == "killed in 8.0s, unless it ends by then"
-    assert format_blocker_line(told) == "waiting for Worker/3 and 1 more: stopping: cluster start"
-    assert format_reached_goal_count(of_all) == "1/3"
-    assert format_reached_goal_count(of_all[:1]) == ""
+    assert format_blockers(told) == "waiting for Worker/3 and 1 more: stopping: cluster start"
+    assert count_reached(of_all) == "1/3"
+    assert count_reached(of_all[:1]) == ""
 
 
 def test__blockers__another_member_that_is_away_holds_back_the_rest() -> None:
@@ -152,14 +152,14 @@ def test__blockers__another_member_that_is_away_holds_back_the_rest() -> None:
 def test__blockers__a_member_that_is_not_there_yet() -> None:
     now, of_all = found(member(1, incarnation=2), member(2, incarnation=2))
     assert (
-        format_blocker_line(find_blockers(here(now), of_all, NOW))
+        format_blockers(find_blockers(here(now), of_all, NOW))
         == "waiting for Worker/3: not there: its agent has not reported it yet"
     )
 
 
 def test__report__names_goals_that_are_not_reached() -> None:
     _, of_all = found(member(1, incarnation=2), member(2, "stopped", reason="stopped\x1bby hand"))
-    assert format_unreached_goals(of_all, "headline").splitlines() == [
+    assert format_unreached(of_all, "headline").splitlines() == [
         "headline",
         "  Worker/2: stopped: stopped\\x1bby hand",
         "  Worker/3: not there",
@@ -211,12 +211,12 @@ def test__host_that_does_not_answer__is_waited_for_whatever_its_last_answer_was(
     )
     found = check_goals(hosts, GOALS)
     assert [each.progress for each in found] == [REACHED, OPEN, OPEN, OPEN]
-    assert format_unreached_goals(found, "not done:").splitlines()[2:] == [
+    assert format_unreached(found, "not done:").splitlines()[2:] == [
         f"  Worker/{number}@a2: unknown: {why}" for number in (1, 2)
     ]
     told = find_blockers(hosts, found, NOW)
     assert [each.name for each in told] == ["host a2", "Worker/2@a1"]
-    assert format_blocker_line(told) == f"waiting for host a2 and 1 more: {state}: {reason}"
+    assert format_blockers(told) == f"waiting for host a2 and 1 more: {state}: {reason}"
 
 
 def test__next_step__names_the_host() -> None:
@@ -271,4 +271,4 @@ def test__plan__members_of_an_earlier_plan__have_goals_too() -> None:
 def test__plan__goals_have_the_state_before() -> None:
     plan = ChangePlan(actions=(PlanAction(verb="replace", subject="Worker/1", detail=""),))
     (goal,) = build_plan_goals(plan, NEW, PLANNED_TREE)
-    assert (goal.state_before_command, goal.incarnation) == ("serving", 1)
+    assert (goal.state_before, goal.incarnation) == ("serving", 1)

@@ -12,17 +12,17 @@ from support.listings import NOW, SHOWN, host, member
 from quaestor_actors.actors.messages.view import AgentView, ConfigurationView, HostView, JobView, MemberView
 from quaestor_actors.core.changes.verdict import Canary
 from quaestor_actors.operations.waiting.goals import GoalProgress, MemberGoal, WantedState
-from quaestor_actors.operations.waiting.outcome import AwaitedConfiguration, RequestedChange, evaluate_requested_change
+from quaestor_actors.operations.waiting.outcome import AwaitedConfiguration, RequestedChange, judge_change
 
 REACHED, OPEN, FAILED = GoalProgress.REACHED, GoalProgress.OPEN, GoalProgress.FAILED
 AGENT = AgentView(agent="Worker", phase="running", reason="", waits_for=())
 STOP = RequestedChange(
     display_name="stop Worker",
-    goals=(MemberGoal(member="Worker/1", outcome=WantedState.STOPPED, state_before_command="serving"),),
+    goals=(MemberGoal(member="Worker/1", outcome=WantedState.STOPPED, state_before="serving"),),
 )
 ONE = Canary(count=1)
 VIEW = ConfigurationView(number=8, result="good", reason="", at=NOW, by="ann", how="apply", former=7)
-REPLACE = MemberGoal(member="Worker/1", outcome=WantedState.RESTARTED, state_before_command="serving", incarnation=1)
+REPLACE = MemberGoal(member="Worker/1", outcome=WantedState.RESTARTED, state_before="serving", incarnation=1)
 
 
 def applying(*goals: MemberGoal, **wanted: Any) -> RequestedChange:
@@ -61,19 +61,19 @@ APPLY = applying()
         (APPLY, hosts(number=7), FAILED, "apply has failed: configuration 7 has replaced 8 meanwhile (apply by ann)"),
         (applying(must_pass_trial=False), hosts(result="on_trial"), REACHED, ""),
         (applying(must_pass_trial=False), hosts(result="rolled_back"), REACHED, ""),
-        (applying(added_agent_names=frozenset({"Worker"})), hosts(agent=replace(AGENT, phase="waiting")), OPEN, ""),
+        (applying(added_agents=frozenset({"Worker"})), hosts(agent=replace(AGENT, phase="waiting")), OPEN, ""),
     ],
 )
 def test__change__has_come_true_or_not(
     change: RequestedChange, found: dict[str, HostView], progress: GoalProgress, fault: str
 ) -> None:
-    outcome = evaluate_requested_change(change, found)
+    outcome = judge_change(change, found)
     assert (outcome.progress, outcome.error) == (progress, fault)
 
 
 def test__member_that_has_given_up__is_named_with_its_reason() -> None:
-    goal = MemberGoal(member="Worker/1", outcome=WantedState.RESTARTED, state_before_command="serving", incarnation=1)
-    outcome = evaluate_requested_change(
+    goal = MemberGoal(member="Worker/1", outcome=WantedState.RESTARTED, state_before="serving", incarnation=1)
+    outcome = judge_change(
         RequestedChange(display_name="restart Worker", goals=(goal,)),
         hosts(member(1, "failed", incarnation=2, reason="no such program")),
     )
@@ -100,14 +100,14 @@ def test__member_that_has_given_up__is_named_with_its_reason() -> None:
 def test__good_configuration__also_needs_the_members_that_it_does_not_touch(
     found: MemberView, progress: GoalProgress
 ) -> None:
-    outcome = evaluate_requested_change(APPLY, hosts(found))
+    outcome = judge_change(APPLY, hosts(found))
     assert outcome.progress is progress
-    assert [each.goal.member for each in outcome.member_goal_results] == ([] if progress is REACHED else ["Worker/1"])
-    assert evaluate_requested_change(applying(must_untouched_members_serve=False), hosts(found)).progress is not FAILED
+    assert [each.goal.member for each in outcome.results] == ([] if progress is REACHED else ["Worker/1"])
+    assert judge_change(applying(needs_untouched=False), hosts(found)).progress is not FAILED
 
 
 def test__member_that_was_given_up__ends_the_wait_for_those_that_need_it() -> None:
-    assert evaluate_requested_change(APPLY, hosts(member(1, "failed"), member(2, "pending"))).progress is FAILED
+    assert judge_change(APPLY, hosts(member(1, "failed"), member(2, "pending"))).progress is FAILED
 
 
 @pytest.mark.parametrize(
@@ -125,7 +125,7 @@ def test__member_without_a_new_process__is_right_after_the_verdict(
     found: dict[str, HostView], progress: GoalProgress
 ) -> None:
     """A rollback in the middle of an apply finds members that have not changed yet. Others are stopped or removed."""
-    assert evaluate_requested_change(applying(REPLACE), found).progress is progress
+    assert judge_change(applying(REPLACE), found).progress is progress
 
 
 @pytest.mark.parametrize(
@@ -138,7 +138,7 @@ def test__member_without_a_new_process__is_right_after_the_verdict(
     ],
 )
 def test__good_configuration__is_done_only_after_its_commit(found: dict[str, HostView]) -> None:
-    assert evaluate_requested_change(APPLY, found).progress is OPEN
+    assert judge_change(APPLY, found).progress is OPEN
 
 
 @pytest.mark.parametrize(("is_changed", "progress"), [(True, REACHED), (False, OPEN)])
@@ -146,29 +146,22 @@ def test__new_process_during_a_trial__counts_only_with_the_new_configuration(
     *, is_changed: bool, progress: GoalProgress
 ) -> None:
     found = hosts(member(1, incarnation=2, is_changed=is_changed), result="on_trial")
-    assert [each.progress for each in evaluate_requested_change(applying(REPLACE), found).member_goal_results] == [
-        progress
-    ]
+    assert [each.progress for each in judge_change(applying(REPLACE), found).results] == [progress]
 
 
 def test__abort__waits_until_the_added_members_have_gone() -> None:
-    abort = applying(replace(REPLACE, incarnation=0), must_pass_trial=False, must_untouched_members_serve=False)
-    assert (
-        evaluate_requested_change(abort, hosts(member(1), more={"to_remove": ("Worker/1",)}, result="aborted")).progress
-        is OPEN
-    )
-    assert evaluate_requested_change(abort, hosts(result="aborted")).progress is REACHED
+    abort = applying(replace(REPLACE, incarnation=0), must_pass_trial=False, needs_untouched=False)
+    assert judge_change(abort, hosts(member(1), more={"to_remove": ("Worker/1",)}, result="aborted")).progress is OPEN
+    assert judge_change(abort, hosts(result="aborted")).progress is REACHED
 
 
 def test__canary__the_members_that_have_it_are_those_of_the_answer() -> None:
     found = hosts(replace(member(1), is_changed=True), member(2), result="canary", canary="1")
-    removal = MemberGoal(member="Worker/2", outcome=WantedState.GONE, state_before_command="serving")
-    outcome = evaluate_requested_change(applying(removal, canary=ONE), found)
-    assert [each.goal.member for each in outcome.member_goal_results] == ["Worker/1"]
+    removal = MemberGoal(member="Worker/2", outcome=WantedState.GONE, state_before="serving")
+    outcome = judge_change(applying(removal, canary=ONE), found)
+    assert [each.goal.member for each in outcome.results] == ["Worker/1"]
     assert outcome.progress is REACHED
-    assert (
-        "is a canary, so only some members have it; `quaestor promote`" in evaluate_requested_change(APPLY, found).error
-    )
+    assert "is a canary, so only some members have it; `quaestor promote`" in judge_change(APPLY, found).error
 
 
 @pytest.mark.parametrize(
@@ -185,6 +178,6 @@ def test__canary_of_a_trial_under_way__fails_if_more_members_have_it(
 ) -> None:
     limit = "" if result == "good" else str(canary)
     found = hosts(*map(member, (1, 2, 3, 4)), agent=replace(AGENT, changed=changed), result=result, canary=limit)
-    outcome = evaluate_requested_change(applying(canary=canary, was_on_trial_at_canary_request=True), found)
+    outcome = judge_change(applying(canary=canary, was_on_trial=True), found)
     assert outcome.progress is (FAILED if error else REACHED)
     assert error in outcome.error

@@ -8,8 +8,8 @@ import pytest
 from support.listings import NOW, SHOWN, TROUBLED, host, member
 
 from quaestor_actors.actors.messages.view import CoordinationView, HostView, TreeView
-from quaestor_actors.operations.waiting.goals import WantedState, format_blocker_line
-from quaestor_actors.operations.waiting.waiting import find_wait_blockers, format_timeout_report
+from quaestor_actors.operations.waiting.goals import WantedState, format_blockers
+from quaestor_actors.operations.waiting.waiting import find_wait_blockers, format_timeout
 
 
 def here(shown: TreeView) -> tuple[HostView, ...]:
@@ -52,8 +52,8 @@ def test__unknown__is_a_member_that_is_neither_there_nor_to_come() -> None:
 def test__texts__name_the_blockers_and_the_reasons() -> None:
     tree = replace(TROUBLED.tree, members=tuple(one for one in TROUBLED.tree.members if one.member != "Worker/2"))
     found = find_wait_blockers(here(tree), ["Worker"], WantedState.SERVING, now=NOW).blockers
-    assert format_blocker_line(found) == "waiting for Worker/3 and 2 more: starting: killed by SIGKILL; restarted"
-    assert format_timeout_report(found, WantedState.SERVING, 2.5).splitlines() == [
+    assert format_blockers(found) == "waiting for Worker/3 and 2 more: starting: killed by SIGKILL; restarted"
+    assert format_timeout(found, WantedState.SERVING, 2.5).splitlines() == [
         "quaestor: after 2.5 s these do not serve:",
         "  Worker/3: starting: killed by SIGKILL; restarted",
         "  Worker/4: failed: exited with code 1; given up after 25 failed starts in a row",

@@ -48,12 +48,10 @@ class HostsSnapshot:
 
     @property
     def tree(self) -> TreeView:
-        """The tree of `host`."""
         return self.trees[self.host]
 
     @property
     def coordination(self) -> CoordinationView | None:
-        """The coordination as `host` knows it, or None without etcd."""
         return self.tree.coordination
 
     @property
@@ -75,7 +73,7 @@ class HostsSnapshot:
         tree = self.trees.get(place.host) if place.claimed_by == place.host else None
         return None if tree is None else next((each for each in tree.members if each.member == place.member), None)
 
-    def list_eligible_hosts(self, slot: Slot) -> list[str]:
+    def list_eligible(self, slot: Slot) -> list[str]:
         """Return the hosts that can take a floating member. Those with another release count only if no other can."""
         online = () if self.coordination is None else self.coordination.hosts
         able = [
@@ -85,7 +83,7 @@ class HostsSnapshot:
         ]
         return [name for name in able if name not in self._differing_hosts] or able
 
-    def list_floating_agents(self) -> list[Floating]:
+    def list_agents(self) -> list[Floating]:
         """Return the agents that have placed members, with `spread` and `prefer` from `host` if it has them."""
         known = {name: each for host in (*self.agents, self.host) for name, each in self.agents[host].items()}
         return [
@@ -100,7 +98,7 @@ class HostsSnapshot:
         agent = self.agents.get(host, self.agents[self.host]).get(member.agent)
         return () if agent is None or member.job is not None else agent.services
 
-    def list_staying_servers(self) -> list[MemberView]:
+    def list_servers(self) -> list[MemberView]:
         """Return the members of `host` that have a process and services, and do not float."""
         running = (each for each in self.tree.members if each.pid and each.member not in self.tree.floating)
         return [each for each in running if self.list_services(self.host, each)]
@@ -110,17 +108,17 @@ def _is_at_rest(member: MemberView) -> bool:
     return member.job is None and member.state == MemberState.STOPPED
 
 
-def plan_drain_moves(hosts: HostsSnapshot) -> dict[Slot, str]:
+def plan_drain(hosts: HostsSnapshot) -> dict[Slot, str]:
     """Return the next host of each floating member of the drained host, if there is one."""
-    agents, own = hosts.list_floating_agents(), [s for s, each in hosts.places.items() if each.host == hosts.host]
+    agents, own = hosts.list_agents(), [s for s, each in hosts.places.items() if each.host == hosts.host]
     current: dict[Slot, str | None] = {slot: None for agent in agents for slot in agent.slots}
-    eligible = {slot: set(hosts.list_eligible_hosts(slot) if slot in own else ()) for slot in current}
+    eligible = {slot: set(hosts.list_eligible(slot) if slot in own else ()) for slot in current}
     current |= {slot: each.host for slot, each in hosts.places.items()}
     placed = place_members(agents, hosts.views.keys() - {hosts.host}, hosts.views, current, eligible)
     return {slot: placed[slot] for slot in own if slot in placed}
 
 
-def plan_rebalance_moves(hosts: HostsSnapshot) -> dict[Slot, str]:
+def plan_spread(hosts: HostsSnapshot) -> dict[Slot, str]:
     """Return the moves that spread the floating members. Those that are stopped or given up stay, and do not count."""
     members = {slot: hosts.find_member(slot) for slot in hosts.places}
     placement = {
@@ -128,8 +126,8 @@ def plan_rebalance_moves(hosts: HostsSnapshot) -> dict[Slot, str]:
         for slot, each in members.items()
         if each is None or not (_is_at_rest(each) or each.state == MemberState.FAILED)
     }
-    eligible = {slot: hosts.list_eligible_hosts(slot) for slot in placement}
-    return plan_rebalance(hosts.list_floating_agents(), placement, eligible)
+    eligible = {slot: hosts.list_eligible(slot) for slot in placement}
+    return plan_rebalance(hosts.list_agents(), placement, eligible)
 
 
 def explain_floating_trial(hosts: HostsSnapshot, host: str) -> str:
@@ -145,12 +143,12 @@ def explain_floating_trial(hosts: HostsSnapshot, host: str) -> str:
     )
 
 
-def iter_drain_objections(hosts: HostsSnapshot, groups: Mapping[str, GroupState]) -> Iterator[str]:
+def find_objections(hosts: HostsSnapshot, groups: Mapping[str, GroupState]) -> Iterator[str]:
     """Yield what the cluster would lack without a host, apart from etcd's majority."""
     host, peers = hosts.host, [each.peer for group in groups.values() for each in group.members.values()]
     own = {
         service
-        for member in (*hosts.list_staying_servers(), *(each for each in hosts.tree.members if each.is_resting))
+        for member in (*hosts.list_servers(), *(each for each in hosts.tree.members if each.is_resting))
         if member.state == MemberState.SERVING or member.is_spare
         for service in hosts.list_services(host, member)
     } | {each.service_name for peer in list_own_peers(hosts, groups) for each in peer.services}
@@ -165,7 +163,7 @@ def iter_drain_objections(hosts: HostsSnapshot, groups: Mapping[str, GroupState]
         yield f"{host} has the last serving member of {format_name_list(last)}"
     if trial := explain_floating_trial(hosts, host):
         yield trial
-    moves = plan_drain_moves(hosts)
+    moves = plan_drain(hosts)
     if stuck := [each.member for slot, each in hosts.places.items() if each.host == host and slot not in moves]:
         yield f"no other host can take {format_name_list(stuck)}"
     if old := sorted({each.identifier for each in peers if each.machine == host and each.cluster is None}):
@@ -186,7 +184,7 @@ def list_own_peers(hosts: HostsSnapshot, groups: Mapping[str, GroupState]) -> li
     ]
 
 
-def iter_group_blockers(hosts: HostsSnapshot, groups: Mapping[str, GroupState]) -> Iterator[str]:
+def find_group_blockers(hosts: HostsSnapshot, groups: Mapping[str, GroupState]) -> Iterator[str]:
     """Yield what the peers daemons of a drained host have yet to do."""
     for name, group in groups.items():
         for peer in list_own_peers(hosts, {name: group}):
@@ -196,7 +194,7 @@ def iter_group_blockers(hosts: HostsSnapshot, groups: Mapping[str, GroupState]) 
                 yield f"{peer.identifier} still leads {name}"
 
 
-def iter_run_blockers(tree: TreeView) -> Iterator[str]:
+def find_run_blockers(tree: TreeView) -> Iterator[str]:
     """Yield the jobs and one-off steps of a drained host that run, or may still begin a run."""
     steps = {each.agent for each in tree.agents if each.is_one_off}
     for member in tree.members:

@@ -4,21 +4,18 @@ from __future__ import annotations
 
 import os
 import time
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.queries.disks import describe_disk_errors
+from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
 from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.queries.peers import fetch_daemon_status
-from quaestor_actors.operations.queries.restart_due import (
-    CODE_REPLACED_MESSAGE,
-    describe_how_to_restart,
-    needs_restart_after_upgrade,
-)
-from quaestor_actors.operations.views.fields import (
-    build_document,
-)
+from quaestor_actors.operations.queries.records import require_log_directory
+from quaestor_actors.operations.queries.restart_due import CODE_REPLACED, advise_restart, needs_restart_after_upgrade
+from quaestor_actors.operations.views.fields import build_document
 from quaestor_actors.operations.views.listing import OutputListing
 from quaestor_actors.operations.views.silences import format_silence_lines
 from quaestor_actors.operations.views.status import (
@@ -29,6 +26,7 @@ from quaestor_actors.operations.views.status import (
 )
 from quaestor_actors.operations.views.status_documents import SilenceDocument
 from quaestor_actors.transport.running_clusters import find_all_orphans
+from quaestor_actors.util.bounded import UnresponsiveError
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.canary import CanaryCohort
@@ -39,19 +37,13 @@ if TYPE_CHECKING:
 def fetch_status_listing(
     cluster: RunningCluster, status: ClusterStatus, *, width: int | None = None
 ) -> OutputListing[MemberRow]:
-    """Fetch the listing that `quaestor status` prints.
-
-    Args:
-        cluster: the running cluster.
-        status: its status, or a part of that.
-        width: the terminal's width for the lines that compare canaries, or None for no limit.
-    """
+    """`status` may be a part of the whole. `width` limits the lines that compare canaries."""
     listing = build_status_listing(status)
-    compared, canary = _compare_canary_with_other_members(cluster, status, width)
-    lines, groups = ((), []) if status.selectors else _describe_peer_groups()
+    compared, canary = _compare_canaries(cluster, status, width)
+    lines, groups = ((), []) if status.selectors else _describe_groups()
     orphan_lines, without_cluster = ((), []) if status.selectors else _describe_orphans()
     is_due = needs_restart_after_upgrade(cluster.directory)
-    restart = (f"restart due: {CODE_REPLACED_MESSAGE}; {describe_how_to_restart(cluster.directory)}",) if is_due else ()
+    restart = (f"restart due: {CODE_REPLACED}; {advise_restart(cluster.directory)}",) if is_due else ()
 
     def build_status_document() -> StatusDocument:
         return {
@@ -78,24 +70,33 @@ def fetch_status_listing(
     )
 
 
-def _compare_canary_with_other_members(
+def _compare_canaries(
     cluster: RunningCluster, status: ClusterStatus, width: int | None
 ) -> tuple[tuple[str, ...], list[CanaryCohort]]:
-    """Compare the canary members with the other members, and return text lines and JSON data."""
-    if not any(tree.change is not None and tree.change.canary for tree in status.current_trees.values()):
+    """Return lines of text and data for JSON, like the two functions below."""
+    trees = status.current_trees
+    if not any(tree.change is not None and tree.change.canary for tree in trees.values()):
         return (), []
     # There is seldom a canary.
-    from quaestor_actors.operations.queries.canary import compare_canary_members
-    from quaestor_actors.operations.views.canary import format_cohort_table
+    from quaestor_actors.adapters.records.event_selection import ClusterEventReader
+    from quaestor_actors.operations.views.canary import build_canary_cohorts, format_cohort_table
 
-    if not (found := compare_canary_members(cluster, status)):
+    agents = {name: tuple(each.agent for each in tree.agents if each.affected) for name, tree in trees.items()}
+    since = {name: tree.change.at for name, tree in trees.items() if tree.change is not None and agents[name]}
+    others = RemoteLogFetcher(cluster).fetch_events({name: agents[name] for name in since}, since)
+    events = {name: reply.events for name, reply in others.items()}
+    if (begun := since.get(status.own_host)) is not None:
+        # `status` has a line for that.
+        with suppress(UnresponsiveError):
+            own = ClusterEventReader(require_log_directory(cluster.directory))
+            events[status.own_host] = tuple(own.read_new_events(agents[status.own_host], since=begun))
+    if not (found := build_canary_cohorts(trees, events, status.loads)):
         # It has just begun, or no agent has changed.
         return (), []
     return ("", *format_cohort_table(found, None if width is None else width - 1)), found
 
 
-def _describe_peer_groups() -> tuple[tuple[str, ...], list[GroupDocument]]:
-    """Describe the peer groups that local services have joined, as text lines and JSON data."""
+def _describe_groups() -> tuple[tuple[str, ...], list[GroupDocument]]:
     try:
         reply = fetch_daemon_status()
     except QuaestorError as error:
@@ -103,17 +104,17 @@ def _describe_peer_groups() -> tuple[tuple[str, ...], list[GroupDocument]]:
     if reply is None:
         return (), []
     # Without a peers daemon, nothing more is imported.
-    from quaestor_actors.operations.views.peers import GroupDocument, format_group_status_lines, parse_groups
+    from quaestor_actors.operations.views.peers import GroupDocument, format_group_lines, parse_groups
     from quaestor_actors.operations.views.peers_etcd import parse_group_etcds
 
     groups, now = parse_groups(reply), time.time()
-    return format_group_status_lines(groups, parse_group_etcds(reply), now), [
+    return format_group_lines(groups, parse_group_etcds(reply), now), [
         build_document(GroupDocument, each, now) for each in groups
     ]
 
 
 def _describe_orphans() -> tuple[tuple[str, ...], list[OrphanDocument]]:
-    """Describe the members that still run after their cluster has stopped, as text lines and JSON data."""
+    """These members still run after their cluster has stopped."""
     if not (left := find_all_orphans(os.environ)):
         return (), []
     # There are seldom any.

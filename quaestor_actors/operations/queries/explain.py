@@ -45,23 +45,14 @@ if TYPE_CHECKING:
     from quaestor_actors.operations.views.xds import XdsClientRow
 
 EVENTS_TO_FETCH = 300
-"""The number of events that `quaestor explain` fetches.
-
-It shows only a few of them, and collapses repeated failures.
-"""
-OUTPUT_LINES_TO_FETCH = 60
-"""The number of a member's output lines that `quaestor explain` fetches.
-
-It shows only a few of them, and collapses repeated lines.
-"""
+LINES_TO_FETCH = 60
+"""`quaestor explain` shows only a few of the events and lines, and collapses repeated ones."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExplainLayout:
-    """The layout options for the output of `quaestor explain`."""
-
     width: int | None = None
-    """The width of the terminal in columns, or None if lines are not wrapped."""
+    """Of the terminal, or None if lines are not wrapped."""
     is_wide: bool = False
     """Whether all events are shown in a table with all columns."""
 
@@ -69,19 +60,14 @@ class ExplainLayout:
 def fetch_explain_listing(
     cluster: RunningCluster,
     subject: str,
-    width: ExplainLayout = ExplainLayout(),
+    layout: ExplainLayout = ExplainLayout(),
     *,
     has_groups: bool = True,
     other_problems: int = 0,
 ) -> OutputListing[Event]:
-    """Fetch the output of `quaestor explain` for a member, agent, actor, service or group.
+    """Explain a member, an agent, an actor or a service; or with `has_groups`, a group or one of its members.
 
-    Args:
-        cluster: the running cluster.
-        subject: a member, an agent, an actor or a service; or a group of services, or one of its members.
-        width: the layout of the screen.
-        has_groups: whether it may be a group.
-        other_problems: how many members have problems beside this one.
+    `other_problems` is the number of members that have problems beside this one.
 
     Raises:
         NotRunningError: the cluster has stopped, or does not answer.
@@ -91,48 +77,36 @@ def fetch_explain_listing(
     try:
         explanation = fetch_explanation(cluster, subject)
     except (NotRunningError, ConflictError, OperationError) as error:
-        if isinstance(error, ConflictError) and (service := _fetch_service_explanation(cluster, subject)) is not None:
-            return build_explain_listing(service, width=width.width, is_wide=width.is_wide)
+        if isinstance(error, ConflictError) and (service := _explain_service(cluster, subject)) is not None:
+            return build_explain_listing(service, width=layout.width, is_wide=layout.is_wide)
         if not has_groups:
             raise
-        return fetch_group_explain_listing(subject, error, width)
-    listing = build_explain_listing(explanation, width=width.width, is_wide=width.is_wide)
+        return fetch_group_listing(subject, error, layout)
+    listing = build_explain_listing(explanation, width=layout.width, is_wide=layout.is_wide)
     if not other_problems or isinstance(explanation, ActorExplanation):
         return listing
     more = f"{format_count(other_problems, 'more problem')}: {format_advised_command('status')}"
     return replace(listing, remarks=("", more))
 
 
-def fetch_group_explain_listing(
-    subject: str, error: QuaestorError, width: ExplainLayout = ExplainLayout()
+def fetch_group_listing(
+    subject: str, error: QuaestorError, layout: ExplainLayout = ExplainLayout()
 ) -> OutputListing[Event]:
-    """Fetch the output of `quaestor explain` for a peer group or one of its members.
-
-    Args:
-        subject: `shop`, or `shop/server_a`.
-        error: why no cluster has anything of that name.
-        width: the layout of the screen.
-
-    Raises:
-        QuaestorError: no group has it either.
-    """
+    """Explain `shop` or `shop/server_a`. `error` says why no cluster has it, and is raised if no group has it."""
     if not (groups := fetch_groups()):
         raise error
-    explanation = _build_group_explanation(subject, groups, error)
-    return build_explain_listing(explanation, width=width.width, is_wide=width.is_wide)
+    explanation = _explain_group(subject, groups, error)
+    return build_explain_listing(explanation, width=layout.width, is_wide=layout.is_wide)
 
 
-def _fetch_service_explanation(cluster: RunningCluster, subject: str) -> ServiceExplanation | None:
-    """Fetch the locations, loads, xDS clients and events of a service for `quaestor explain`.
-
-    Return None if the service is not known, and no xDS client subscribes to it.
-    """
+def _explain_service(cluster: RunningCluster, subject: str) -> ServiceExplanation | None:
+    """Return None if the service is not known, and no xDS client subscribes to it."""
     from quaestor_actors.core.xds.names import build_resource_name
-    from quaestor_actors.operations.queries.registry import fetch_registry_contents
+    from quaestor_actors.operations.queries.registry import fetch_registry
     from quaestor_actors.operations.queries.xds_clients import fetch_xds_clients
     from quaestor_actors.operations.views.explain_service import ServiceExplanation
 
-    found = fetch_registry_contents(cluster).entries
+    found = fetch_registry(cluster).entries
     services = [build_resource_name(each.location.scope, each.location.service_name) for each in found]
     entries = tuple(each for each, service in zip(found, services, strict=True) if service == subject)
     status = add_member_loads(cluster, cluster.fetch_status(), with_holders=True)
@@ -167,19 +141,9 @@ def _select_calls(status: ClusterStatus, names: Sequence[str], member: MemberVie
     return ServiceCalls(slots=[each for each in slots if each["address"] == address])
 
 
-def _build_group_explanation(subject: str, groups: Sequence[GroupView], error: QuaestorError) -> GroupExplanation:
-    """Find the named peer group or peer, and return its state and events for `quaestor explain`.
-
-    Args:
-        subject: `shop`, or `shop/server_a`.
-        groups: those that services here have joined.
-        error: why no cluster has anything of that name.
-
-    Raises:
-        QuaestorError: no group has it either.
-    """
+def _explain_group(subject: str, groups: Sequence[GroupView], error: QuaestorError) -> GroupExplanation:
     from quaestor_actors.operations.queries.group_events import GroupEventReader
-    from quaestor_actors.operations.views.explain_group import GroupExplanation, is_event_about_group_or_peer
+    from quaestor_actors.operations.views.explain_group import GroupExplanation, is_about
 
     name = subject.removesuffix("/*")
     for group in groups:
@@ -187,11 +151,7 @@ def _build_group_explanation(subject: str, groups: Sequence[GroupView], error: Q
         own = name.removeprefix(f"{group.group}/")
         peer = next((each for each in group.peers if own != name and own in {each.identifier, each.name}), None)
         if peer is not None or group.group == name:
-            found = [
-                each
-                for each in GroupEventReader().read_new_events([group.group])
-                if is_event_about_group_or_peer(each, group, peer)
-            ]
+            found = [each for each in GroupEventReader().read_new_events([group.group]) if is_about(each, group, peer)]
             return GroupExplanation(
                 group=group, peer=peer, events=tuple(found[: -EVENTS_TO_FETCH - 1 : -1]), now=time.time()
             )
@@ -200,40 +160,29 @@ def _build_group_explanation(subject: str, groups: Sequence[GroupView], error: Q
 
 
 def fetch_explanation(cluster: RunningCluster, subject: str) -> MemberExplanation | ActorExplanation:
-    """Fetch the data that `quaestor explain` shows about a member, an agent or an actor.
-
-    Args:
-        cluster: the running cluster.
-        subject: `Worker/2@a3`; without a host, the member on this host, or else the only one of that name.
-
-    Raises:
-        NotRunningError: the cluster has stopped, or does not answer.
-        ConflictError: it has nothing of that name, or several other hosts have one.
-        OperationError: the host has never answered.
-    """
+    """A `subject` without `@HOST` is the one on this host, or else the only one of that name."""
     status = add_member_loads(cluster, cluster.fetch_status(), with_holders=True)
-    subject, host = _split_into_name_and_host({each.name: each for each in status.all_hosts}, subject, status.own_host)
+    subject, host = _find_host({each.name: each for each in status.all_hosts}, subject, status.own_host)
     if host.tree is None:
         raise OperationError(f"nothing is known of {explain_unreachable_host(host)}")
-    subject = _match_name_ignoring_case(host.tree, subject)
-    explanation = _build_explanation(host.tree, subject)
+    subject = _match_name(host.tree, subject)
+    explanation = _explain(host.tree, subject)
     if isinstance(explanation, MemberExplanation):
         subject = subject if explanation.member is None else explanation.member.member
         explanation = replace(explanation, calls=_select_calls(status, explanation.agent.services, explanation.member))
         if host.tree.xds_address is not None:
-            clients = _find_rejecting_xds_clients(cluster, explanation, status)
+            clients = _find_rejections(cluster, explanation, status)
             explanation = replace(explanation, rejecting_xds_clients=clients)
     if host.name:
         explanation = replace(explanation, host=host)
     if host.name == status.own_host:
-        return _add_local_events_and_output(cluster.directory, explanation, subject)
-    return _add_remote_events_and_output(cluster, host.name, explanation, subject) if host.is_current else explanation
+        return _add_own_records(cluster.directory, explanation, subject)
+    return _add_host_records(cluster, host.name, explanation, subject) if host.is_current else explanation
 
 
-def _find_rejecting_xds_clients(
+def _find_rejections(
     cluster: RunningCluster, explanation: MemberExplanation, status: ClusterStatus
 ) -> tuple[XdsClientRow, ...]:
-    """Return the xDS clients that reject a resource of the explained member's or agent's services."""
     # Most clusters serve no xDS.
     from quaestor_actors.operations.queries.xds_clients import fetch_xds_clients
 
@@ -243,16 +192,14 @@ def _find_rejecting_xds_clients(
     return tuple(row for row in found if row.client.rejections)
 
 
-def _split_into_name_and_host(hosts: dict[str, HostView], text: str, own: str) -> tuple[str, HostView]:
+def _find_host(hosts: dict[str, HostView], text: str, own: str) -> tuple[str, HostView]:
     """Split a name such as `Worker/2@a3` into the bare name and the host that runs it."""
     subject, name = split_selector(text, hosts)
     if name is not None:
         if name not in hosts:
             raise ConflictError(f"there is no host {name!r}; there are {', '.join(hosts)}")
         return subject, hosts[name]
-    found = [
-        host for host in hosts.values() if host.tree is not None and _has_member_agent_or_actor(host.tree, subject)
-    ]
+    found = [host for host in hosts.values() if host.tree is not None and _has_subject(host.tree, subject)]
     if hosts[own] in found or not found:
         return subject, hosts[own]
     if len(found) > 1:
@@ -261,29 +208,20 @@ def _split_into_name_and_host(hosts: dict[str, HostView], text: str, own: str) -
     return subject, found[0]
 
 
-def _match_name_ignoring_case(tree: TreeView, subject: str) -> str:
-    """Return a member, agent or actor name with the capitalisation that the supervision tree uses.
-
-    Case is ignored only if exactly one name matches.
-    """
+def _match_name(tree: TreeView, subject: str) -> str:
     agents = [agent.agent for agent in tree.agents]
     actors = [actor.name for actor in tree.actors]
     names = [*agents, *(member.member for member in tree.members), *actors]
     return match_name_ignoring_case(subject, [*names, *(name.removeprefix("actor/") for name in actors)])
 
 
-def _has_member_agent_or_actor(tree: TreeView, subject: str) -> bool:
-    subject = _match_name_ignoring_case(tree, subject)
+def _has_subject(tree: TreeView, subject: str) -> bool:
+    subject = _match_name(tree, subject)
     is_agent = _find_agent(tree, subject.removesuffix("/*")) is not None
     return is_agent or any(each.member == subject for each in tree.members) or find_actor(tree, subject) is not None
 
 
-def _build_explanation(tree: TreeView, subject: str) -> MemberExplanation | ActorExplanation:
-    """Build the explanation of a member, an agent or an actor from its host's supervision tree.
-
-    Raises:
-        ConflictError: there is nothing of that name.
-    """
+def _explain(tree: TreeView, subject: str) -> MemberExplanation | ActorExplanation:
     # A job is its only member.
     member = next(
         (each for each in tree.members if each.member in ((subject, f"{subject}/1") if each.job else (subject,))), None
@@ -307,10 +245,9 @@ def _build_explanation(tree: TreeView, subject: str) -> MemberExplanation | Acto
     )
 
 
-def _add_local_events_and_output(
+def _add_own_records(
     directory: Path, explanation: MemberExplanation | ActorExplanation, subject: str
 ) -> MemberExplanation | ActorExplanation:
-    """Return the explanation with events, output and process start time read from this machine."""
     try:
         logs = require_log_directory(directory)
     except UnresponsiveError as error:
@@ -323,17 +260,16 @@ def _add_local_events_and_output(
     path = None if member is None else find_log_paths(logs).get(subject)
     return replace(
         explanation,
-        process_started_at=None if member is None else _read_process_start_time(member),
+        process_started_at=None if member is None else _read_start_time(member),
         events=tuple(reversed(found)),
-        output=() if path is None else _decode_and_mask_lines(read_last_lines(path, OUTPUT_LINES_TO_FETCH), directory),
+        output=() if path is None else _mask_lines(read_last_lines(path, LINES_TO_FETCH), directory),
         output_path=None if path is None else str(path),
     )
 
 
-def _add_remote_events_and_output(
+def _add_host_records(
     cluster: RunningCluster, host: str, explanation: MemberExplanation | ActorExplanation, subject: str
 ) -> MemberExplanation | ActorExplanation:
-    """Return the explanation with events and output fetched from another host."""
     # Explaining a member of this host does not need this.
     from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, OutputReply, OutputRequest
 
@@ -342,25 +278,22 @@ def _add_remote_events_and_output(
         explanation = replace(explanation, events=tuple(reversed(reply.events)))
     if isinstance(explanation, ActorExplanation) or explanation.member is None:
         return explanation
-    _, outputs = cluster.ask_hosts(
-        {host: OutputRequest(request_id="", selectors=(subject,), count=OUTPUT_LINES_TO_FETCH)}
-    )
+    _, outputs = cluster.ask_hosts({host: OutputRequest(request_id="", selectors=(subject,), count=LINES_TO_FETCH)})
     if isinstance(reply := outputs.get(host), OutputReply) and reply.outputs:
         (output,) = reply.outputs
         explanation = replace(
             explanation,
-            output=_decode_and_mask_lines(output.lines, cluster.directory),
+            output=_mask_lines(output.lines, cluster.directory),
             output_path=f"{output.path} on {host}",
         )
     return explanation
 
 
 def _find_agent(tree: TreeView, agent_type: str) -> AgentView | None:
-    """Return the agent with the given type name, or None if the tree has none."""
     return next((each for each in tree.agents if each.agent == agent_type), None)
 
 
-def _read_process_start_time(member: MemberView) -> float | None:
+def _read_start_time(member: MemberView) -> float | None:
     ticks = None if member.pid is None else proc_stat.read_start_ticks(member.pid)
     if ticks is None:
         return None
@@ -369,11 +302,8 @@ def _read_process_start_time(member: MemberView) -> float | None:
     return time.time() - (time.clock_gettime(time.CLOCK_BOOTTIME) - since_boot_s)
 
 
-def _decode_and_mask_lines(lines: Iterable[bytes], directory: Path) -> tuple[str, ...]:
-    """Decode a member's output lines and mask the secrets in them.
-
-    People paste explanations into tickets.
-    """
+def _mask_lines(lines: Iterable[bytes], directory: Path) -> tuple[str, ...]:
+    """People paste explanations into tickets."""
     texts = [line.decode(errors="replace") for line in lines]
     if secrets := kept_secrets.read_secret_values(directory):
         from quaestor_actors.core.secrets.masking import mask_secrets

@@ -1,1 +1,0 @@
-"""Fetches the listings that commands and the HTTP API show, with one function per listing."""
