@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
-from quaestor_actors.adapters.etcd.first_start import LOST_LOG_REASON, has_lost_write_ahead_log, undo_unfinished_start
+from quaestor_actors.adapters.etcd.first_start import LOST_LOG_REASON, has_lost_log, undo_unfinished_start
 from quaestor_actors.adapters.keeper.program import execute_etcd
 from quaestor_actors.core.etcd.flags import ETCD_VARIABLE_PREFIX
 from quaestor_actors.util import running_code
@@ -92,7 +92,7 @@ def _exec_standalone(parent: int, program: str) -> None:
     prepare_process(parent, STANDALONE_ETCD_NAME)
     data = Path(STANDALONE_ETCD_NAME).absolute()
     undo_unfinished_start(data)
-    if has_lost_write_ahead_log(data):
+    if has_lost_log(data):
         remedy = f"move {data / 'member'} away, and run `quaestor restore` with a backup"
         # The daemon reports the last error in etcd's log.
         os.write(2, json.dumps({"level": "fatal", "msg": f"{LOST_LOG_REASON}; {remedy}"}).encode() + b"\n")

@@ -17,7 +17,7 @@ from dataclasses import field, replace
 from typing import TYPE_CHECKING, TypeVar
 
 from quaestor_actors.adapters.etcd.store import EtcdStore
-from quaestor_actors.adapters.etcd.store_thread import TaskSpawner, build_watch_failure_event, receive_event
+from quaestor_actors.adapters.etcd.store_thread import TaskSpawner, receive_event, to_watch_failure
 from quaestor_actors.core import follower
 from quaestor_actors.core.follower import KeyWatcherPhase, KeyWatcherState
 from quaestor_actors.core.store import Deleted, KeyValue, Listing, StoreDeniedError, StoreError, WatchBatch
@@ -255,7 +255,7 @@ class StateWatch:
                         async for batch in batches:
                             await answer(KeyChangesReceived(number=number, batch=batch))
         except StoreError as error:
-            await answer(build_watch_failure_event(number, error))
+            await answer(to_watch_failure(number, error))
 
     async def _send_whole(self, readers: Sequence[Subscriber]) -> Listing:
         """Send the whole state to these subscribers, and return it with hashes in place of its values."""

@@ -201,7 +201,7 @@ class GroupSession:
         if store.connection_spec != before.connection_spec:
             self._log.info("the cluster has changed its settings for etcd, which is at %s", store.name)
             self._daemon.loop.spawn(
-                self._etcd.switch_endpoints(store.connection_spec, keep_alive_timeout_s=self._keep_alive_timeout_s)
+                self._etcd.switch(store.connection_spec, keep_alive_timeout_s=self._keep_alive_timeout_s)
             )
         if self._states is not None:
             self._states.use_store(store)

@@ -12,12 +12,12 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.etcd.members import EtcdAdminClient
-from quaestor_actors.adapters.keeper.admission import admit_host, build_new_membership, explain_refused_admission
+from quaestor_actors.adapters.keeper.admission import admit_host, describe_joining, explain_refusal
 from quaestor_actors.adapters.keeper.maintenance import defragment
 from quaestor_actors.adapters.keeper.member_repair import MembershipMaintainer
 from quaestor_actors.adapters.keeper.peer_port import list_known_members
 from quaestor_actors.core.etcd.founding import EtcdHostReport, EtcdMemberHost, has_etcd_data
-from quaestor_actors.core.etcd.membership import CannotJoinError, find_better_etcd_leader, is_awaited_as_second_voter
+from quaestor_actors.core.etcd.membership import CannotJoinError, find_better_leader, is_awaited_voter
 from quaestor_actors.core.location import join_address, split_address
 from quaestor_actors.core.peers.hosts import build_etcd_host, derive_etcd_port, describe_unreachable_etcds
 from quaestor_actors.core.peers.join_request import Address, EtcdHosts
@@ -78,7 +78,7 @@ class MultiHostEtcd:
     @property
     def outage_reason(self) -> str:
         now = time.monotonic()
-        if found := self._files.start_delay_reason or self.etcd.recent_exit_reason:
+        if found := self._files.wait_reason or self.etcd.recent_exit_reason:
             self._started_at = now
             return found
         if now < self._started_at + STARTUP_S:
@@ -116,10 +116,10 @@ class MultiHostEtcd:
             members = None
         report: Mapping[str, object] = records.encode(
             EtcdHostReport(
-                disk=self._files.read_disk_state(),
+                disk=self._files.read_state(),
                 hosts=self.hosts,
                 members=members,
-                bootstrap_ids_of_admitted_hosts=self._files.tickets_of_admitted_hosts,
+                bootstrap_ids_of_admitted_hosts=self._files.invited_tickets,
             )
         )
         return report
@@ -133,13 +133,13 @@ class MultiHostEtcd:
         async with self._admission_lock:
             known = await list_known_members(self._this_host.url, kept.tls)
             try:
-                if is_awaited_as_second_voter(known, newcomer.url):
-                    found = build_new_membership(known, newcomer)
+                if is_awaited_voter(known, newcomer.url):
+                    found = describe_joining(known, newcomer)
                 else:
                     found = await admit_host(newcomer, urls, self._client, kept, members.other_hosts)
             except (CannotJoinError, StoreError) as error:
-                return {"reason": explain_refused_admission(self._this_host, error)}
-        members.check_members_soon()
+                return {"reason": explain_refusal(self._this_host, error)}
+        members.check_soon()
         return {"cluster": found.initial_cluster, "member": found.member_id}
 
     async def on_defragment(self, question: DefragmentRequest) -> DefragmentResponse:
@@ -160,7 +160,7 @@ class MultiHostEtcd:
             self._started_at, self._network_error = -inf, ""
             await self._move_leader(sessions)
         elif members is not None and time.monotonic() > self._started_at + STARTUP_S:
-            running = [each for each, report in members.other_host_reports.items() if has_etcd_data(report)]
+            running = [each for each, report in members.reports.items() if has_etcd_data(report)]
             reached = await asyncio.gather(*(run_in_thread(_can_reach_etcd, split_address(each)) for each in running))
             self._network_error = describe_unreachable_etcds(
                 each for each, is_ok in zip(running, reached, strict=True) if not is_ok
@@ -180,7 +180,7 @@ class MultiHostEtcd:
         try:
             if not (await self._client.read_status()).is_leader:
                 return
-            if better := find_better_etcd_leader(await self._client.list_members(), self._this_host.url, leaders):
+            if better := find_better_leader(await self._client.list_members(), self._this_host.url, leaders):
                 await self._client.move_leader(better)
         except StoreError as error:
             self._log.info("the leader of etcd stays where it is: %s", error)

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from quaestor_actors.adapters.connections.cookie_identity import CookieIdentity, list_own_addresses, make_identity
 from quaestor_actors.adapters.etcd.program import select_and_record_etcd_program
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd
-from quaestor_actors.adapters.keeper.start import EtcdStartPlan, prepare_etcd_start
+from quaestor_actors.adapters.keeper.start import EtcdStartPlan, prepare_start
 from quaestor_actors.adapters.machine.parent_process import wait_until_reparented
 from quaestor_actors.adapters.records.cookie_file import read_cookie
 from quaestor_actors.core.etcd.known_bugs import Version
@@ -52,7 +52,7 @@ def main(parent: int, program: str, plan: MultiHostEtcdPlan) -> None:
     # The wait reason and the daemon's log say the same, and only once.
     logging.disable()
     local_etcd = build_local_etcd(plan.name, plan.address, plan.hosts)
-    local_etcd.files.prepare_for_start()
+    local_etcd.files.prepare()
     cookie = read_cookie(Path(plan.cookie_file), remedy="copy that of the other hosts")
     identity = make_identity(cookie, {plan.host, *list_own_addresses()})
     for name, text in identity._asdict().items():
@@ -75,7 +75,7 @@ async def _prepare_start(local_etcd: LocalEtcd, plan: MultiHostEtcdPlan, identit
     link = Link(LinkSettings(plan.host, 0, plan.cookie_file), {})
     link.use_identity(identity)
     try:
-        return await prepare_etcd_start(
+        return await prepare_start(
             local_etcd,
             LinkedEtcdHosts(link, local_etcd),
             log=Path(f"{plan.name}.log"),
@@ -112,5 +112,5 @@ if __name__ == "__main__":
         main(int(sys.argv[1]), sys.argv[2], given)
     except OperationError as error:
         # The daemon reports this as the reason for which the groups wait.
-        locate_etcd_files(given.name).start_delay_reason = str(error)
+        locate_etcd_files(given.name).wait_reason = str(error)
         sys.exit(f"quaestor: {error}")

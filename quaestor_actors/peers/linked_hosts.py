@@ -56,7 +56,7 @@ class LinkedEtcdHosts:
             return MissingReportReason.LOST
 
     async def admit(self, host: EtcdMemberHost) -> EtcdJoinParameters | None:
-        ticket = self._files.read_disk_state().random_bootstrap_id  # A daemon of 0.3.0 needs it.
+        ticket = self._files.read_state().random_bootstrap_id  # A daemon of 0.3.0 needs it.
         question: EtcdAdmissionRequest = {"url": self._this_host.url, "name": self._this_host.address, "ticket": ticket}
         try:
             answer = await self._link.ask(host.address, "Admit", question, timeout_s=ADMIT_TIMEOUT_S)
@@ -78,6 +78,6 @@ class LinkedEtcdHosts:
             return None
         return answer.get("has_room")
 
-    async def publish_host_list(self, own: ListedEtcdMember, members: Sequence[ListedEtcdMember]) -> Collection[str]:  # noqa: ARG002 - as in `OtherHostsClient`
+    async def publish_hosts(self, own: ListedEtcdMember, members: Sequence[ListedEtcdMember]) -> Collection[str]:  # noqa: ARG002 - as in `OtherHostsClient`
         """Do nothing, because a host's report already contains its current list."""
         return ()

@@ -21,7 +21,7 @@ from quaestor_actors.adapters.keeper.maintenance import EtcdMaintainer
 from quaestor_actors.adapters.machine.disk_errors import find_write_error
 from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
 from quaestor_actors.core.etcd.choice import NoSuitableEtcdError
-from quaestor_actors.core.etcd.upkeep import EtcdMaintenanceSettings
+from quaestor_actors.core.etcd.upkeep import UpkeepRules
 from quaestor_actors.core.location import UNIX_SOCKET_PREFIX
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.peers.etcd_process import STANDALONE_ETCD_PLAN, EtcdPlan, spawn_etcd
@@ -32,7 +32,7 @@ from quaestor_actors.util.signal_names import format_signal_name
 STANDALONE_ETCD_SPEC = StoreSpec(endpoints=((f"{UNIX_SOCKET_PREFIX}localhost:1", 0),))
 """The socket in the daemon's working directory is named `localhost:1`, because etcd requires the form `name:number`."""
 
-ETCD_MAINTENANCE_RULES = EtcdMaintenanceSettings(is_db_saved_by_peers_daemon=True)
+ETCD_MAINTENANCE_RULES = UpkeepRules(is_attended=True)
 
 FIRST_RESTART_DELAY_S = 0.1
 """It doubles, up to the maximum, after each run that is shorter than `MIN_STABLE_UPTIME_S`."""

@@ -105,7 +105,7 @@ class SharedStateServer:
     def use_store(self, store: ChosenEtcd) -> None:
         before, self._store = self._store, store
         if store.connection_spec != before.connection_spec:
-            self._loop.spawn(self._etcd.switch_endpoints(store.connection_spec))
+            self._loop.spawn(self._etcd.switch(store.connection_spec))
 
     async def close(self) -> None:
         for each in self._subscriptions.values():
@@ -189,7 +189,7 @@ class SharedStateServer:
         """Return why this etcd is unsafe for shared states, or an empty string if it is safe."""
         if self._store.is_run_by_daemon or self._store.is_run_by_cluster or accepts_unsafe:
             return ""
-        return await self._etcd.explain_data_loss_risk()
+        return await self._etcd.explain_risk()
 
     # Reading and writing
 

@@ -124,9 +124,7 @@ class CoordinatorActor(ProcessActor):
         if message.etcd_endpoints != self._store_spec.endpoints:
             self._store_spec = replace(self._store_spec, endpoints=message.etcd_endpoints)
             timeout_s = self._rules.refresh_interval_s
-            self._store_thread.spawn(
-                partial(self._store.switch_endpoints, self._store_spec, keep_alive_timeout_s=timeout_s)
-            )
+            self._store_thread.spawn(partial(self._store.switch, self._store_spec, keep_alive_timeout_s=timeout_s))
         self._apply_event(ClockAdvanced())
 
     def _create_etcd_thread(self, message: StartCoordinator) -> StoreThread:

@@ -32,43 +32,31 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 RETRY_TIMEOUT_S = 10.0
-"""The seconds for which a failed call to etcd is retried.
-
-etcd may elect a leader, or restart.
-"""
+"""etcd may elect a leader, or restart."""
 RETRY_DELAY_S = 0.2
 PAGE_BYTES = 2_000_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EtcdSnapshot:
-    """The persistent data of groups and of a cluster in etcd, at one revision."""
-
     highest_revision: int
     """An upper bound of all fencing tokens and revisions that etcd has issued."""
     groups: Mapping[str, GroupState]
     values: Mapping[GroupDataKey, str]
     job_records: Mapping[str, str]
-    """The stored records of floating jobs, by agent name."""
+    """Those of floating jobs, by agent name."""
     steps: Mapping[str, str]
     """The stored records of one-off steps, by agent name."""
     running_one_off_steps: frozenset[str]
-    """The one-off steps that a host runs now."""
     floating_members_held_by_hosts: frozenset[Slot]
-    """The floating members that a host has claimed."""
     hosts: frozenset[str]
     """The hosts that the cluster's agreement lists, or an empty set if there is no agreement."""
     data_set_ids_by_key: Mapping[str, str]
-    """The random identifiers that tell which etcd data a backup was taken from, by etcd key.
-
-    `keys.build_backup_source_key` builds the keys.
-    """
+    """The random IDs that tell which data a backup was taken from, by `keys.build_backup_source_key`."""
 
 
-async def call_with_retries(call: Callable[P, Awaitable[T]], *args: P.args, **kwargs: P.kwargs) -> T:
-    """Call etcd, and retry until it answers.
-
-    The call must do no harm if it takes effect twice.
+async def retry(call: Callable[P, Awaitable[T]], *args: P.args, **kwargs: P.kwargs) -> T:
+    """Call etcd until it answers. The call must do no harm if it takes effect twice.
 
     Raises:
         StoreError: etcd refuses it, or has not answered for `RETRY_TIMEOUT_S`.
@@ -92,11 +80,11 @@ async def ensure_backup_source_id(etcd: EtcdStore, key: str) -> str:
     Raises:
         StoreError: etcd does not answer.
     """
-    if (await call_with_retries(etcd.get, key)).entries:
+    if (await retry(etcd.get, key)).entries:
         return ""
     put, is_missing = Put(key=key, value=os.urandom(16).hex()), HasRevision(key=key, mod_revision=0)
     try:
-        await call_with_retries(etcd.transact, [put], conditions=[is_missing])
+        await retry(etcd.transact, [put], conditions=[is_missing])
     except (StoreFullError, StoreDeniedError) as error:
         return str(error)
     return ""
@@ -109,10 +97,10 @@ async def read_snapshot(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
         StoreError: etcd refuses, or does not answer.
     """
     # If etcd forgets the revision meanwhile, everything is read again.
-    return await call_with_retries(_read_snapshot_once, etcd, cluster)
+    return await retry(_read_once, etcd, cluster)
 
 
-async def _read_snapshot_once(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
+async def _read_once(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
     revision = (await etcd.get(keys.FENCING_TOKEN_OFFSET_KEY)).revision
 
     async def read(prefix: str) -> AsyncIterator[KeyValue]:

@@ -21,7 +21,7 @@ from quaestor_actors.core.etcd.space import (
     BUILT_IN_ETCD_REMEDY,
     DATABASE_FULL_MESSAGE,
     MANAGED_ETCD_REMEDY,
-    REMEDY_IF_ETCD_REFUSES_DELETES,
+    NO_DELETES_REMEDY,
 )
 from quaestor_actors.core.location import UNIX_SOCKET_PREFIX
 from quaestor_actors.core.spec import StoreSpec
@@ -37,10 +37,7 @@ from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.secret_file import PASSWORD_FILE_LOGIN_RULES, describe_read_error, load_secret
 
 KEEPALIVE_S = 6.0
-"""The seconds between keepalive pings on an idle etcd connection.
-
-etcd closes a connection that is pinged every 5 s or more often.
-"""
+"""etcd closes a connection that is pinged every 5 s or more often."""
 
 _CHANNEL_OPTIONS = (
     # A new connection each time. gRPC would otherwise reuse the one that hangs, with its backoff.
@@ -65,14 +62,12 @@ _NO_TOKEN = ""
 
 Answer = TypeVar("Answer")
 Metadata = tuple[tuple[str, str], ...]
-StreamReadFunction = Callable[[], Awaitable[Any]]
+StreamReader = Callable[[], Awaitable[Any]]
 """A function that waits for the next message of a stream."""
 
 
 class EtcdConnection:
-    """A gRPC connection to one etcd endpoint, on one asyncio loop.
-
-    Closing it ends all its calls.
+    """A connection to one etcd endpoint, on one asyncio loop. Closing it ends all its calls and its channel.
 
     Calls raise `grpc.aio.AioRpcError` and `TimeoutError`; `StoreUnavailableError` after the connection was closed; and
     `StoreDeniedError` if the store refuses the user.
@@ -81,21 +76,10 @@ class EtcdConnection:
     def __init__(
         self, *, address: str, channel: grpc.aio.Channel, login: EtcdLogin | None, timeout_s: float, log: logging.Logger
     ) -> None:
-        """Create the etcd stubs on a gRPC channel, which this connection then owns.
-
-        Args:
-            address: The endpoint's address, for people.
-            channel: `close` closes it.
-            login: None if there is no user, or a client certificate names one.
-            timeout_s: The deadline of each call with one answer, unless the call has one of its own.
-            log: For messages about the login.
-        """
+        """`login` is None without a user, or if a client certificate names one. `timeout_s` is the default deadline."""
         self.address = address
         self.is_local = address.startswith(UNIX_SOCKET_PREFIX)
-        """Whether the etcd server is on this machine, at a Unix socket.
-
-        If such a server is late, another connection is of no use.
-        """
+        """If a server at a Unix socket is late, another connection is of no use."""
         self.kv = etcdrpc.KVStub(channel)
         self.lease = etcdrpc.LeaseStub(channel)
         self.watch = etcdrpc.WatchStub(channel)
@@ -104,34 +88,31 @@ class EtcdConnection:
         self.maintenance = etcdrpc.MaintenanceStub(channel)
         self.version: str | None = None
         """The etcd server's version, empty if it does not report one, or None if it was not asked yet."""
-        self.confirms_writes_before_fsync: bool | None = None
+        self.acks_early: bool | None = None
         """Whether the server confirms a write before it is on disk, or None if that is not known yet."""
         self._auth = etcdrpc.AuthStub(channel)
         self._channel = channel
         self._login = login
         self._timeout_s = timeout_s
         self._log = log
-        self._auth_token: str | None = None
-        self._authentication_lock = asyncio.Lock()
-        self._open_calls: set[Any] = set()
+        self._token: str | None = None
+        self._login_lock = asyncio.Lock()
+        self._calls: set[Any] = set()
         self._close_reason: str | None = None
-        self._closed_future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     async def call_unary(self, rpc: Any, request: Any, *, timeout_s: float | None = None) -> Any:
-        """Make a unary gRPC call to etcd, and return its response."""
         return await self._send_with_token(partial(self._call_unary, rpc, request, timeout_s or self._timeout_s))
 
     async def read_first_from_stream(self, rpc: Any, request: Any, *, timeout_s: float) -> Any:
         """Open a gRPC stream to etcd, and return its first response, all within one deadline."""
-        return await self._send_with_token(partial(self._read_first_from_stream, rpc, request, timeout_s))
+        return await self._send_with_token(partial(self._read_first, rpc, request, timeout_s))
 
     @asynccontextmanager
-    async def open_stream(
-        self, rpc: Any, request: Any, *metadata: tuple[str, str]
-    ) -> AsyncIterator[StreamReadFunction]:
+    async def open_stream(self, rpc: Any, request: Any, *metadata: tuple[str, str]) -> AsyncIterator[StreamReader]:
         """Open a stream without a deadline, send the request, and keep it open until the block ends."""
         token = await self._ensure_token()
-        async with self._open_stream(rpc, request, (*_build_token_metadata(token), *metadata), timeout_s=None) as read:
+        async with self._open_stream(rpc, request, (*_to_metadata(token), *metadata), timeout_s=None) as read:
             yield read
 
     async def close(self, reason: str) -> None:
@@ -139,43 +120,37 @@ class EtcdConnection:
         if self._close_reason is not None:
             return
         self._close_reason = reason
-        self._closed_future.set_result(None)
+        self._closed.set_result(None)
         # gRPC itself searches the stacks of all tasks for them, and misses some.
-        for call in tuple(self._open_calls):
+        for call in tuple(self._calls):
             call.cancel()
         await self._channel.close()
 
     async def _send_with_token(self, send: Callable[[Metadata], Awaitable[Answer]]) -> Answer:
-        """Send a request with the auth token, and retry once with a new token if etcd refuses it.
-
-        Tokens expire.
-        """
+        """Tokens expire, so this retries once with a new one if etcd refuses it."""
         token = await self._ensure_token()
         try:
-            return await send(_build_token_metadata(token))
+            return await send(_to_metadata(token))
         except grpc.aio.AioRpcError as error:
             if self._login is None or not is_token_refused(error):
                 raise
-        return await send(_build_token_metadata(await self._ensure_token(refused=token)))
+        return await send(_to_metadata(await self._ensure_token(refused=token)))
 
     async def _ensure_token(self, *, refused: str | None = None) -> str:
-        """Return an etcd auth token, and log in again if there is none or the current one was refused.
-
-        Of several callers, only the first authenticates.
-        """
+        """Log in if there is no token, or the current one was refused. Of several callers, only the first does."""
         if self._login is None:
             return _NO_TOKEN
-        async with self._authentication_lock:
-            if self._auth_token == refused:
-                self._auth_token = await self._authenticate(self._login)
-            return self._auth_token or _NO_TOKEN
+        async with self._login_lock:
+            if self._token == refused:
+                self._token = await self._authenticate(self._login)
+            return self._token or _NO_TOKEN
 
     async def _authenticate(self, login: EtcdLogin) -> str:
         request = etcdrpc.AuthenticateRequest(name=login.user, password=login.read_password())
         try:
             answer = await self._call_unary(self._auth.Authenticate, request, self._timeout_s, ())
         except grpc.aio.AioRpcError as error:
-            if is_authentication_off(error):
+            if _details(error) == "authentication is not enabled":
                 self._log.warning("etcd at %s accepts every client: authentication is not enabled", self.address)
                 return _NO_TOKEN
             if error.code() is grpc.StatusCode.INVALID_ARGUMENT:
@@ -186,44 +161,44 @@ class EtcdConnection:
     async def _call_unary(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> Any:
         self._check_open()
         call = rpc(request, timeout=timeout_s, metadata=metadata)
-        self._open_calls.add(call)
+        self._calls.add(call)
         try:
-            return await self._await_unless_closed(call)
+            return await self._wait(call)
         finally:
-            self._open_calls.discard(call)
+            self._calls.discard(call)
 
-    async def _read_first_from_stream(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> Any:
+    async def _read_first(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> Any:
         async with self._open_stream(rpc, request, metadata, timeout_s=timeout_s) as read:
             return await read()
 
     @asynccontextmanager
     async def _open_stream(
         self, rpc: Any, request: Any, metadata: Metadata, *, timeout_s: float | None
-    ) -> AsyncIterator[StreamReadFunction]:
+    ) -> AsyncIterator[StreamReader]:
         self._check_open()
         call = rpc(timeout=timeout_s, metadata=metadata)
-        self._open_calls.add(call)
+        self._calls.add(call)
         try:
             # If the stream has ended already, reading it raises the reason.
             with suppress(asyncio.InvalidStateError):
-                await self._await_unless_closed(call.write(request))
-            yield partial(self._read_message, call)
+                await self._wait(call.write(request))
+            yield partial(self._read, call)
         finally:
-            self._open_calls.discard(call)
+            self._calls.discard(call)
             call.cancel()
 
-    async def _read_message(self, call: Any) -> Any:
+    async def _read(self, call: Any) -> Any:
         self._check_open()
-        answer = await self._await_unless_closed(call.read())
+        answer = await self._wait(call.read())
         if answer is grpc.aio.EOF:
             raise StoreUnavailableError(f"{self.address} has ended a stream")
         return answer
 
-    async def _await_unless_closed(self, answer: Awaitable[Answer]) -> Answer:
+    async def _wait(self, answer: Awaitable[Answer]) -> Answer:
         # Wait for the closing, too: a stream that is cancelled before it has begun never answers (grpc.aio).
         waiting = asyncio.ensure_future(answer)
         try:
-            both: set[asyncio.Future[Any]] = {waiting, self._closed_future}
+            both: set[asyncio.Future[Any]] = {waiting, self._closed}
             await asyncio.wait(both, return_when=asyncio.FIRST_COMPLETED)
             if not waiting.done():
                 self._check_open()
@@ -236,18 +211,15 @@ class EtcdConnection:
             raise
         finally:
             waiting.cancel()
-            waiting.add_done_callback(_consume_exception)
+            waiting.add_done_callback(_consume_error)
 
     def _check_open(self) -> None:
         if self._close_reason is not None:
             raise StoreUnavailableError(self._close_reason)
 
 
-def _consume_exception(answer: asyncio.Future[Any]) -> None:
-    """Retrieve a future's exception, so that asyncio does not report it as unhandled.
-
-    This is needed if the code that awaited the future has stopped waiting for it.
-    """
+def _consume_error(answer: asyncio.Future[Any]) -> None:
+    """Keep asyncio from reporting the error of a future that nobody awaits any more."""
     if not answer.cancelled():
         answer.exception()
 
@@ -267,13 +239,7 @@ def open_connection(
 
 
 def _open_channel(spec: StoreSpec, address: str) -> grpc.aio.Channel:
-    """Return a new gRPC channel to one etcd endpoint.
-
-    It reads the TLS files now, and connects at the first call.
-
-    Raises:
-        StoreDeniedError: A file is missing or unusable.
-    """
+    """The channel reads the TLS files now, and connects at the first call."""
     if not spec.use_tls:
         return grpc.aio.insecure_channel(address, options=_CHANNEL_OPTIONS)
     # Imported only where it is needed, because it takes 10 MB.
@@ -286,7 +252,7 @@ def _open_channel(spec: StoreSpec, address: str) -> grpc.aio.Channel:
     return grpc.aio.secure_channel(address, credentials, options=_CHANNEL_OPTIONS)
 
 
-def _build_token_metadata(token: str) -> Metadata:
+def _to_metadata(token: str) -> Metadata:
     return (("token", token),) if token else ()
 
 
@@ -296,21 +262,15 @@ def _build_token_metadata(token: str) -> Metadata:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EtcdLogin:
-    """An etcd user name, and where to read the user's password."""
-
     user: str
     password_file: str | None
     """The file whose first line is the password, or None if the password is in the environment."""
     environ: Mapping[str, str] = field(repr=False)
 
     def read_password(self) -> str:
-        """Read the etcd user's password from the password file or the environment.
-
-        Raises:
-            StoreDeniedError: There is no password, or it cannot be read.
-        """
+        """Raise `StoreDeniedError` if there is none, or it cannot be read."""
         if self.password_file is not None:
-            return self._read_password_file(self.password_file)
+            return self._read_file(self.password_file)
         password = self.environ.get(STORE_PASSWORD_VARIABLE)
         if not password:
             raise StoreDeniedError(
@@ -319,7 +279,7 @@ class EtcdLogin:
             )
         return password
 
-    def _read_password_file(self, file: str) -> str:
+    def _read_file(self, file: str) -> str:
         try:
             password = parse_password(load_secret(file, PASSWORD_FILE_LOGIN_RULES, max_bytes=MAX_PASSWORD_FILE_BYTES))
         except OSError as error:
@@ -332,19 +292,15 @@ class EtcdLogin:
         return password
 
 
-# The meaning of errors. The texts are those of etcd's `api/v3rpc/rpctypes/error.go`; most cases differ only in
-# them.
+# The meaning of errors. Most cases differ only in their texts, which are in etcd's `api/v3rpc/rpctypes/error.go`.
 
 
-_ETCD_ERROR_PREFIX = "etcdserver: "
+_ERROR_PREFIX = "etcdserver: "
 _NO_USER_TEXT = "user name is empty"
 _TOKEN_REFUSED_TEXTS = ("invalid auth token", "revision of auth store is old", _NO_USER_TEXT)
 _TOO_BUSY_TEXT = "too many requests"
 _TOO_LARGE_TEXTS = ("request is too large", "grpc: received message larger than max")
-"""The error messages with which etcd refuses a request that is too large.
-
-The second one comes from etcd's gRPC layer, for a request that exceeds etcd's limit by more than 512 KB.
-"""
+"""The second one comes from etcd's gRPC layer, for a request that exceeds etcd's limit by more than 512 KB."""
 _NO_SPACE_TEXT = "mvcc: database space exceeded"
 _REQUEST_ERROR_CODES = frozenset(
     {
@@ -368,54 +324,44 @@ FAILED_PRECONDITION now.
 
 def should_fail_over(error: grpc.aio.AioRpcError) -> bool:
     """Return whether another etcd endpoint may succeed where this one has failed."""
-    is_about_server = error.code() not in _REQUEST_ERROR_CODES or _extract_details(error) == _TOO_BUSY_TEXT
+    is_about_server = error.code() not in _REQUEST_ERROR_CODES or _details(error) == _TOO_BUSY_TEXT
     return is_about_server and not has_leader_changed(error)
 
 
 def is_connection_lost(error: grpc.aio.AioRpcError) -> bool:
     """Return whether an error means that the etcd server was not reached, or has ended."""
-    return error.code() is grpc.StatusCode.UNAVAILABLE and not _is_raised_by_etcd(error)
+    return error.code() is grpc.StatusCode.UNAVAILABLE and not _is_from_etcd(error)
 
 
 def has_leader_changed(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether a gRPC error says that a read failed because etcd elected a new leader.
-
-    The same server can answer the next request, so the client need not switch to another one.
-    """
-    return _extract_details(error) == "leader changed"
+    """The same server can answer the next request, so the client need not switch to another one."""
+    return _details(error) == "leader changed"
 
 
 def is_token_refused(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether etcd has refused a call because its auth token was missing, unknown or expired."""
-    return error.code() is grpc.StatusCode.UNAUTHENTICATED or _extract_details(error) in _TOKEN_REFUSED_TEXTS
-
-
-def is_authentication_off(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether an error says that authentication is not enabled in this etcd."""
-    return _extract_details(error) == "authentication is not enabled"
+    """The token may be missing, unknown or expired."""
+    return error.code() is grpc.StatusCode.UNAUTHENTICATED or _details(error) in _TOKEN_REFUSED_TEXTS
 
 
 def build_timeout_error(address: str, timeout_s: float) -> StoreUnavailableError:
-    """Return the error for an endpoint that did not answer in time."""
     return StoreUnavailableError(f"no answer from {address} within {timeout_s:g} s")
 
 
 def to_store_error(error: grpc.aio.AioRpcError, *, address: str, timeout_s: float) -> StoreError:
-    """Convert the gRPC error of a failed etcd call into a `StoreError`."""
-    details = _extract_details(error)
+    details = _details(error)
     match error.code():
         case grpc.StatusCode.DEADLINE_EXCEEDED:
             return build_timeout_error(address, timeout_s)
         case grpc.StatusCode.RESOURCE_EXHAUSTED if details == _NO_SPACE_TEXT:
             other = f"; unless quaestor keeps this etcd, also compact and defragment it, then {ALARM_REMEDY}"
             remedy = BUILT_IN_ETCD_REMEDY if address.startswith(UNIX_SOCKET_PREFIX) else MANAGED_ETCD_REMEDY + other
-            return StoreFullError(f"{address} {DATABASE_FULL_MESSAGE}: {remedy}; {REMEDY_IF_ETCD_REFUSES_DELETES}")
+            return StoreFullError(f"{address} {DATABASE_FULL_MESSAGE}: {remedy}; {NO_DELETES_REMEDY}")
         case grpc.StatusCode.DATA_LOSS:
             remedy = "replace the one whose hash is alone (`etcdctl endpoint hashkv`), then run `etcdctl alarm disarm`"
             if address.startswith(UNIX_SOCKET_PREFIX):
                 remedy = "the peers daemons are correcting that"
             return StoreUnavailableError(f"{address} refuses all changes, as the data of its servers differ: {remedy}")
-        case _ if _is_raised_by_etcd(error) and (should_fail_over(error) or has_leader_changed(error)):
+        case _ if _is_from_etcd(error) and (should_fail_over(error) or has_leader_changed(error)):
             return StoreUnavailableError(f"{address} cannot decide: {details}")
         case grpc.StatusCode.UNAVAILABLE:
             # gRPC's text is a chain of causes; the last one helps people.
@@ -436,12 +382,12 @@ def to_store_error(error: grpc.aio.AioRpcError, *, address: str, timeout_s: floa
             return StoreUnavailableError(f"{address} fails: {code.name}: {details}")
 
 
-def _is_raised_by_etcd(error: grpc.aio.AioRpcError) -> bool:
-    return (error.details() or "").startswith(_ETCD_ERROR_PREFIX)
+def _is_from_etcd(error: grpc.aio.AioRpcError) -> bool:
+    return (error.details() or "").startswith(_ERROR_PREFIX)
 
 
-def _extract_details(error: grpc.aio.AioRpcError) -> str:
-    details = to_printable_line(error.details()).removeprefix(_ETCD_ERROR_PREFIX)
+def _details(error: grpc.aio.AioRpcError) -> str:
+    details = to_printable_line(error.details()).removeprefix(_ERROR_PREFIX)
     if details.startswith(_TOO_LARGE_TEXTS):
         return "request is too large: write less at once, or raise --max-request-bytes of this etcd"
     return details

@@ -16,7 +16,7 @@ from quaestor_actors.adapters.etcd.wal import has_write_ahead_log, is_log_blank
 LOST_LOG_REASON = "its log is gone, and only its database is left"
 
 
-def has_lost_write_ahead_log(directory: Path, log: Path | None = None) -> bool:
+def has_lost_log(directory: Path, log: Path | None = None) -> bool:
     """Return whether an etcd data directory has a database but no write-ahead log.
 
     etcd would take that for a first start, and skip every write.
@@ -29,11 +29,8 @@ def has_lost_write_ahead_log(directory: Path, log: Path | None = None) -> bool:
 def undo_unfinished_start(directory: Path, log: Path | None = None) -> None:
     """Remove etcd's database and write-ahead log if both are blank after an interrupted first start.
 
-    Call this only while no etcd runs in the directory.
-
-    Args:
-        directory: the directory that holds `member`.
-        log: the directory of the write-ahead log, if that is not in its usual place.
+    Call this only while no etcd runs in the directory, which holds `member`. `log` is the directory of the write-ahead
+    log, if that is not in its usual place.
 
     Raises:
         OSError: they cannot be read or removed.

@@ -8,86 +8,69 @@ from typing import Any, Final
 
 import grpc
 
-from quaestor_actors.adapters.etcd.status import is_learner, parse_status
 from quaestor_actors.adapters.etcd.store import EtcdStore
-from quaestor_actors.adapters.etcd.stubs import etcdrpc
+from quaestor_actors.adapters.etcd.stubs import etcdrpc, is_learner, parse_status
 from quaestor_actors.core.etcd.membership import ListedEtcdMember
 from quaestor_actors.core.etcd.upkeep import EtcdStatus
 
-ADMIN_CHANGE_TIMEOUT_S: Final = 5.0
-"""The timeout of an admin request that changes etcd, such as adding a member.
-
-etcd refuses to change its members until all have been connected for 5 s.
-"""
+CHANGE_TIMEOUT_S: Final = 5.0
+"""etcd refuses to change its members until all have been connected for 5 s."""
 DEFRAGMENT_TIMEOUT_S: Final = 300.0
-MAX_CONCURRENT_NO_OP_WRITES: Final = 20
-"""The number of empty log entries that are written concurrently, so that they share one disk sync."""
+PADDING_WRITERS: Final = 20
+"""This many empty log entries are written concurrently, so that they share one disk sync."""
 
-_NONEXISTENT_ETCD_KEY: Final = b"quaestor/etcd/none"
+_MISSING_KEY: Final = b"quaestor/etcd/none"
 _NO_SPACE_ALARM: Final = 1
 _CORRUPT_ALARM: Final = 2
-"""etcd's number for the alarm CORRUPT."""
 
 
 class EtcdAdminClient(EtcdStore):
-    """An etcd client with the admin requests for an etcd that quaestor manages.
-
-    It raises the errors of a store.
-    """
+    """It raises the errors of a store."""
 
     async def list_members(self, *, is_linearizable: bool = True) -> tuple[ListedEtcdMember, ...]:
         """Return the members of the etcd cluster, as a majority of its servers knows them.
 
         Without `is_linearizable`, return them as this server alone knows them.
         """
-        async with self._use_connection() as connection:
+        async with self._connected() as connection:
             if is_linearizable:
                 # The list itself is that of one server, which may be behind. It is up to date after this read.
-                first = etcdrpc.RangeRequest(key=self._key_for_test_reads, keys_only=True)
+                first = etcdrpc.RangeRequest(key=self._readable_key, keys_only=True)
                 await connection.call_unary(connection.kv.Range, first)
             found = await connection.call_unary(connection.cluster.MemberList, etcdrpc.MemberListRequest())
-        return tuple(map(_to_listed_member, found.members))
+        return tuple(map(_parse_member, found.members))
 
     async def remove_member(self, member_id: str) -> None:
-        """Remove a member from the etcd cluster."""
         request = etcdrpc.MemberRemoveRequest(ID=int(member_id, 16))
-        await self._call(lambda each: each.cluster.MemberRemove, request, ADMIN_CHANGE_TIMEOUT_S)
+        await self._call(lambda each: each.cluster.MemberRemove, request, CHANGE_TIMEOUT_S)
 
     async def add_learner(self, url: str) -> tuple[ListedEtcdMember, ...]:
         """Add a member without a vote, and return all members."""
         request = etcdrpc.MemberAddRequest(peerURLs=[url])
         request.MergeFromString(b"\x10\x01")  # Sets the field 2, `isLearner`, which the stubs lack.
-        found = await self._call(lambda each: each.cluster.MemberAdd, request, ADMIN_CHANGE_TIMEOUT_S)
-        return tuple(map(_to_listed_member, found.members))
+        found = await self._call(lambda each: each.cluster.MemberAdd, request, CHANGE_TIMEOUT_S)
+        return tuple(map(_parse_member, found.members))
 
     async def promote_learner(self, member_id: str) -> None:
         """Give a learner its vote. etcd refuses if the learner is far behind, but not if it has ended."""
         # The stubs lack this request. It has the same field as that of a removal.
         request = etcdrpc.MemberRemoveRequest(ID=int(member_id, 16)).SerializeToString()
-        await self._call(lambda each: each.promote_member, request, ADMIN_CHANGE_TIMEOUT_S)
+        await self._call(lambda each: each.promote_member, request, CHANGE_TIMEOUT_S)
 
     async def update_peer_url(self, member_id: str, url: str) -> None:
-        """Change the URL at which the other members reach an etcd member."""
         request = etcdrpc.MemberUpdateRequest(ID=int(member_id, 16), peerURLs=[url])
-        await self._call(lambda each: each.cluster.MemberUpdate, request, ADMIN_CHANGE_TIMEOUT_S)
+        await self._call(lambda each: each.cluster.MemberUpdate, request, CHANGE_TIMEOUT_S)
 
     async def move_leader(self, member_id: str) -> None:
-        """Transfer etcd's leadership to another member.
-
-        Only the leader accepts this request.
-        """
+        """Only the leader accepts this request."""
         request = etcdrpc.MoveLeaderRequest(targetID=int(member_id, 16))
-        await self._call(lambda each: each.maintenance.MoveLeader, request, ADMIN_CHANGE_TIMEOUT_S)
+        await self._call(lambda each: each.maintenance.MoveLeader, request, CHANGE_TIMEOUT_S)
 
     async def read_status(self) -> EtcdStatus:
-        """Return the status of the etcd server."""
         return parse_status(await self._call(lambda each: each.maintenance.Status, etcdrpc.StatusRequest()))
 
     async def read_compacted_revision(self) -> int:
-        """Return the revision up to which the etcd server's history has been compacted.
-
-        The server reads its whole database for this.
-        """
+        """The server reads its whole database for this."""
         answer = await self._call(lambda each: each.maintenance.HashKV, etcdrpc.HashKVRequest(), DEFRAGMENT_TIMEOUT_S)
         return max(0, int(answer.compact_revision))
 
@@ -98,17 +81,17 @@ class EtcdAdminClient(EtcdStore):
         """
         # If it is to wait for the end of that, 3.5.1 saves its database at a moment at which it must not:
         # https://github.com/etcd-io/etcd/blob/v3.5.1/server/etcdserver/v3_server.go#L240
-        async with self._use_connection(ADMIN_CHANGE_TIMEOUT_S) as connection:
+        async with self._connected(CHANGE_TIMEOUT_S) as connection:
             try:
                 request = etcdrpc.CompactionRequest(revision=revision)
-                await connection.call_unary(connection.kv.Compact, request, timeout_s=ADMIN_CHANGE_TIMEOUT_S)
+                await connection.call_unary(connection.kv.Compact, request, timeout_s=CHANGE_TIMEOUT_S)
             except grpc.aio.AioRpcError as error:
                 if "has been compacted" not in (error.details() or ""):
                     raise
 
-    async def wait_for_defragmentation(self) -> None:
-        """Wait until the etcd server has finished any running defragmentation, by sending it a read."""
-        request = etcdrpc.RangeRequest(key=_NONEXISTENT_ETCD_KEY, serializable=True)
+    async def await_defragmentation(self) -> None:
+        """A server that defragments answers this read only afterwards."""
+        request = etcdrpc.RangeRequest(key=_MISSING_KEY, serializable=True)
         await self._call(lambda each: each.kv.Range, request, DEFRAGMENT_TIMEOUT_S)
 
     async def defragment(self) -> None:
@@ -118,37 +101,33 @@ class EtcdAdminClient(EtcdStore):
         """
         await self._call(lambda each: each.maintenance.Defragment, etcdrpc.DefragmentRequest(), DEFRAGMENT_TIMEOUT_S)
 
-    async def append_no_op_raft_log_entries(self, count: int) -> None:
+    async def pad_log(self, count: int) -> None:
         """Lengthen etcd's Raft log by `count` entries that change no data, by deleting a key that does not exist."""
-        request, left = etcdrpc.DeleteRangeRequest(key=_NONEXISTENT_ETCD_KEY), iter(range(count))
+        request, left = etcdrpc.DeleteRangeRequest(key=_MISSING_KEY), iter(range(count))
 
         async def write() -> None:
             for _ in left:
-                await self._call(lambda each: each.kv.DeleteRange, request, ADMIN_CHANGE_TIMEOUT_S)
+                await self._call(lambda each: each.kv.DeleteRange, request, CHANGE_TIMEOUT_S)
 
-        for result in await asyncio.gather(
-            *(write() for _ in range(MAX_CONCURRENT_NO_OP_WRITES)), return_exceptions=True
-        ):
+        for result in await asyncio.gather(*(write() for _ in range(PADDING_WRITERS)), return_exceptions=True):
             if result is not None:
                 raise result
 
     async def clear_space_alarm(self) -> None:
-        """Clear etcd's NOSPACE alarm, so that it accepts writes again after space was freed."""
         await self._clear_alarm(_NO_SPACE_ALARM)
 
     async def clear_corruption_alarm(self) -> None:
-        """Clear etcd's CORRUPT alarm, so that it accepts writes again after its servers' data was repaired."""
         await self._clear_alarm(_CORRUPT_ALARM)
 
     async def _clear_alarm(self, kind: int) -> None:
-        async with self._use_connection() as connection:
+        async with self._connected() as connection:
             ask = partial(connection.call_unary, connection.maintenance.Alarm)
             for alarm in (await ask(etcdrpc.AlarmRequest(alarm=kind))).alarms:
                 action = etcdrpc.AlarmRequest.DEACTIVATE
                 await ask(etcdrpc.AlarmRequest(action=action, memberID=alarm.memberID, alarm=alarm.alarm))
 
 
-def _to_listed_member(member: Any) -> ListedEtcdMember:
+def _parse_member(member: Any) -> ListedEtcdMember:
     return ListedEtcdMember(
         member_id=f"{member.ID:x}",
         name=member.name,

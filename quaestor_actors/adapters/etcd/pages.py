@@ -14,10 +14,7 @@ if TYPE_CHECKING:
     import ssl
 
 MAX_PAGE_BYTES = 4_000_000
-"""The maximum number of bytes that are read of an HTTP page.
-
-The metrics have about 150 KB.
-"""
+"""The metrics have about 150 KB."""
 
 
 async def fetch_page(

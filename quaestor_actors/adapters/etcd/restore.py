@@ -13,7 +13,7 @@ import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from quaestor_actors.adapters.etcd.backup import call_with_retries, read_snapshot
+from quaestor_actors.adapters.etcd.backup import read_snapshot, retry
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.core.backup import changes, elections
 from quaestor_actors.core.backup.contents import Backup
@@ -25,26 +25,18 @@ from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import Condition, HasLease, HasRevision, Operation, Put, StoreError
 from quaestor_actors.errors import OperationError
 
-RESTORE_LEASE_TTL_S = 10.0
-"""The time to live of the etcd lease that a restore holds.
-
-If a restore is killed, the groups continue after this time.
-"""
-LEASE_RENEW_INTERVAL_S = 1.0
-LEADERSHIP_TAKEOVER_TIMEOUT_S = 30.0
+LEASE_TTL_S = 10.0
+"""If a restore is killed, the groups continue after this time."""
+RENEW_INTERVAL_S = 1.0
+TAKEOVER_TIMEOUT_S = 30.0
 POLL_INTERVAL_S = 0.05
 
 
 class BackupRestorer:
-    """Performs one restore of a backup."""
-
     _etcd: EtcdStore
 
     def __init__(self, backup: Backup, *, by: str) -> None:
-        """Prepare the restore of a backup, without changing anything yet.
-
-        `by` names the user who runs the restore. Group leaders are told that name when they are asked to step down.
-        """
+        """`by` names the user. The leaders are told that name when they are asked to step down."""
         self._backup = backup
         self._requester = by
         self._lease = 0
@@ -52,54 +44,51 @@ class BackupRestorer:
         """Whether the restore has begun to write, so that etcd may hold a part of the backup."""
 
     async def run(self, etcd: EtcdStore, cluster: str, jobs: Mapping[str, JobHistory]) -> None:
-        """Restore the groups, and the records of a cluster.
+        """Restore the groups, and the records of the cluster that coordinates in this etcd, if one is named.
 
-        Args:
-            etcd: where they go.
-            cluster: the one that coordinates in this etcd; empty: there is none.
-            jobs: the records for its floating jobs, by their agents.
+        `jobs` are the records for its floating jobs, by agent.
 
         Raises:
             OperationError: a leader does not hand over, or another restore does not end.
             StoreError: etcd refuses, or does not answer.
         """
         self._etcd = etcd
-        self._lease = (await call_with_retries(self._etcd.grant, RESTORE_LEASE_TTL_S)).lease
-        renewing = asyncio.create_task(self._keep_lease_alive())
+        self._lease = (await retry(self._etcd.grant, LEASE_TTL_S)).lease
+        renewing = asyncio.create_task(self._renew())
         try:
-            await self._acquire_leadership()
+            await self._take_over()
             current = await read_snapshot(self._etcd, "")
             for batch in changes.split_into_batches(changes.list_restore_operations(self._backup, current.values)):
-                await self._write_under_restore_lock(batch)
+                await self._write(batch)
             if cluster:
-                await self._write_job_and_step_records(cluster, jobs)
+                await self._write_records(cluster, jobs)
             if source := self._backup.source_id:
                 # Only now may the next backup replace this one.
-                await self._write_under_restore_lock(
+                await self._write(
                     [Put(key=keys.build_backup_source_key(self._backup.cluster, self._backup.only_group), value=source)]
                 )
-            await self._release_leadership()
+            await self._resign()
         finally:
             renewing.cancel()
             # Otherwise it ends by itself.
             with suppress(StoreError):
                 await self._etcd.revoke(self._lease)
 
-    async def _keep_lease_alive(self) -> None:
+    async def _renew(self) -> None:
         while True:
-            await asyncio.sleep(LEASE_RENEW_INTERVAL_S)
+            await asyncio.sleep(RENEW_INTERVAL_S)
             # If the lease ends, the next write fails.
             with suppress(StoreError):
                 await self._etcd.keep_alive(self._lease)
 
-    async def _acquire_leadership(self) -> None:
+    async def _take_over(self) -> None:
         """Become the leader of all groups, and then create the etcd key that locks out other writers.
 
         Until that key exists, the previous leaders can still save their work.
         """
-        give_up_at = time.monotonic() + LEADERSHIP_TAKEOVER_TIMEOUT_S
+        give_up_at = time.monotonic() + TAKEOVER_TIMEOUT_S
         while True:
-            listing = await call_with_retries(self._etcd.range, keys.GROUP_KEYS_PREFIX)
+            listing = await retry(self._etcd.range, keys.GROUP_KEYS_PREFIX)
             entries = {entry.key: entry for entry in listing.entries}
             restoring, groups = entries.get(keys.RESTORING_KEY), elections.list_groups(listing.entries)
             if restoring is not None and restoring.lease == self._lease:
@@ -109,21 +98,21 @@ class BackupRestorer:
                 elections.plan_leadership_takeover(groups, self._backup.groups, self._lease, self._requester)
             ):
                 for batch in changes.split_into_batches(operations):
-                    await call_with_retries(self._etcd.transact, batch)
+                    await retry(self._etcd.transact, batch)
             elif restoring is None and not leaders:
                 self.has_begun_writing = True
                 own = Put(key=keys.RESTORING_KEY, value=self._requester, lease=self._lease)
-                await self._write_and_increase_token_offset(
+                await self._write_with_offset(
                     [own], keys.FENCING_TOKEN_OFFSET_KEY, HasRevision(key=own.key, mod_revision=0)
                 )
                 continue
             if time.monotonic() > give_up_at:
                 busy = ", ".join(f"{leader} still leads {group}" for group, leader in leaders.items())
                 why = busy if restoring is None else f"the restore of {restoring.value} still runs"
-                raise OperationError(f"{why or 'the leaders still change'} after {LEADERSHIP_TAKEOVER_TIMEOUT_S:g} s")
+                raise OperationError(f"{why or 'the leaders still change'} after {TAKEOVER_TIMEOUT_S:g} s")
             await asyncio.sleep(POLL_INTERVAL_S)
 
-    async def _write_job_and_step_records(self, cluster: str, jobs: Mapping[str, JobHistory]) -> None:
+    async def _write_records(self, cluster: str, jobs: Mapping[str, JobHistory]) -> None:
         """Write the backup's records of floating jobs and one-off steps to etcd.
 
         Each batch also increases the fencing tokens, because a host reads a job's record again only when its token
@@ -138,40 +127,36 @@ class BackupRestorer:
             for agent, each in self._backup.steps.items()
         }
         for batch in changes.split_into_batches(Put(key=key, value=value) for key, value in records.items()):
-            while not await self._write_and_increase_token_offset(
-                batch, cluster_keys.build_fencing_token_offset_key(cluster), self._holds_restore_lock_condition
+            while not await self._write_with_offset(
+                batch, cluster_keys.build_fencing_token_offset_key(cluster), self._holds_lock
             ):
                 # The batch may have been written without an answer. This raises an error if the cause is another one.
-                await self._write_under_restore_lock([])
+                await self._write([])
 
-    async def _write_and_increase_token_offset(
-        self, operations: Sequence[Operation], key: str, condition: Condition
-    ) -> bool:
+    async def _write_with_offset(self, operations: Sequence[Operation], key: str, condition: Condition) -> bool:
         """Perform some operations, and increase the fencing-token offset stored at `key`, in one transaction.
 
         Return whether the transaction is known to have succeeded.
         """
-        listing = await call_with_retries(self._etcd.get, key)
+        listing = await retry(self._etcd.get, key)
         entries = {entry.key: entry for entry in listing.entries}
         highest = max(self._backup.highest_revision, listing.revision + parse_revision_offset(entries.get(key)))
         put = Put(key=key, value=str(choose_revision_offset(time.time(), highest)))
         conditions = [condition, *cluster_keys.build_unchanged_conditions(entries, key)]
-        return (await call_with_retries(self._etcd.transact, [*operations, put], conditions=conditions)).succeeded
+        return (await retry(self._etcd.transact, [*operations, put], conditions=conditions)).succeeded
 
-    async def _write_under_restore_lock(self, operations: Sequence[Operation]) -> None:
-        conditions = [self._holds_restore_lock_condition]
-        if not (await call_with_retries(self._etcd.transact, operations, conditions=conditions)).succeeded:
+    async def _write(self, operations: Sequence[Operation]) -> None:
+        conditions = [self._holds_lock]
+        if not (await retry(self._etcd.transact, operations, conditions=conditions)).succeeded:
             raise OperationError("the restore has lost its lease in etcd")
 
     @property
-    def _holds_restore_lock_condition(self) -> Condition:
+    def _holds_lock(self) -> Condition:
         return HasLease(key=keys.RESTORING_KEY, lease=self._lease)
 
-    async def _release_leadership(self) -> None:
-        await call_with_retries(self._etcd.delete, keys.RESTORING_KEY)
-        listing = await call_with_retries(self._etcd.range, keys.GROUP_KEYS_PREFIX)
+    async def _resign(self) -> None:
+        await retry(self._etcd.delete, keys.RESTORING_KEY)
+        listing = await retry(self._etcd.range, keys.GROUP_KEYS_PREFIX)
         for name, group in elections.list_groups(listing.entries).items():
             if group.members and group.leader is not None and group.leader.lease == self._lease:
-                await call_with_retries(
-                    self._etcd.transact, elections.build_operations_to_resign_as_leader(name, self._lease)
-                )
+                await retry(self._etcd.transact, elections.build_operations_to_resign_as_leader(name, self._lease))

@@ -13,33 +13,22 @@ from typing import Any
 
 import grpc
 
-from quaestor_actors.adapters.etcd.connection import (
-    EtcdConnection,
-    open_connection,
-    should_fail_over,
-)
+from quaestor_actors.adapters.etcd.connection import EtcdConnection, open_connection, should_fail_over
 from quaestor_actors.adapters.etcd.pages import fetch_page
-from quaestor_actors.adapters.etcd.status import parse_status
-from quaestor_actors.adapters.etcd.stubs import etcdrpc
+from quaestor_actors.adapters.etcd.stubs import etcdrpc, parse_status
 from quaestor_actors.core.etcd.agent import EtcdQuotaSettings
-from quaestor_actors.core.etcd.space import DatabaseSpace, compute_quota_usage, describe_space_warning
+from quaestor_actors.core.etcd.space import DatabaseSpace, describe_space_warning, quota_usage
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import StoreDeniedError, StoreError
 from quaestor_actors.errors import OperationError
 
-DATABASE_SIZE_READ_INTERVAL_S = 10.0
-FIRST_SIZE_READ_RETRY_INTERVAL_S = 2.0
-"""The seconds between attempts to read etcd's database size, until it answers for the first time.
-
-etcd may start together with its reader.
-"""
-QUOTA_READ_INTERVAL_S = 600.0
-"""The seconds between two reads of etcd's storage quota.
-
-The quota changes only with a restart, and costs far more to read than the sizes.
-"""
-SIZE_REQUEST_TIMEOUT_S = 2.0
+READ_INTERVAL_S = 10.0
+FIRST_READ_INTERVAL_S = 2.0
+"""It holds until etcd answers for the first time, because etcd may start together with its reader."""
+QUOTA_INTERVAL_S = 600.0
+"""The quota changes only with a restart, and costs far more to read than the sizes."""
+TIMEOUT_S = 2.0
 
 _QUOTA_METRIC = b"etcd_server_quota_backend_bytes"
 _SIZE_METRIC = b"etcd_mvcc_db_total_size_in_bytes"
@@ -53,13 +42,10 @@ class DatabaseSizeReader:
     """
 
     def __init__(self, stores: Sequence[StoreSpec], rules: EtcdQuotaSettings, *, environ: Mapping[str, str]) -> None:
-        """Store the settings, without connecting yet.
-
-        `environ` has the user and the password of a store that names none.
-        """
-        self._quota_settings = rules
+        """`environ` has the user and the password of a store that names none."""
+        self._rules = rules
         self._stores = [
-            [_ServerDatabaseSizeReader(store, join_address(*endpoint), rules, environ) for endpoint in store.endpoints]
+            [_ServerReader(store, join_address(*endpoint), rules, environ) for endpoint in store.endpoints]
             for store in stores
         ]
 
@@ -67,13 +53,8 @@ class DatabaseSizeReader:
         """Return the database size and quota of the fullest etcd server, or None if no server reports them."""
         for servers in self._stores:
             if found := [each for each in await asyncio.gather(*(server.read() for server in servers)) if each]:
-                return max(
-                    found,
-                    key=lambda each: (
-                        each.has_alarm,
-                        compute_quota_usage(each, is_managed=self._quota_settings.is_managed),
-                    ),
-                )
+                is_managed = self._rules.is_managed
+                return max(found, key=lambda each: (each.has_alarm, quota_usage(each, is_managed=is_managed)))
         return None
 
     async def report_changes(self, report: Callable[[DatabaseSpace], None]) -> None:
@@ -83,30 +64,26 @@ class DatabaseSizeReader:
             while True:
                 if (space := await self.read()) is not None and space != last:
                     report(last := space)
-                await asyncio.sleep(FIRST_SIZE_READ_RETRY_INTERVAL_S if last is None else DATABASE_SIZE_READ_INTERVAL_S)
+                await asyncio.sleep(FIRST_READ_INTERVAL_S if last is None else READ_INTERVAL_S)
 
     async def aclose(self) -> None:
-        """Close all connections."""
         for servers in self._stores:
             for server in servers:
                 await server.close()
 
 
-class _ServerDatabaseSizeReader:
-    """Reads the database size and quota of one etcd server.
-
-    The connection stays open while the server answers.
-    """
+class _ServerReader:
+    """Its connection stays open while the server answers."""
 
     def __init__(self, spec: StoreSpec, address: str, rules: EtcdQuotaSettings, environ: Mapping[str, str]) -> None:
         self._spec = spec
         self._address = address
-        self._quota_settings = rules
+        self._rules = rules
         self._environ = environ
         self._connection: EtcdConnection | None = None
         self._quota_bytes = rules.quota_bytes
         self._quota_due_at = 0.0
-        self._raft_term_at_last_quota_read = 0
+        self._quota_term = 0
         self._log = logging.getLogger("etcd")
 
     async def read(self) -> DatabaseSpace | None:
@@ -117,7 +94,7 @@ class _ServerDatabaseSizeReader:
             self._log.debug("%s does not tell its size: %r", self._address, error)
             await self.close()
             return None
-        return await self._read_metrics() if status is None else await self._derive_space_from_status(status)
+        return await self._read_metrics() if status is None else await self._from_status(status)
 
     async def close(self) -> None:
         connection, self._connection = self._connection, None
@@ -126,13 +103,10 @@ class _ServerDatabaseSizeReader:
             await connection.close("its size is not needed any more")
 
     async def _request_status(self) -> Any:
-        """Return etcd's answer to the `Status` RPC, or None if this user may not call it.
-
-        In some versions only root may.
-        """
+        """Return None if this user may not ask. In some versions only root may."""
         if self._connection is None:
             self._connection = open_connection(
-                self._spec, self._address, self._environ, timeout_s=SIZE_REQUEST_TIMEOUT_S, log=self._log
+                self._spec, self._address, self._environ, timeout_s=TIMEOUT_S, log=self._log
             )
         try:
             return await self._connection.call_unary(self._connection.maintenance.Status, etcdrpc.StatusRequest())
@@ -143,7 +117,7 @@ class _ServerDatabaseSizeReader:
                 raise
             return None
 
-    async def _derive_space_from_status(self, status: Any) -> DatabaseSpace:
+    async def _from_status(self, status: Any) -> DatabaseSpace:
         found = parse_status(status)
         space = DatabaseSpace(
             size_bytes=found.size_bytes,
@@ -152,21 +126,18 @@ class _ServerDatabaseSizeReader:
             has_alarm=found.is_full,
         )
         # A restart often brings a new term. After a warning, somebody is likely to raise the quota.
-        is_short = describe_space_warning(space, is_managed=self._quota_settings.is_managed) is not None
-        if is_short or status.raftTerm != self._raft_term_at_last_quota_read or time.monotonic() >= self._quota_due_at:
-            self._raft_term_at_last_quota_read = status.raftTerm
-            self._quota_due_at = time.monotonic() + QUOTA_READ_INTERVAL_S
+        is_short = describe_space_warning(space, is_managed=self._rules.is_managed) is not None
+        if is_short or status.raftTerm != self._quota_term or time.monotonic() >= self._quota_due_at:
+            self._quota_term = status.raftTerm
+            self._quota_due_at = time.monotonic() + QUOTA_INTERVAL_S
             await self._read_metrics()
         return replace(space, quota_bytes=self._quota_bytes)
 
     async def _read_metrics(self) -> DatabaseSpace | None:
-        """Read the quota and database size from etcd's metrics page, or return None if there is no such page.
-
-        The quota is remembered.
-        """
+        """Remember the quota on etcd's page of metrics, and return the sizes there, or None without that page."""
         try:
-            tls = self._make_tls_context()
-            page = await fetch_page(self._address, "/metrics", tls=tls, timeout_s=SIZE_REQUEST_TIMEOUT_S) or b""
+            tls = self._load_tls()
+            page = await fetch_page(self._address, "/metrics", tls=tls, timeout_s=TIMEOUT_S) or b""
         except (OSError, OperationError) as error:
             self._log.debug("%s does not tell its quota: %r", self._address, error)
             return None
@@ -178,7 +149,7 @@ class _ServerDatabaseSizeReader:
         is_full = 0 < self._quota_bytes <= size
         return DatabaseSpace(size_bytes=size, used_bytes=used, quota_bytes=self._quota_bytes, has_alarm=is_full)
 
-    def _make_tls_context(self) -> Any:
+    def _load_tls(self) -> Any:
         if not self._spec.use_tls:
             return None
         # Imported only where it is needed, because it takes 10 MB.

@@ -24,7 +24,7 @@ import grpc
 from quaestor_actors.adapters.connections.server_connection import to_printable_line
 from quaestor_actors.adapters.etcd.connection import (
     EtcdConnection,
-    StreamReadFunction,
+    StreamReader,
     build_timeout_error,
     has_leader_changed,
     is_connection_lost,
@@ -32,8 +32,7 @@ from quaestor_actors.adapters.etcd.connection import (
     should_fail_over,
     to_store_error,
 )
-from quaestor_actors.adapters.etcd.status import is_learner
-from quaestor_actors.adapters.etcd.stubs import etcdrpc, kv_pb2
+from quaestor_actors.adapters.etcd.stubs import etcdrpc, is_learner, kv_pb2
 from quaestor_actors.core.diagnosis.versions import check_etcd_version, describe_etcd_data_loss_risk
 from quaestor_actors.core.etcd import known_bugs
 from quaestor_actors.core.location import join_address
@@ -64,30 +63,20 @@ from quaestor_actors.core.store import (
 RESPONSE_TIMEOUT_S = 2.0
 
 WRITE_TIMEOUT_S = 1.0
-"""The timeout of a write to etcd, in seconds.
-
-It is short because a write that went to a failed etcd leader is never answered, and the election of a new leader
-and the retry take more time after it.
-"""
-
-TTL_TO_CONFIRMATION_TIMEOUT_RATIO = 3
-"""The number by which a lease's TTL is divided to get the minimum timeout for confirming a renewal.
+"""A write that went to a failed leader is never answered, and the election and the retry take more time after it."""
+CONFIRMATIONS_PER_TTL = 3
+"""A lease's TTL, divided by this, is the minimum timeout for confirming a renewal.
 
 The confirmation is a read that most etcd servers must agree on. With less time, a slow disk could cause a failover.
 """
-
-MAX_LEASE_CONFIRMATION_ATTEMPTS = 3
-"""The maximum number of attempts to renew a lease and confirm that the current etcd leader has done it.
-
-An attempt fails if etcd changes its leader between the renewal and the confirmation.
-"""
+MAX_CONFIRMATIONS = 3
+"""An attempt to renew a lease fails if etcd changes its leader between the renewal and the confirmation."""
 
 MAX_PAGE_KEYS = 5_000
-"""The maximum number of keys that one range request to etcd returns."""
-FIRST_PAGE_KEY_LIMIT = 20
-"""The number of keys in the first page of a listing, before the size of the values is known."""
+FIRST_PAGE_KEYS = 20
+"""The first page is small, because the size of the values is not known yet."""
 
-_REQUIRE_LEADER_METADATA = ("hasleader", "true")
+_REQUIRE_LEADER = ("hasleader", "true")
 """The gRPC metadata that makes an etcd server end a watch when it has no leader.
 
 Without it, a server that is cut off from the others silently keeps the watch open.
@@ -101,9 +90,8 @@ _OPEN_RANGE_END = b"\0"
 class EtcdStore:
     """The implementation of `core.store.Store` on etcd.
 
-    After `close`, everything raises `StoreUnavailableError`.
-
-    `StoreDeniedError` also stands for refusals that do not concern the user, such as a value that is too large.
+    After `close`, everything raises `StoreUnavailableError`. `StoreDeniedError` also stands for refusals that do not
+    concern the user, such as a value that is too large.
     """
 
     def __init__(
@@ -116,12 +104,10 @@ class EtcdStore:
         keep_alive_timeout_s: float | None = None,
         readable_key: str = store_keys.LOCATION_KEY_PREFIX,
     ) -> None:
-        """Store the settings, without connecting to etcd before the first call.
+        """The first call connects.
 
         Args:
-            spec: The endpoints, and how to connect to them.
             environ: Has the user and the password, unless the specification names them.
-            log: For messages about endpoints.
             response_timeout_s: The deadline of each call to etcd; writes have `WRITE_TIMEOUT_S` at most.
             keep_alive_timeout_s: The deadline of keeping a lease alive, which writes nothing; None: the same.
             readable_key: A key that the user may read, whether it exists or not.
@@ -132,19 +118,16 @@ class EtcdStore:
         self._timeout_s = response_timeout_s
         self._write_timeout_s = min(response_timeout_s, WRITE_TIMEOUT_S)
         self._keep_alive_timeout_s = keep_alive_timeout_s or response_timeout_s
-        self._key_for_test_reads = readable_key.encode()
+        self._readable_key = readable_key.encode()
         self._addresses = tuple(join_address(host, port) for host, port in spec.endpoints)
         self._failover_count = 0
-        """The number of times that the store has failed over to the next etcd endpoint."""
         self._known_versions: set[str] = set()
         self._connection: EtcdConnection | None = None
-        self._has_endpoint_answered = False
-        """Whether the current endpoint has answered."""
+        self._has_answered = False
         self._has_other_members = False
         """Whether the current endpoint is known to belong to an etcd cluster with several members."""
         self._is_closed = False
-        self._are_server_versions_known_safe = False
-        """Whether all etcd servers that answered run versions without known data-loss bugs."""
+        self._are_versions_safe = False
 
     @property
     def address(self) -> str:
@@ -152,14 +135,13 @@ class EtcdStore:
         return self._addresses[self._failover_count % len(self._addresses)]
 
     async def range(self, prefix: str) -> Listing:
-        """Return all keys that begin with the prefix, as of the newest revision (linearizable)."""
-        first, end = _compute_prefix_range(prefix)
+        first, end = _key_range(prefix)
         entries: list[KeyValue] = []
         revision = 0
         while True:
             page = await self._read_page(first, end, revision, MAX_PAGE_KEYS)
             revision = revision or page.header.revision
-            entries.extend(map(_to_key_value, page.kvs))
+            entries.extend(map(_parse_entry, page.kvs))
             if not page.more:
                 # Keys that are not UTF-8 may sort differently as bytes than as texts.
                 return Listing(revision=revision, entries=tuple(sorted(entries, key=lambda entry: entry.key)))
@@ -170,12 +152,12 @@ class EtcdStore:
 
         The keys are as of `revision`, or of the newest revision if that is 0.
         """
-        first, end = _compute_prefix_range(prefix)
-        key_limit = FIRST_PAGE_KEY_LIMIT
+        first, end = _key_range(prefix)
+        key_limit = FIRST_PAGE_KEYS
         while True:
             page = await self._read_page(first, end, revision, key_limit)
             revision = revision or page.header.revision
-            yield Listing(revision=revision, entries=tuple(map(_to_key_value, page.kvs)))
+            yield Listing(revision=revision, entries=tuple(map(_parse_entry, page.kvs)))
             if not page.more:
                 return
             first = page.kvs[-1].key + b"\0"
@@ -185,74 +167,50 @@ class EtcdStore:
     async def get(self, key: str) -> Listing:
         """Read one key at the newest revision (linearizable), as a listing that is empty if the key is missing."""
         answer = await self._call(lambda each: each.kv.Range, etcdrpc.RangeRequest(key=key.encode()))
-        return Listing(revision=answer.header.revision, entries=tuple(map(_to_key_value, answer.kvs)))
+        return Listing(revision=answer.header.revision, entries=tuple(map(_parse_entry, answer.kvs)))
 
     async def put(self, key: str, value: str, *, lease: int = NO_LEASE) -> int:
-        """Write a key, and return the revision.
-
-        Raises:
-            LeaseNotFoundError: the lease has ended; nothing was written.
-        """
-        answer = await self._send_write(
-            lambda each: each.kv.Put, _build_put_request(Put(key=key, value=value, lease=lease))
-        )
+        answer = await self._write(lambda each: each.kv.Put, _build_put(Put(key=key, value=value, lease=lease)))
         return int(answer.header.revision)
 
     async def delete(self, key: str) -> bool:
-        """Delete a key, and return whether it existed."""
-        answer = await self._send_write(lambda each: each.kv.DeleteRange, _build_delete_request(Delete(key=key)))
+        answer = await self._write(lambda each: each.kv.DeleteRange, _build_delete(Delete(key=key)))
         return bool(answer.deleted)
 
     async def transact(self, operations: Sequence[Operation], *, conditions: Sequence[Condition] = ()) -> Outcome:
-        """Perform all operations at one revision if all conditions hold; otherwise none.
-
-        Raises:
-            StoreDeniedError: there are too many operations, or two have the same key.
-            LeaseNotFoundError: the lease of a put has ended; nothing was done.
-        """
         if len(operations) > MAX_OPERATIONS:
             raise StoreDeniedError(f"too many operations in a transaction: {len(operations)}, not {MAX_OPERATIONS}")
-        answer = await self._send_write(lambda each: each.kv.Txn, _build_transaction_request(operations, conditions))
+        answer = await self._write(lambda each: each.kv.Txn, _build_transaction(operations, conditions))
         return Outcome(succeeded=answer.succeeded, revision=answer.header.revision)
 
     async def watch(self, prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch, None]:
-        """Yield all changes of keys with the prefix, from a revision on, past changes first.
-
-        The revision of a batch is that of its last change. It may be less than the store's current revision, because a
-        long past comes in several batches.
-
-        Raises:
-            CompactedError: the store no longer has the revision.
-        """
-        async with self._use_connection() as connection:
+        """A batch's revision may be less than the store's current one, because a long past comes in several batches."""
+        async with self._connected() as connection:
             # This read brings a lagging server up to date, whose low revision would look like lost data. It also renews
             # an expired login, which a watch would report as missing permission.
-            first, end = _compute_prefix_range(prefix)
+            first, end = _key_range(prefix)
             await connection.call_unary(
                 connection.kv.Range, etcdrpc.RangeRequest(key=first, range_end=end, count_only=True)
             )
-            await self._warn_of_known_version_bugs(connection)
+            await self._warn_of_bugs(connection)
             async with AsyncExitStack() as stack:
                 stream = connection.open_stream(
-                    connection.watch.Watch, _build_watch_request(prefix, from_revision), _REQUIRE_LEADER_METADATA
+                    connection.watch.Watch, _build_watch(prefix, from_revision), _REQUIRE_LEADER
                 )
                 async with asyncio.timeout(self._timeout_s):
                     read = await stack.enter_async_context(stream)
-                    created = await self._read_watch_response(connection, read)
+                    created = await self._read_watch(connection, read)
                 yield WatchBatch(revision=created.header.revision)
                 while True:
-                    answer = await self._read_watch_response(connection, read)
+                    answer = await self._read_watch(connection, read)
                     if answer.events:
-                        events = tuple(map(_parse_watch_event, answer.events))
+                        events = tuple(map(_parse_event, answer.events))
                         yield WatchBatch(revision=events[-1].mod_revision, events=events)
 
     async def grant(self, ttl_s: float) -> LeaseState:
-        """Create an etcd lease with at least the given time to live.
-
-        etcd counts in whole seconds, and grants at least a little more than its election timeout.
-        """
+        """The time is in whole seconds, and at least a little more than etcd's election timeout."""
         request = etcdrpc.LeaseGrantRequest(TTL=max(1, math.ceil(ttl_s)))
-        answer = await self._send_write(lambda each: each.lease.LeaseGrant, request)
+        answer = await self._write(lambda each: each.lease.LeaseGrant, request)
         return LeaseState(lease=answer.ID, ttl_s=float(answer.TTL), remaining_s=float(answer.TTL))
 
     async def keep_alive(self, lease: int) -> float:
@@ -265,11 +223,11 @@ class EtcdStore:
         Raises:
             LeaseNotFoundError: the lease has ended.
         """
-        for _ in range(MAX_LEASE_CONFIRMATION_ATTEMPTS):
+        for _ in range(MAX_CONFIRMATIONS):
             kept = await self._renew_lease(lease)
-            confirmation_timeout_s = max(self._keep_alive_timeout_s, kept.TTL / TTL_TO_CONFIRMATION_TIMEOUT_RATIO)
+            timeout_s = max(self._keep_alive_timeout_s, kept.TTL / CONFIRMATIONS_PER_TTL)
             # The first answer has the term from before the lease was renewed.
-            if await self._read_leader_term(confirmation_timeout_s) != kept.header.raft_term:
+            if await self._read_leader_term(timeout_s) != kept.header.raft_term:
                 continue
             if kept.TTL <= 0:
                 raise LeaseNotFoundError(f"{self.address} has no lease {lease:x}")
@@ -277,12 +235,7 @@ class EtcdStore:
         raise StoreUnavailableError(f"{self.address} names another leader with each answer")
 
     async def lease_state(self, lease: int) -> LeaseState:
-        """Return a lease's time to live and its remaining time.
-
-        Raises:
-            LeaseNotFoundError: the lease has ended.
-        """
-        async with self._use_connection() as connection:
+        async with self._connected() as connection:
             answer = await connection.call_unary(
                 connection.lease.LeaseTimeToLive, etcdrpc.LeaseTimeToLiveRequest(ID=lease)
             )
@@ -291,59 +244,46 @@ class EtcdStore:
             return LeaseState(lease=lease, ttl_s=float(answer.grantedTTL), remaining_s=float(answer.TTL))
 
     async def revoke(self, lease: int) -> None:
-        """End a lease and delete its keys at one revision.
-
-        Raises:
-            LeaseNotFoundError: the lease has ended.
-        """
-        await self._send_write(lambda each: each.lease.LeaseRevoke, etcdrpc.LeaseRevokeRequest(ID=lease))
+        await self._write(lambda each: each.lease.LeaseRevoke, etcdrpc.LeaseRevokeRequest(ID=lease))
 
     async def close(self) -> None:
-        """Close the store. Its watches end."""
         self._is_closed = True
         connection, self._connection = self._connection, None
         if connection is not None:
             await connection.close(f"the connection to {connection.address} was closed")
 
-    async def switch_endpoints(self, spec: StoreSpec, *, keep_alive_timeout_s: float | None = None) -> None:
-        """Switch to other etcd endpoints or credentials.
-
-        Calls under way and watches fail, as after an outage.
-        """
+    async def switch(self, spec: StoreSpec, *, keep_alive_timeout_s: float | None = None) -> None:
+        """Use other endpoints or credentials. Calls under way and watches fail, as after an outage."""
         self._spec = spec
         self._addresses = tuple(join_address(host, port) for host, port in spec.endpoints)
         self._keep_alive_timeout_s = keep_alive_timeout_s or self._timeout_s
-        self._failover_count, self._are_server_versions_known_safe = 0, False
+        self._failover_count, self._are_versions_safe = 0, False
         connection, self._connection = self._connection, None
         if connection is not None:
             await connection.close(f"the settings for {connection.address} have changed")
 
-    async def explain_data_loss_risk(self) -> str:
+    async def explain_risk(self) -> str:
         """Return why this etcd's version may lose data, with the remedy, or an empty text if no risk is known."""
-        if not self._are_server_versions_known_safe:
+        if not self._are_versions_safe:
             for address in self._addresses:
-                if reason := describe_etcd_data_loss_risk(await self._fetch_version_at(address), where=address):
+                if reason := describe_etcd_data_loss_risk(await self._version_at(address), where=address):
                     return reason
-            self._are_server_versions_known_safe = True
+            self._are_versions_safe = True
         # A server that did not answer then may be in use now.
-        async with self._use_connection() as connection:
-            return describe_etcd_data_loss_risk(await self._get_cached_version(connection), where=connection.address)
+        async with self._connected() as connection:
+            return describe_etcd_data_loss_risk(await self._version(connection), where=connection.address)
 
-    async def _fetch_version_at(self, address: str) -> str:
-        """Return the version of the etcd server at an address, or an empty text if it does not report one.
-
-        The text is also empty if the server does not answer.
-        """
+    async def _version_at(self, address: str) -> str:
+        """The version is empty if the server does not report one, or does not answer."""
         connection = self._connect(address)
         try:
-            return await self._get_cached_version(connection)
+            return await self._version(connection)
         except (TimeoutError, grpc.aio.AioRpcError, StoreError):
             return ""
         finally:
             await connection.close("its version is known")
 
-    async def _get_cached_version(self, connection: EtcdConnection) -> str:
-        """Return the version of a connection's etcd server, or an empty text if it does not report one."""
+    async def _version(self, connection: EtcdConnection) -> str:
         if connection.version is None:
             connection.version = await self._request_version(connection)
         return connection.version
@@ -358,14 +298,14 @@ class EtcdStore:
             self._log.debug("%s does not tell its version: %s", connection.address, to_printable_line(error.details()))
             return ""
 
-    async def _warn_of_known_version_bugs(self, connection: EtcdConnection) -> None:
+    async def _warn_of_bugs(self, connection: EtcdConnection) -> None:
         """Log the known bugs of the etcd server's version, once for each version.
 
         An etcd at a Unix socket is skipped: the peers daemon runs it, and starts it so that these bugs do no harm.
         """
         if connection.is_local:
             return
-        version = await self._get_cached_version(connection)
+        version = await self._version(connection)
         if (
             version not in self._known_versions
             and (found := check_etcd_version(version, where=connection.address)) is not None
@@ -375,7 +315,7 @@ class EtcdStore:
 
     async def _renew_lease(self, lease: int) -> Any:
         timeout_s = self._keep_alive_timeout_s
-        async with self._use_connection(timeout_s) as connection:
+        async with self._connected(timeout_s) as connection:
             request = etcdrpc.LeaseKeepAliveRequest(ID=lease)
             return await connection.read_first_from_stream(
                 connection.lease.LeaseKeepAlive, request, timeout_s=timeout_s
@@ -383,21 +323,20 @@ class EtcdStore:
 
     async def _read_leader_term(self, timeout_s: float) -> int | None:
         """Return the Raft term of the leader that a majority confirms, or None during a change of leader."""
-        if (term := await self._read_raft_term_if_single_server()) is not None:
+        if (term := await self._read_term_if_alone()) is not None:
             return term
-        async with self._use_connection(timeout_s) as connection:
+        async with self._connected(timeout_s) as connection:
             # This read is linearizable: the leader answers only after a majority has confirmed it.
-            request = etcdrpc.RangeRequest(key=self._key_for_test_reads, keys_only=True)
+            request = etcdrpc.RangeRequest(key=self._readable_key, keys_only=True)
             try:
-                return int(
-                    (await connection.call_unary(connection.kv.Range, request, timeout_s=timeout_s)).header.raft_term
-                )
+                answer = await connection.call_unary(connection.kv.Range, request, timeout_s=timeout_s)
+                return int(answer.header.raft_term)
             except grpc.aio.AioRpcError as error:
                 if has_leader_changed(error):
                     return None
                 raise
 
-    async def _read_raft_term_if_single_server(self) -> int | None:
+    async def _read_term_if_alone(self) -> int | None:
         """Return etcd's Raft term if this server is the only voter in its etcd cluster, else None.
 
         The result is also None if the server does not list its members. A single server cannot lose the leadership,
@@ -406,7 +345,7 @@ class EtcdStore:
         if self._has_other_members:
             return None
         timeout_s = self._keep_alive_timeout_s
-        async with self._use_connection(timeout_s) as connection:
+        async with self._connected(timeout_s) as connection:
             try:
                 found = await connection.call_unary(
                     connection.cluster.MemberList, etcdrpc.MemberListRequest(), timeout_s=timeout_s
@@ -422,23 +361,20 @@ class EtcdStore:
         return None if self._has_other_members else int(found.header.raft_term)
 
     async def _call(self, rpc: Callable[[EtcdConnection], Any], request: Any, timeout_s: float | None = None) -> Any:
-        async with self._use_connection(timeout_s) as connection:
+        async with self._connected(timeout_s) as connection:
             return await connection.call_unary(rpc(connection), request, timeout_s=timeout_s)
 
-    async def _send_write(self, rpc: Callable[[EtcdConnection], Any], request: Any) -> Any:
+    async def _write(self, rpc: Callable[[EtcdConnection], Any], request: Any) -> Any:
         timeout_s = self._write_timeout_s
-        async with self._use_connection(timeout_s) as connection:
-            if connection.confirms_writes_before_fsync is None:
-                is_old = known_bugs.has_bug(
-                    known_bugs.EARLY_ACK_BUG, known_bugs.parse_version(await self._get_cached_version(connection))
-                )
-                connection.confirms_writes_before_fsync = (
-                    is_old and await self._read_raft_term_if_single_server() is not None
-                )
+        async with self._connected(timeout_s) as connection:
+            if connection.acks_early is None:
+                version = known_bugs.parse_version(await self._version(connection))
+                is_old = known_bugs.has_bug(known_bugs.EARLY_ACK_BUG, version)
+                connection.acks_early = is_old and await self._read_term_if_alone() is not None
             answer = await connection.call_unary(rpc(connection), request, timeout_s=timeout_s)
-            if connection.confirms_writes_before_fsync:
+            if connection.acks_early:
                 # It answers this read only when the change is on its disk.
-                read = etcdrpc.RangeRequest(key=self._key_for_test_reads, keys_only=True)
+                read = etcdrpc.RangeRequest(key=self._readable_key, keys_only=True)
                 await connection.call_unary(connection.kv.Range, read, timeout_s=timeout_s)
             return answer
 
@@ -446,7 +382,7 @@ class EtcdStore:
         request = etcdrpc.RangeRequest(key=first, range_end=end, limit=key_limit, revision=revision)
         return await self._call(lambda each: each.kv.Range, request)
 
-    async def _read_watch_response(self, connection: EtcdConnection, read: StreamReadFunction) -> Any:
+    async def _read_watch(self, connection: EtcdConnection, read: StreamReader) -> Any:
         answer = await read()
         if answer.compact_revision:
             raise CompactedError(f"the revision is compacted; the oldest one known is {answer.compact_revision}")
@@ -457,11 +393,8 @@ class EtcdStore:
         return answer
 
     @asynccontextmanager
-    async def _use_connection(self, timeout_s: float | None = None) -> AsyncIterator[EtcdConnection]:
-        """Provide the current etcd connection for an `async with` block, and fail over if a call fails.
-
-        Failures become errors of `core.store`, and end the connection.
-        """
+    async def _connected(self, timeout_s: float | None = None) -> AsyncIterator[EtcdConnection]:
+        """Provide the current connection. A failure in the block becomes an error of `core.store`, and may end it."""
         timeout_s = timeout_s or self._timeout_s
         connection = self._ensure_connection()
         try:
@@ -476,15 +409,15 @@ class EtcdStore:
             if is_connection_lost(error) if connection.is_local else should_fail_over(error):
                 await self._fail_over(connection, failure)
             raise failure from error
-        if connection is self._connection and not self._has_endpoint_answered:
-            self._has_endpoint_answered = True
+        if connection is self._connection and not self._has_answered:
+            self._has_answered = True
             self._log.info("etcd answers at %s", connection.address)
 
     def _ensure_connection(self) -> EtcdConnection:
         if self._is_closed:
             raise StoreUnavailableError("the connection to etcd was closed")
         if self._connection is None:
-            self._has_endpoint_answered = self._has_other_members = False
+            self._has_answered = self._has_other_members = False
             self._connection = self._connect(self.address)
         return self._connection
 
@@ -506,7 +439,7 @@ class EtcdStore:
 # escapes, so that they can be listed and logged. Such a key equals none of ours.
 
 
-def _compute_prefix_range(prefix: str) -> tuple[bytes, bytes]:
+def _key_range(prefix: str) -> tuple[bytes, bytes]:
     """Return the start and the exclusive end of the etcd key range that covers a prefix."""
     first = prefix.encode()
     if not first:
@@ -515,51 +448,45 @@ def _compute_prefix_range(prefix: str) -> tuple[bytes, bytes]:
     return first, first[:-1] + bytes([first[-1] + 1])
 
 
-def _build_put_request(put: Put) -> Any:
-    """Return the request that writes a key."""
+def _build_put(put: Put) -> Any:
     return etcdrpc.PutRequest(key=put.key.encode(), value=put.value.encode(), lease=put.lease)
 
 
-def _build_delete_request(delete: Delete) -> Any:
-    """Return the request that deletes a key."""
+def _build_delete(delete: Delete) -> Any:
     return etcdrpc.DeleteRangeRequest(key=delete.key.encode())
 
 
-def _build_transaction_request(operations: Sequence[Operation], conditions: Sequence[Condition]) -> Any:
-    """Return the request for a transaction."""
+def _build_transaction(operations: Sequence[Operation], conditions: Sequence[Condition]) -> Any:
     return etcdrpc.TxnRequest(
-        compare=[compare for condition in conditions for compare in _build_comparisons(condition)],
-        success=[_build_request_op(operation) for operation in operations],
+        compare=[compare for condition in conditions for compare in _compare(condition)],
+        success=[_build_operation(operation) for operation in operations],
     )
 
 
-def _build_watch_request(prefix: str, from_revision: int) -> Any:
-    """Return the request that creates a watch."""
-    first, end = _compute_prefix_range(prefix)
+def _build_watch(prefix: str, from_revision: int) -> Any:
+    first, end = _key_range(prefix)
     # 0 would mean: from the current revision on.
     creation = etcdrpc.WatchCreateRequest(key=first, range_end=end, start_revision=max(from_revision, 1))
     return etcdrpc.WatchRequest(create_request=creation)
 
 
-def _to_key_value(message: Any) -> KeyValue:
-    """Convert etcd's protobuf message for a key into a `KeyValue`."""
+def _parse_entry(message: Any) -> KeyValue:
     return KeyValue(
-        key=_decode_text(message.key),
-        value=_decode_text(message.value),
+        key=_decode(message.key),
+        value=_decode(message.value),
         create_revision=message.create_revision,
         mod_revision=message.mod_revision,
         lease=message.lease,
     )
 
 
-def _parse_watch_event(event: Any) -> KeyValue | Deleted:
-    """Convert an etcd watch event into a `KeyValue` or a `Deleted`."""
+def _parse_event(event: Any) -> KeyValue | Deleted:
     if event.type == kv_pb2.Event.DELETE:
-        return Deleted(key=_decode_text(event.kv.key), mod_revision=event.kv.mod_revision)
-    return _to_key_value(event.kv)
+        return Deleted(key=_decode(event.kv.key), mod_revision=event.kv.mod_revision)
+    return _parse_entry(event.kv)
 
 
-def _build_comparisons(condition: Condition) -> Iterator[Any]:
+def _compare(condition: Condition) -> Iterator[Any]:
     key = condition.key.encode()
     match condition:
         case HasLease():
@@ -574,15 +501,15 @@ def _build_comparisons(condition: Condition) -> Iterator[Any]:
             assert_never(condition)
 
 
-def _build_request_op(operation: Operation) -> Any:
+def _build_operation(operation: Operation) -> Any:
     match operation:
         case Put():
-            return etcdrpc.RequestOp(request_put=_build_put_request(operation))
+            return etcdrpc.RequestOp(request_put=_build_put(operation))
         case Delete():
-            return etcdrpc.RequestOp(request_delete_range=_build_delete_request(operation))
+            return etcdrpc.RequestOp(request_delete_range=_build_delete(operation))
         case _:
             assert_never(operation)
 
 
-def _decode_text(raw: bytes) -> str:
+def _decode(raw: bytes) -> str:
     return raw.decode(errors="backslashreplace")

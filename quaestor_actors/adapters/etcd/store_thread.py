@@ -51,10 +51,7 @@ from quaestor_actors.util import records
 
 
 class StoreThread:
-    """A background thread that performs requests to the key-value store.
-
-    Call its methods on the owner's thread. Nothing is created before `start`.
-    """
+    """Call its methods on the owner's thread. Nothing is created before `start`."""
 
     def __init__(
         self,
@@ -65,25 +62,19 @@ class StoreThread:
         on_event: Callable[[Any], None],
         on_crash: Callable[[BaseException], None],
     ) -> None:
-        """Store the settings, without starting the thread until `start` is called.
+        """`on_event` gets the answers, and `on_crash` an unexpected error. Both run on the store's thread.
 
-        Args:
-            stores: At least one; `stop` closes them.
-            prefix: The prefix of all keys to list and watch.
-            owner: Written into the store beside each lease; None: nothing is.
-            on_event: Called on the store's thread with the answers to requests; it must not block.
-            on_crash: Called on the store's thread with an unexpected error.
+        `on_event` must not block. The keys with `prefix` are listed and watched. `owner`, if any, is written into the
+        store beside each lease. There must be at least one store, and `stop` closes them.
         """
         self._loop = LoopThread(name="store", on_crash=on_crash)
-        self._request_executor = StoreRequestExecutor(stores, prefix=prefix, owner=owner, on_event=on_event)
+        self._executor = StoreRequestExecutor(stores, prefix=prefix, owner=owner, on_event=on_event)
 
     def start(self) -> None:
-        """Start the thread."""
         self._loop.start()
 
     def perform(self, request: StoreRequest) -> None:
-        """Start a store request, whose answers are passed to `on_event`."""
-        self._loop.post(lambda: self._request_executor.start_request(self._loop, request))
+        self._loop.post(lambda: self._executor.start_request(self._loop, request))
 
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Run another gRPC coroutine on the store's event loop until `stop`.
@@ -99,7 +90,7 @@ class StoreThread:
     def stop(self) -> None:
         """Close the stores and end the thread, without waiting for requests. A second call does nothing."""
         if self._loop.is_running:
-            self._loop.call(self._request_executor.close()).result()
+            self._loop.call(self._executor.close()).result()
             self._loop.stop()
 
 
@@ -116,32 +107,28 @@ class StoreRequestExecutor:
     def __init__(
         self, stores: Sequence[Store], *, prefix: str, owner: LeaseOwner | None, on_event: Callable[[Any], None]
     ) -> None:
-        self._candidate_stores = list(stores)
-        self._has_store_answered = False
+        self._stores = list(stores)
+        self._has_answered = False
         self._prefix = prefix
-        self._encoded_lease_owner = None if owner is None else records.dumps(owner)
-        self._send_event = on_event
-        self._watch_tasks: list[asyncio.Task[None]] = []
+        self._owner = None if owner is None else records.dumps(owner)
+        self._emit = on_event
+        self._watching: list[asyncio.Task[None]] = []
         """The task that lists or watches the keys, and the latest task that lists them again to verify the watch."""
         self._log = logging.getLogger("store")
 
     @property
     def store(self) -> Store:
-        """The store that requests currently go to."""
-        return self._candidate_stores[0]
+        return self._stores[0]
 
     def start_request(self, loop: TaskSpawner, request: StoreRequest) -> None:
-        """Start a task for a store request.
-
-        A new list or watch request ends the one before it.
-        """
+        """A new request to list or to watch ends the one before it."""
         match request:
             case ListAllKeys() | WatchKeys():
-                self._cancel_watch_tasks()
+                self._stop_watching()
                 following = self._list_keys(request) if isinstance(request, ListAllKeys) else self._watch_keys(request)
-                self._watch_tasks = [loop.spawn(following)]
+                self._watching = [loop.spawn(following)]
             case ListKeysForConsistencyCheck():
-                self._watch_tasks[1:] = [loop.spawn(self._check_keys(request))]
+                self._watching[1:] = [loop.spawn(self._check_keys(request))]
             case GrantLease():
                 loop.spawn(self._grant_lease(request))
             case KeepLeaseAlive():
@@ -151,18 +138,17 @@ class StoreRequestExecutor:
             case WriteKeys():
                 loop.spawn(self._write(request))
             case ChangeStore():
-                loop.spawn(self._run_transaction(request))
+                loop.spawn(self._transact(request))
             case _:
                 assert_never(request)
 
     async def close(self) -> None:
-        """Cancel any running listing or watch, and close all stores."""
-        self._cancel_watch_tasks()
-        for store in self._candidate_stores:
+        self._stop_watching()
+        for store in self._stores:
             await store.close()
 
-    def _cancel_watch_tasks(self) -> None:
-        for task in self._watch_tasks:
+    def _stop_watching(self) -> None:
+        for task in self._watching:
             task.cancel()
 
     async def _grant_lease(self, request: GrantLease) -> None:
@@ -170,15 +156,15 @@ class StoreRequestExecutor:
         try:
             granted = await store.grant(request.ttl_s)
             self._record_answer(store)
-            if self._encoded_lease_owner is not None:
-                await self._write_owner_record(store, granted.lease, self._encoded_lease_owner)
+            if self._owner is not None:
+                await self._write_owner(store, granted.lease, self._owner)
         except StoreError as error:
-            self._switch_store_if_none_has_answered(store)
-            self._send_event(LeaseRequestFailed(reason=str(error), is_refused=isinstance(error, StoreDeniedError)))
+            self._try_next_store(store)
+            self._emit(LeaseRequestFailed(reason=str(error), is_refused=isinstance(error, StoreDeniedError)))
         else:
-            self._send_event(LeaseConfirmed(lease=granted.lease, ttl_s=granted.ttl_s))
+            self._emit(LeaseConfirmed(lease=granted.lease, ttl_s=granted.ttl_s))
 
-    async def _write_owner_record(self, store: Store, lease: int, owner: str) -> None:
+    async def _write_owner(self, store: Store, lease: int, owner: str) -> None:
         try:
             await store.put(build_owner_key(lease), owner, lease=lease)
         except StoreDeniedError as error:
@@ -190,13 +176,13 @@ class StoreRequestExecutor:
         try:
             ttl_s = await store.keep_alive(request.lease)
         except LeaseNotFoundError:
-            self._send_event(LeaseGone(lease=request.lease))
+            self._emit(LeaseGone(lease=request.lease))
         except StoreError as error:
-            self._switch_store_if_none_has_answered(store)
-            self._send_event(LeaseRequestFailed(reason=str(error), is_refused=isinstance(error, StoreDeniedError)))
+            self._try_next_store(store)
+            self._emit(LeaseRequestFailed(reason=str(error), is_refused=isinstance(error, StoreDeniedError)))
         else:
             self._record_answer(store)
-            self._send_event(LeaseConfirmed(lease=request.lease, ttl_s=ttl_s))
+            self._emit(LeaseConfirmed(lease=request.lease, ttl_s=ttl_s))
 
     async def _revoke_lease(self, request: RevokeLease) -> None:
         # Otherwise the lease ends by itself, a little later.
@@ -208,21 +194,21 @@ class StoreRequestExecutor:
         try:
             listing = await store.range(self._prefix)
         except StoreError as error:
-            self._switch_store_if_none_has_answered(store)
-            self._send_event(build_watch_failure_event(request.number, error))
+            self._try_next_store(store)
+            self._emit(to_watch_failure(request.number, error))
         else:
             self._record_answer(store)
-            self._send_event(KeysListed(number=request.number, listing=listing))
+            self._emit(KeysListed(number=request.number, listing=listing))
 
     async def _watch_keys(self, request: WatchKeys) -> None:
         try:
             async with aclosing(self.store.watch(self._prefix, from_revision=request.from_revision)) as batches:
                 async for batch in batches:
-                    self._send_event(KeyChangesReceived(number=request.number, batch=batch))
+                    self._emit(KeyChangesReceived(number=request.number, batch=batch))
         except StoreError as error:
-            self._send_event(build_watch_failure_event(request.number, error))
+            self._emit(to_watch_failure(request.number, error))
         else:
-            self._send_event(ListOrWatchFailed(number=request.number, reason="the watch has ended"))
+            self._emit(ListOrWatchFailed(number=request.number, reason="the watch has ended"))
 
     async def _check_keys(self, request: ListKeysForConsistencyCheck) -> None:
         try:
@@ -230,9 +216,9 @@ class StoreRequestExecutor:
             is_unchanged = (await self.store.range(self._prefix + "\0")).revision == request.last_checked_etcd_revision
             listing = None if is_unchanged else await self.store.range(self._prefix)
         except StoreError as error:
-            self._send_event(build_watch_failure_event(request.number, error))
+            self._emit(to_watch_failure(request.number, error))
         else:
-            self._send_event(KeysListedForConsistencyCheck(number=request.number, listing=listing))
+            self._emit(KeysListedForConsistencyCheck(number=request.number, listing=listing))
 
     async def _write(self, request: WriteKeys) -> None:
         put = tuple(key for key, _ in request.puts)
@@ -244,24 +230,22 @@ class StoreRequestExecutor:
                 puts = [Put(key=key, value=value, lease=request.lease) for key, value in request.puts]
                 revision = (await self.store.transact(puts)).revision
         except LeaseNotFoundError as error:
-            self._send_event(KeyWriteFailed(keys=put + removed, reason=str(error), expired_lease=request.lease))
+            self._emit(KeyWriteFailed(keys=put + removed, reason=str(error), expired_lease=request.lease))
         except StoreError as error:
             refused = isinstance(error, StoreDeniedError)
-            self._send_event(KeyWriteFailed(keys=put + removed, reason=str(error), is_refused=refused))
+            self._emit(KeyWriteFailed(keys=put + removed, reason=str(error), is_refused=refused))
         else:
-            self._send_event(
-                KeyWriteSucceeded(lease=request.lease, put_keys=put, revision=revision, removed_keys=removed)
-            )
+            self._emit(KeyWriteSucceeded(lease=request.lease, put_keys=put, revision=revision, removed_keys=removed))
 
-    async def _run_transaction(self, request: ChangeStore) -> None:
+    async def _transact(self, request: ChangeStore) -> None:
         try:
             outcome = await self.store.transact(request.operations, conditions=request.conditions)
         except StoreError as error:
             # This includes a put whose lease has ended: the next request to keep the lease alive reports that.
             refused = isinstance(error, StoreDeniedError)
-            self._send_event(TransactionFailed(number=request.number, reason=str(error), is_refused=refused))
+            self._emit(TransactionFailed(number=request.number, reason=str(error), is_refused=refused))
         else:
-            self._send_event(
+            self._emit(
                 TransactionFinished(number=request.number, has_succeeded=outcome.succeeded, revision=outcome.revision)
             )
 
@@ -275,17 +259,15 @@ class StoreRequestExecutor:
             await self.store.transact([delete], conditions=[condition])
 
     def _record_answer(self, store: Store) -> None:
-        if not self._has_store_answered and store is self.store:
-            self._has_store_answered = True
+        if not self._has_answered and store is self.store:
+            self._has_answered = True
 
-    def _switch_store_if_none_has_answered(self, store: Store) -> None:
-        """Switch to the next configured store, unless a store has already answered once."""
-        if not self._has_store_answered and store is self.store:
-            self._candidate_stores.append(self._candidate_stores.pop(0))
+    def _try_next_store(self, store: Store) -> None:
+        if not self._has_answered and store is self.store:
+            self._stores.append(self._stores.pop(0))
 
 
-def build_watch_failure_event(number: int, error: StoreError) -> ListOrWatchFailed:
-    """Return the failure event for an error in listing, watching or checking keys."""
+def to_watch_failure(number: int, error: StoreError) -> ListOrWatchFailed:
     compacted, refused = isinstance(error, CompactedError), isinstance(error, StoreDeniedError)
     return ListOrWatchFailed(number=number, reason=str(error), is_compacted=compacted, is_refused=refused)
 

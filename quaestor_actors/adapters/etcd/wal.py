@@ -1,9 +1,7 @@
 """Parses etcd's write-ahead log to find its member ID, its etcd version, and whether a leader was ever elected.
 
 The format is the same in etcd 3.4 to 3.6 (`server/storage/wal`). A file is a sequence of records, each a length
-followed
-
-by a protobuf message. The first record holds a checksum, and the second the IDs of the member and its cluster.
+followed by a protobuf message. The first record holds a checksum, and the second the IDs of the member and its cluster.
 """
 
 from __future__ import annotations
@@ -22,57 +20,44 @@ from quaestor_actors.core.etcd.known_bugs import Version, parse_version
 if TYPE_CHECKING:
     from pathlib import Path
 
-_IDENTITY_RECORD_TYPE: Final = 1
-_ENTRY_RECORD_TYPE: Final = 2
-_SNAPSHOT_RECORD_TYPE: Final = 5
-"""The type number of a snapshot record."""
-_LOG_HEAD_BYTES: Final = 65_536
-_RECORD_LENGTH_MASK: Final = (1 << 56) - 1
-"""The bit mask for the length in a log record's header.
-
-The bits above it count the record's padding.
-"""
-_INITIAL_RAFT_TERM: Final = 1
+_IDENTITY: Final = 1
+_ENTRY: Final = 2
+_SNAPSHOT: Final = 5
+"""These three are types of records."""
+_HEAD_BYTES: Final = 65_536
+_LENGTH_MASK: Final = (1 << 56) - 1
+"""The bits above it in a record's header count the padding."""
+_FIRST_TERM: Final = 1
 """The Raft term of the log entries that a new etcd cluster's members write before the first election."""
-_CLUSTER_VERSION_V2_KEY: Final = b"/0/version"
+_VERSION_KEY: Final = b"/0/version"
 """The key in etcd's v2 store under which the cluster's version is set, up to etcd 3.5."""
-_CLUSTER_VERSION_FIELD_NUMBER: Final = 1300
+_VERSION_FIELD: Final = 1300
 """The protobuf field number of `cluster_version_set`, which sets the cluster's version from etcd 3.6 on."""
-_VERSION_REQUEST_PATTERN: Final = re.compile(_CLUSTER_VERSION_V2_KEY + rb"|\xa2\x51")
-"""The byte pattern that quickly finds the log records that may set the etcd cluster's version.
+_MAY_SET_VERSION: Final = re.compile(_VERSION_KEY + rb"|\xa2\x51")
+"""It matches both forms of such a record, and few others. Decoding all records would take seconds."""
+_MAX_VERSION_BYTES: Final = 128
 
-It matches both the old and the new form of such a record, and few others. Decoding all records would take seconds.
-"""
-_MAX_VERSION_RECORD_BYTES: Final = 128
-
-_VARINT_CONTINUATION_BIT: Final = 128
+_MORE_BIT: Final = 128
 
 
-class EtcdDataOwner(NamedTuple):
-    """The IDs of the etcd member and cluster that a data directory belongs to."""
-
+class DataOwner(NamedTuple):
     cluster_id: str
     member_id: str
 
 
 def has_write_ahead_log(directory: Path) -> bool:
-    """Return whether a directory contains write-ahead log files.
-
-    A directory that exists and cannot be read counts as having them.
-    """
+    """A directory that exists and cannot be read counts as having a log."""
     try:
         return any(each.suffix == ".wal" for each in directory.iterdir())
     except OSError:
         return os.path.exists(directory)  # noqa: PTH110 - `Path.exists` raises if a directory may not be entered
 
 
-def read_data_owner(directory: Path) -> EtcdDataOwner | None:
+def read_data_owner(directory: Path) -> DataOwner | None:
     """Return the etcd member that has written the log in a directory, or None if no log is readable."""
     try:
-        return next(
-            filter(None, map(_parse_data_owner, islice(_iter_records(_read_head(max(directory.glob("*.wal")))), 2))),
-            None,
-        )
+        first = islice(_records(_read_head(max(directory.glob("*.wal")))), 2)
+        return next(filter(None, map(_parse_owner, first)), None)
     except (OSError, ValueError, struct.error, IndexError):
         return None
 
@@ -85,9 +70,7 @@ def has_had_leader(directory: Path) -> bool:
     try:
         oldest = min(directory.glob("*.wal"))
         # The first file is called SEQUENCE-INDEX.wal, with zeros.
-        return bool(oldest.stem.strip("0-")) or any(
-            map(_is_record_from_after_first_election, _iter_records(_read_head(oldest)))
-        )
+        return bool(oldest.stem.strip("0-")) or any(map(_is_after_election, _records(_read_head(oldest))))
     except (OSError, ValueError, struct.error, IndexError):
         return True
 
@@ -103,11 +86,9 @@ def is_log_blank(directory: Path) -> bool:
         return not files
     try:
         # When etcd opens a log, it cuts off the zeros and adds them again. A kill in between leaves none.
-        records = list(_iter_records(_read_head(files[0]) + bytes(8)))
-        return [_parse_protobuf_fields(each).get(1) for each in records[1:]] == [
-            _IDENTITY_RECORD_TYPE,
-            _SNAPSHOT_RECORD_TYPE,
-        ] and not _is_record_from_after_first_election(records[2])
+        records = list(_records(_read_head(files[0]) + bytes(8)))
+        types = [_parse_fields(each).get(1) for each in records[1:]]
+        return types == [_IDENTITY, _SNAPSHOT] and not _is_after_election(records[2])
     except (ValueError, struct.error, IndexError):
         return False
 
@@ -127,35 +108,31 @@ def read_log_version(directory: Path) -> Version:
         max(directory.glob("*.wal")).open("rb") as stream,
         mmap.mmap(stream.fileno(), 0, access=mmap.ACCESS_READ) as content,
     ):
-        for record in _iter_records(content):
-            if len(record) < _MAX_VERSION_RECORD_BYTES and _VERSION_REQUEST_PATTERN.search(record):
+        for record in _records(content):
+            if len(record) < _MAX_VERSION_BYTES and _MAY_SET_VERSION.search(record):
                 version = parse_version(_read_version(record).decode("ascii", "ignore"))[:2] or version
     return version
 
 
 def _read_version(record: bytes) -> bytes:
     """Return the cluster version that a log record sets, or empty bytes for any other record."""
-    fields = _parse_protobuf_fields(record)
-    request = (
-        _parse_protobuf_fields(_get_bytes_field(_parse_protobuf_fields(_get_bytes_field(fields, 3)), 4))
-        if fields.get(1) == _ENTRY_RECORD_TYPE
-        else {}
-    )
-    if request.get(3) == _CLUSTER_VERSION_V2_KEY and request.get(2) == b"PUT":
-        return _get_bytes_field(request, 4)
-    return _get_bytes_field(_parse_protobuf_fields(_get_bytes_field(request, _CLUSTER_VERSION_FIELD_NUMBER)), 1)
+    fields = _parse_fields(record)
+    request = _parse_fields(_get_bytes(_parse_fields(_get_bytes(fields, 3)), 4)) if fields.get(1) == _ENTRY else {}
+    if request.get(3) == _VERSION_KEY and request.get(2) == b"PUT":
+        return _get_bytes(request, 4)
+    return _get_bytes(_parse_fields(_get_bytes(request, _VERSION_FIELD)), 1)
 
 
-def _get_bytes_field(fields: dict[int, int | bytes], number: int) -> bytes:
+def _get_bytes(fields: dict[int, int | bytes], number: int) -> bytes:
     return value if isinstance(value := fields.get(number), bytes) else b""
 
 
 def _read_head(file: Path) -> bytes:
     with file.open("rb") as stream:
-        return stream.read(_LOG_HEAD_BYTES)
+        return stream.read(_HEAD_BYTES)
 
 
-def _iter_records(head: bytes | mmap.mmap) -> Iterator[bytes]:
+def _records(head: bytes | mmap.mmap) -> Iterator[bytes]:
     """Yield the records of a write-ahead log file, up to the zeros that follow the last one.
 
     Raises:
@@ -163,32 +140,32 @@ def _iter_records(head: bytes | mmap.mmap) -> Iterator[bytes]:
     """
     at = 0
     while field := struct.unpack_from("<Q", head, at)[0]:
-        length = field & _RECORD_LENGTH_MASK
+        length = field & _LENGTH_MASK
         yield head[at + 8 : at + 8 + length]
         at += 8 + (length + 7) // 8 * 8
 
 
-def _is_record_from_after_first_election(record: bytes) -> bool:
-    match _parse_protobuf_fields(record):
-        case {1: kind, 3: bytes() as entry} if kind == _ENTRY_RECORD_TYPE:
-            return int(_parse_protobuf_fields(entry).get(2, 0)) > _INITIAL_RAFT_TERM
-        case {1: kind, 3: bytes() as snapshot} if kind == _SNAPSHOT_RECORD_TYPE:
-            return int(_parse_protobuf_fields(snapshot).get(1, 0)) > 0
+def _is_after_election(record: bytes) -> bool:
+    match _parse_fields(record):
+        case {1: kind, 3: bytes() as entry} if kind == _ENTRY:
+            return int(_parse_fields(entry).get(2, 0)) > _FIRST_TERM
+        case {1: kind, 3: bytes() as snapshot} if kind == _SNAPSHOT:
+            return int(_parse_fields(snapshot).get(1, 0)) > 0
     return False
 
 
-def _parse_data_owner(record: bytes) -> EtcdDataOwner | None:
-    fields = _parse_protobuf_fields(record)
+def _parse_owner(record: bytes) -> DataOwner | None:
+    fields = _parse_fields(record)
     data = fields.get(3)
-    if fields.get(1) != _IDENTITY_RECORD_TYPE or not isinstance(data, bytes):
+    if fields.get(1) != _IDENTITY or not isinstance(data, bytes):
         return None
-    match _parse_protobuf_fields(data):
+    match _parse_fields(data):
         case {1: int() as member, 2: int() as cluster}:
-            return EtcdDataOwner(member_id=f"{member:x}", cluster_id=f"{cluster:x}")
+            return DataOwner(member_id=f"{member:x}", cluster_id=f"{cluster:x}")
     return None
 
 
-def _parse_protobuf_fields(message: bytes) -> dict[int, int | bytes]:
+def _parse_fields(message: bytes) -> dict[int, int | bytes]:
     """Return the fields of a protobuf message that are numbers or bytes, by field number."""
     fields: dict[int, int | bytes] = {}
     at = 0
@@ -204,9 +181,9 @@ def _parse_protobuf_fields(message: bytes) -> dict[int, int | bytes]:
 
 
 def _parse_varint(message: bytes, at: int) -> tuple[int, int]:
-    """Parse the protobuf varint at a position, and return its value and the position after it."""
+    """Return the value at a position, and the position after it."""
     number = shift = 0
-    while message[at] & _VARINT_CONTINUATION_BIT:
-        number |= (message[at] & ~_VARINT_CONTINUATION_BIT) << shift
+    while message[at] & _MORE_BIT:
+        number |= (message[at] & ~_MORE_BIT) << shift
         at, shift = at + 1, shift + 7
     return number | message[at] << shift, at + 1

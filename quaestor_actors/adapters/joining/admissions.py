@@ -15,7 +15,6 @@ class AdmissionStore:
     """A file for each token, and a second one once it was used. The methods raise `OSError`."""
 
     def __init__(self, log_directory: Path) -> None:
-        """Store the path, which need not exist."""
         self.directory = log_directory / "admissions"
 
     def read(self) -> list[Admission]:
@@ -34,7 +33,6 @@ class AdmissionStore:
         sync_directory(self.directory)
 
     def revoke(self, host: str) -> None:
-        """Remove the records of a host."""
         for admission in self.read():
             if admission.host.lower() == host.lower():
                 for suffix in ("json", "used"):

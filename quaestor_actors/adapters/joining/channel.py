@@ -30,8 +30,6 @@ _NO_PROOF: Final = "it does not prove that it has the token"
 
 
 class JoinRequestJson(TypedDict):
-    """A new host's request."""
-
     join_id: str
     """A random value that stays the same when a join is continued."""
     tries_ports: bool
@@ -89,12 +87,10 @@ class JoinChannel:
         self._connection, self._sent, self._received = connection, count(), count()
 
     def send(self, document: JoinRequestJson | JoinAnswerJson) -> None:
-        """Send a document."""
         sealed = self._send_key.encrypt(next(self._sent).to_bytes(_NONCE_BYTES), json.dumps(document).encode(), None)
         self._connection.sendall(len(sealed).to_bytes(4) + sealed)
 
     def receive(self) -> Any:
-        """Return the next document."""
         size = int.from_bytes(receive_exactly(self._connection, 4))
         if size > _MAX_MESSAGE_BYTES:
             raise ConnectionError(_NO_PROOF)

@@ -27,12 +27,7 @@ def answer_new_host(
 ) -> str:
     """Answer the request on a blocking connection, and return what has happened, for the log.
 
-    Args:
-        connection: from the new host.
-        store: the records of this host's tokens.
-        spec: the configuration in force.
-        keyring: this host's keyring.
-        obstacle: why no host can join at the moment, or empty.
+    `spec` is the configuration in force. `obstacle` says why no host can join at the moment, or is empty.
 
     Raises:
         OSError: the connection has failed, or the other side does not have the token.

@@ -12,15 +12,15 @@ from quaestor_actors.adapters.keeper.hosts import (
     EtcdJoinParameters,
     LocalEtcd,
     OtherHostsClient,
-    fetch_host_reports,
-    is_host_serving,
+    fetch_reports,
+    is_serving,
 )
 from quaestor_actors.adapters.keeper.peer_port import list_known_members
 from quaestor_actors.core.etcd.founding import EtcdMemberHost
 from quaestor_actors.core.etcd.membership import (
     CannotJoinError,
     ListedEtcdMember,
-    find_member_to_replace,
+    find_replaced,
     format_initial_cluster,
 )
 from quaestor_actors.core.store import StoreError, StoreUnavailableError
@@ -28,20 +28,13 @@ from quaestor_actors.core.store import StoreError, StoreUnavailableError
 if TYPE_CHECKING:
     from quaestor_actors.adapters.etcd.members import EtcdAdminClient
 
-MEMBER_CHANGE_RETRY_DELAY_S = 0.5
+RETRY_DELAY_S = 0.5
 MEMBER_CHANGE_TIMEOUT_S = 6.0
-"""The seconds for which adding or removing an etcd member is retried.
-
-etcd may refuse such a change for that long after the previous one. Another host's learner has as long to start.
-"""
+"""etcd may refuse to change its members for this long after a change. Another host's learner has as long to start."""
 
 
 async def admit_host(
-    newcomer: EtcdMemberHost,
-    urls: Collection[str],
-    store: EtcdAdminClient,
-    local_etcd: LocalEtcd,
-    others: OtherHostsClient,
+    newcomer: EtcdMemberHost, urls: Collection[str], store: EtcdAdminClient, local: LocalEtcd, others: OtherHostsClient
 ) -> EtcdJoinParameters:
     """Add a host as a learner. This runs either on that host, or on the host of the server behind `store`.
 
@@ -58,40 +51,38 @@ async def admit_host(
     while True:
         is_late = time.monotonic() > end
         unnamed = [each for each in members if each.name and not each.has_peer_url(*urls)]
-        reports = await fetch_host_reports(others, (each.host for each in unnamed))
-        active = [each.member_id for each in unnamed if is_host_serving(reports[each.name])]
+        reports = await fetch_reports(others, (each.host for each in unnamed))
+        active = [each.member_id for each in unnamed if is_serving(reports[each.name])]
         learners = [each for each in members if each.is_learner]
         active += [
             each.member_id
             for each in learners
-            if not (is_late and each.has_peer_url(*earlier)) or await list_known_members(each.host.url, local_etcd.tls)
+            if not (is_late and each.has_peer_url(*earlier)) or await list_known_members(each.host.url, local.tls)
         ]
         try:
-            if replaced := find_member_to_replace(members, newcomer.url, urls, active_ids=active):
+            if replaced := find_replaced(members, newcomer.url, urls, active_ids=active):
                 await store.remove_member(replaced.member_id)
                 text = "%s takes the place of the member %s of etcd"
                 logging.getLogger("etcd").warning(text, newcomer.address, replaced.member_id)
             elif not learners:
-                return build_new_membership(await store.add_learner(newcomer.url), newcomer)
+                return describe_joining(await store.add_learner(newcomer.url), newcomer)
             elif is_late:
-                raise CannotJoinError(f"{local_etcd.find_host(learners[0]).address} joins first")
+                raise CannotJoinError(f"{local.find_host(learners[0]).address} joins first")
             else:
-                await asyncio.sleep(MEMBER_CHANGE_RETRY_DELAY_S)
+                await asyncio.sleep(RETRY_DELAY_S)
         except StoreUnavailableError:
             if is_late:
                 raise
-            await asyncio.sleep(MEMBER_CHANGE_RETRY_DELAY_S)
+            await asyncio.sleep(RETRY_DELAY_S)
         members = await store.list_members()
 
 
-def build_new_membership(members: Sequence[ListedEtcdMember], newcomer: EtcdMemberHost) -> EtcdJoinParameters:
-    """Return etcd's `--initial-cluster` value and the member id for a newly added host."""
+def describe_joining(members: Sequence[ListedEtcdMember], newcomer: EtcdMemberHost) -> EtcdJoinParameters:
     (own,) = (each for each in members if each.has_peer_url(newcomer.url))
     return EtcdJoinParameters(format_initial_cluster(members, newcomer.url, newcomer.address), own.member_id)
 
 
-def explain_refused_admission(server: EtcdMemberHost, error: StoreError | CannotJoinError) -> str:
-    """Return the message that says why an etcd server has not added this host as a member."""
+def explain_refusal(server: EtcdMemberHost, error: StoreError | CannotJoinError) -> str:
     remedy = (
         "; etcd adds a member only when all others have been connected for 5 s, so start or remove a lost host first"
         if "unhealthy cluster" in str(error)

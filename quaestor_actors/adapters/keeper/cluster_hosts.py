@@ -15,7 +15,7 @@ from dataclasses import replace
 from math import inf
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.adapters.keeper.admission import admit_host, build_new_membership, explain_refused_admission
+from quaestor_actors.adapters.keeper.admission import admit_host, describe_joining, explain_refusal
 from quaestor_actors.adapters.keeper.hosts import EtcdJoinParameters, LocalEtcd
 from quaestor_actors.adapters.keeper.peer_port import EtcdClusterView, fetch_members
 from quaestor_actors.core.etcd.exposure import parse_url
@@ -25,11 +25,11 @@ from quaestor_actors.core.etcd.founding import (
     EtcdHostReport,
     EtcdMemberHost,
     MissingReportReason,
-    build_initial_cluster_token,
+    build_cluster_token,
     compute_member_id,
 )
-from quaestor_actors.core.etcd.membership import CannotJoinError, ListedEtcdMember, is_awaited_as_second_voter
-from quaestor_actors.core.etcd.upkeep import EtcdMaintenanceSettings
+from quaestor_actors.core.etcd.membership import CannotJoinError, ListedEtcdMember, is_awaited_voter
+from quaestor_actors.core.etcd.upkeep import UpkeepRules
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import Delete, KeyValue, Put, StoreDeniedError, StoreError, StoreUnavailableError
 
@@ -37,62 +37,48 @@ if TYPE_CHECKING:
     from quaestor_actors.adapters.etcd.members import EtcdAdminClient
 
 HOSTS_KEY_PREFIX: Final = "quaestor/etcd/hosts/"
-"""The prefix of the etcd keys in which each member publishes the URLs of its configured hosts.
-
-The member id follows the prefix.
-"""
-ETCD_RESPONSE_TIMEOUT_S: Final = 1.0
+"""Under this prefix and its id, each member publishes the URLs of its configured hosts."""
+RESPONSE_TIMEOUT_S: Final = 1.0
 
 
 class ClusterEtcdHostsClient:
-    """The keeper's client for the other hosts of a cluster, which queries their etcd servers.
-
-    It implements `OtherHostsClient`.
-    """
+    """The `OtherHostsClient` of a cluster."""
 
     def __init__(
         self,
         local_etcd: LocalEtcd,
         spec: StoreSpec,
-        rules: EtcdMaintenanceSettings,
+        rules: UpkeepRules,
         *,
         environ: Mapping[str, str],
         has_cookie: bool,
     ) -> None:
-        """Store the settings, without connecting yet.
-
-        Args:
-            local_etcd: the member on this host.
-            spec: has the certificates and the user for etcd's clients.
-            rules: the limits of all members.
-            environ: may have the user and the password.
-            has_cookie: whether the certificates come from the cookie.
-        """
-        self._local_etcd = local_etcd
-        self._etcd_connection_spec = spec
-        self._upkeep_rules = rules
+        """`spec` has the certificates and the user for etcd's clients. With `has_cookie`, they come from the cookie."""
+        self._local = local_etcd
+        self._spec = spec
+        self._rules = rules
         self._environ = environ
         self._has_cookie = has_cookie
-        self._clients_by_endpoint: dict[tuple[str, int], EtcdAdminClient] = {}
+        self._clients: dict[tuple[str, int], EtcdAdminClient] = {}
 
     async def fetch_report(self, host: EtcdMemberHost) -> EtcdHostReport | MissingReportReason:
-        """Return the state of a host's etcd, or the reason why the host does not answer."""
-        known = await fetch_members(host.url, self._local_etcd.tls)
+        known = await fetch_members(host.url, self._local.tls)
         if not isinstance(known, EtcdClusterView):
             return MissingReportReason.LOST if known is MissingReportReason.FOREIGN and not self._has_cookie else known
-        own, files = self._local_etcd.files.read_disk_state(), self._local_etcd.files
-        url = self._local_etcd.this_host.url
+        own, files = self._local.files.read_state(), self._local.files
+        url = self._local.this_host.url
         if own.random_bootstrap_id and (listed := known.find_member(url)) and (listed.name or not listed.is_learner):
             # An operator may have added this host with etcdctl. It may then join although the others do not name it.
             # Its own failed join gives it no such right.
-            files.record_host_in_member_list()
-        certain, named = await self._fetch_members_and_hosts(known, host)
+            files.record_listed()
+        certain, named = await self._fetch_lists(known, host)
 
-        def was_local_data_copied_from(member: ListedEtcdMember) -> bool:
-            return member.member_id == own.member_id and self._local_etcd.is_member_on_other_host(member)
+        def is_original(member: ListedEtcdMember) -> bool:
+            """Return whether this host's data is a copy of the member's."""
+            return member.member_id == own.member_id and self._local.is_elsewhere(member)
 
         has_served = any(each.client_urls for each in known.members)
-        founder = compute_member_id(url, build_initial_cluster_token(own.bootstrap_id_by_founding_host))
+        founder = compute_member_id(url, build_cluster_token(own.bootstrap_id_by_founding_host))
         return EtcdHostReport(
             disk=EtcdDiskState(
                 status=EtcdDataStatus.MEMBER if has_served else EtcdDataStatus.FOUNDING,
@@ -102,23 +88,21 @@ class ClusterEtcdHostsClient:
                 cluster_id=known.cluster_id,
             ),
             hosts=frozenset(named),
-            members=None
-            if certain is None
-            else frozenset(m.member_id for m in certain if not was_local_data_copied_from(m)),
+            members=None if certain is None else frozenset(each.member_id for each in certain if not is_original(each)),
             bootstrap_ids_of_admitted_hosts=frozenset(
-                [own.random_bootstrap_id] if is_awaited_as_second_voter(known.members, url) else []
+                [own.random_bootstrap_id] if is_awaited_voter(known.members, url) else []
             ),
-            is_requesting_host_an_etcd_member=files.was_host_in_member_list,
+            is_requesting_host_an_etcd_member=files.was_listed,
         )
 
-    async def _fetch_members_and_hosts(
+    async def _fetch_lists(
         self, known: EtcdClusterView, host: EtcdMemberHost
     ) -> tuple[Sequence[ListedEtcdMember] | None, Mapping[str, str]]:
         """Fetch the member list of another host's etcd, and the hosts in that host's configuration.
 
         The member list is None if that etcd has no majority.
         """
-        addresses = {each.url: each.address for each in self._local_etcd.hosts}
+        addresses = {each.url: each.address for each in self._local.hosts}
         # Without a key, such as that of an earlier version, the members stand for the list.
         named = {addresses.get(each.host.url, each.name): each.host.url for each in known.members}
         server = known.find_member(host.url)
@@ -126,7 +110,7 @@ class ClusterEtcdHostsClient:
             return None, named
         try:
             entries = (await store.get(HOSTS_KEY_PREFIX + server.member_id)).entries
-            return await store.list_members(is_linearizable=False), _decode_host_urls(entries[0]) if entries else named
+            return await store.list_members(is_linearizable=False), _decode_urls(entries[0]) if entries else named
         except StoreDeniedError:
             # etcd checks the user only when a majority has confirmed the read.
             return known.members, named
@@ -134,31 +118,26 @@ class ClusterEtcdHostsClient:
             return None, named
 
     async def admit(self, host: EtcdMemberHost) -> EtcdJoinParameters | None:
-        """Add this host as a member through another host's etcd, or return None if it does not answer.
-
-        Raises:
-            CannotJoinError: it refuses.
-        """
-        this, known = self._local_etcd.this_host, await fetch_members(host.url, self._local_etcd.tls)
+        this, known = self._local.this_host, await fetch_members(host.url, self._local.tls)
         server = known.find_member(host.url) if isinstance(known, EtcdClusterView) else None
         if not isinstance(known, EtcdClusterView) or server is None or (store := self._get_client(server)) is None:
             return None
-        if is_awaited_as_second_voter(known.members, this.url):
-            return build_new_membership(known.members, this)
-        urls = list((await self._fetch_members_and_hosts(known, host))[1].values())
-        if this.url not in urls and self._local_etcd.files.was_host_in_member_list:
+        if is_awaited_voter(known.members, this.url):
+            return describe_joining(known.members, this)
+        urls = list((await self._fetch_lists(known, host))[1].values())
+        if this.url not in urls and self._local.files.was_listed:
             urls = [this.url, *(each.host.url for each in known.members)]
         try:
-            return await admit_host(this, urls, store, self._local_etcd, self)
+            return await admit_host(this, urls, store, self._local, self)
         except StoreDeniedError as error:
             own = known.find_member(this.url)
             if own is not None and not own.name:
-                return build_new_membership(known.members, this)
+                return describe_joining(known.members, this)
             remove = "" if own is None else f"etcdctl member remove {own.member_id}, then "
             remedy = f"as etcd's user root, run: {remove}etcdctl member add {this.address} --peer-urls={this.url}"
-            raise CannotJoinError(f"{explain_refused_admission(host, error)}; {remedy}") from error
+            raise CannotJoinError(f"{explain_refusal(host, error)}; {remedy}") from error
         except (StoreError, CannotJoinError) as error:
-            raise CannotJoinError(explain_refused_admission(host, error)) from error
+            raise CannotJoinError(explain_refusal(host, error)) from error
 
     async def ask_for_vote(self, member_id: str, members: Sequence[ListedEtcdMember]) -> None:
         """Have etcd's leader promote this host's learner. Another server would forward that without the user."""
@@ -168,24 +147,20 @@ class ClusterEtcdHostsClient:
                     await store.promote_learner(member_id)
 
     async def defragment(self, host: EtcdMemberHost, *, is_quiet: bool) -> bool | None:
-        """Defragment a host's etcd database if needed, and return whether it then has free space.
-
-        The result is None if that is unknown.
-        """
         from quaestor_actors.adapters.keeper.maintenance import defragment  # noqa: PLC0415 - as in `_get_client`
 
-        known = await fetch_members(host.url, self._local_etcd.tls)
+        known = await fetch_members(host.url, self._local.tls)
         server = known.find_member(host.url) if isinstance(known, EtcdClusterView) else None
         if server is None or (store := self._get_client(server)) is None:
             return None
         try:
-            return await defragment(store, self._upkeep_rules, is_quiet=is_quiet)
+            return await defragment(store, self._rules, is_quiet=is_quiet)
         except StoreError as error:
             logging.getLogger("etcd").info("cannot defragment the etcd of %s: %s", host.address, error)
             return None
 
-    async def publish_host_list(self, own: ListedEtcdMember, members: Sequence[ListedEtcdMember]) -> Collection[str]:
-        """Publish this host's list of hosts, and delete the keys of members that have left. See `OtherHostsClient`."""
+    async def publish_hosts(self, own: ListedEtcdMember, members: Sequence[ListedEtcdMember]) -> Collection[str]:
+        """It also deletes the keys of members that have left."""
         if (store := self._get_client(own)) is None:
             return ()
         found = {
@@ -193,10 +168,10 @@ class ClusterEtcdHostsClient:
         }
         gone = found.keys() - {each.member_id for each in members}
         changes: list[Put | Delete] = [Delete(key=HOSTS_KEY_PREFIX + each) for each in gone]
-        value, known = json.dumps(dict(self._local_etcd.hosts), sort_keys=True), found.get(own.member_id)
+        value, known = json.dumps(dict(self._local.hosts), sort_keys=True), found.get(own.member_id)
         is_current = known is not None and known.value == value
         # A member that has never had others needs no key.
-        if not is_current and (found or len(members) > 1 or self._local_etcd.other_hosts):
+        if not is_current and (found or len(members) > 1 or self._local.other_hosts):
             changes.append(Put(key=HOSTS_KEY_PREFIX + own.member_id, value=value))
         if changes:
             await store.transact(changes)
@@ -204,12 +179,11 @@ class ClusterEtcdHostsClient:
         return [member_id for member_id, entry in found.items() if entry.mod_revision > revision]
 
     async def close(self) -> None:
-        """Close all connections."""
-        for store in self._clients_by_endpoint.values():
+        for store in self._clients.values():
             await store.close()
 
     def _get_client(self, member: ListedEtcdMember) -> EtcdAdminClient | None:
-        """Return a cached or new client for an etcd member, or None if the member has never served."""
+        """Return None if the member has never served."""
         url = next(filter(None, map(parse_url, member.client_urls)), None)
         if url is None:
             return None
@@ -217,16 +191,16 @@ class ClusterEtcdHostsClient:
         from quaestor_actors.adapters.etcd.members import EtcdAdminClient  # noqa: PLC0415
 
         endpoint = url.host, url.port
-        if endpoint not in self._clients_by_endpoint:
-            spec = replace(self._etcd_connection_spec, endpoints=(endpoint,))
+        if endpoint not in self._clients:
+            spec = replace(self._spec, endpoints=(endpoint,))
             log = logging.getLogger("keeper.etcd")
-            self._clients_by_endpoint[endpoint] = EtcdAdminClient(
-                spec, environ=self._environ, log=log, response_timeout_s=ETCD_RESPONSE_TIMEOUT_S
+            self._clients[endpoint] = EtcdAdminClient(
+                spec, environ=self._environ, log=log, response_timeout_s=RESPONSE_TIMEOUT_S
             )
-        return self._clients_by_endpoint[endpoint]
+        return self._clients[endpoint]
 
 
-def _decode_host_urls(entry: KeyValue) -> dict[str, str]:
+def _decode_urls(entry: KeyValue) -> dict[str, str]:
     try:
         return {str(address): str(url) for address, url in json.loads(entry.value).items()}
     except (ValueError, AttributeError):

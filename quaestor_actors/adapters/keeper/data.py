@@ -8,27 +8,24 @@ from collections.abc import Mapping
 from itertools import count
 from pathlib import Path
 
-from quaestor_actors.adapters.etcd.first_start import has_lost_write_ahead_log, undo_unfinished_start
+from quaestor_actors.adapters.etcd.first_start import has_lost_log, undo_unfinished_start
 from quaestor_actors.adapters.etcd.wal import has_had_leader, has_write_ahead_log, read_data_owner
 from quaestor_actors.adapters.machine.file_access import access_files_as_user
 from quaestor_actors.core.etcd.flags import START_RECORD_FILE
 from quaestor_actors.core.etcd.founding import EtcdDataStatus, EtcdDiskState
 from quaestor_actors.util.atomic_file import write_atomically
 
-JOIN_TICKET_BYTES = 16
-_PLAINTEXT_UNTIL_RESTART_MARKER = "until the next start"
+TICKET_BYTES = 16
+_UNTIL_RESTART = "until the next start"
 
 
 class EtcdFiles:
-    """The data directory and the keeper's state files of one etcd.
-
-    Methods that write raise `OSError`.
-    """
+    """The paths need not exist yet. Methods that write raise `OSError`."""
 
     def __init__(
         self, directory: Path, *, data: Path, etcd: Path, log: Path | None = None, owner: tuple[int, int] | None = None
     ) -> None:
-        """Store the paths, which need not exist yet.
+        """Know where the files of one etcd are.
 
         Args:
             directory: contains all the other paths.
@@ -38,193 +35,158 @@ class EtcdFiles:
             owner: the user and the group that etcd runs as; None: those of this process.
         """
         self.directory, self.etcd_data_dir, self.wal_directory = directory, etcd, log
-        self.other_hosts_lost_flag_file = directory / "alone"
+        self.alone_file = directory / "alone"
         """The file with which an operator declares that the other hosts have lost their data for good."""
-        self._data_and_records_directory, self._owner_uid_and_gid = data, owner
-        self._effective_wal_directory = log or etcd / "member" / "wal"
-        self._database_file = etcd / "member" / "snap" / "db"
-        self._join_ticket_file = data / "ticket"
-        self._founding_hosts_file = data / "founders.json"
-        self._admitted_tickets_file = data / "invited.json"
-        self._damage_flag_file = data / "damaged"
-        self._crash_count_file = data / "crashes"
-        self._plaintext_peer_port_file = data / "plain-port"
-        self._membership_flag_file = data / "listed"
-        self._start_delay_reason_file = directory / "waits"
-        self._start_id_file = directory / START_RECORD_FILE
+        self._data, self._owner = data, owner
+        self._wal = log or etcd / "member" / "wal"
+        self._database = etcd / "member" / "snap" / "db"
+        self._ticket = data / "ticket"
+        self._founders = data / "founders.json"
+        self._invited = data / "invited.json"
+        self._damaged = data / "damaged"
+        self._crashes = data / "crashes"
+        self._plain_port = data / "plain-port"
+        self._listed = data / "listed"
+        self._waits = directory / "waits"
+        self._started = directory / START_RECORD_FILE
 
-    def prepare_for_start(self) -> None:
-        """Prepare the directory for a start of etcd. Call this only while no etcd runs in it."""
-        with access_files_as_user(self._owner_uid_and_gid):
-            if self._database_file.exists():
+    def prepare(self) -> None:
+        """Call this before a start, while no etcd runs in the directory."""
+        with access_files_as_user(self._owner):
+            if self._database.exists():
                 undo_unfinished_start(self.etcd_data_dir, self.wal_directory)
-        self.create_directories()
+        self.create()
 
-    def create_directories(self) -> None:
-        """Create etcd's directories, and a random ticket that identifies this host while it has no data.
-
-        The directories are accessible only to their owner.
-        """
-        with access_files_as_user(self._owner_uid_and_gid):
-            for each in (self.directory, self._data_and_records_directory):
+    def create(self) -> None:
+        """Create the directories, for their owner alone, and the ticket that stands for this host without data."""
+        with access_files_as_user(self._owner):
+            for each in (self.directory, self._data):
                 each.mkdir(mode=0o700, parents=True, exist_ok=True)
-            if not has_write_ahead_log(self._effective_wal_directory) and not self._join_ticket_file.exists():
-                write_atomically(self._join_ticket_file, os.urandom(JOIN_TICKET_BYTES).hex(), is_synced=True)
+            if not has_write_ahead_log(self._wal) and not self._ticket.exists():
+                write_atomically(self._ticket, os.urandom(TICKET_BYTES).hex(), is_synced=True)
 
     @property
-    def has_database_without_wal(self) -> bool:
-        """Whether etcd's database file exists although its write-ahead log (WAL) is missing.
+    def has_lost_log(self) -> bool:
+        """A new member must not start with a database that is left without its write-ahead log."""
+        with access_files_as_user(self._owner):
+            return has_lost_log(self.etcd_data_dir, self.wal_directory)
 
-        A new etcd member must not start with such a leftover database.
-        """
-        with access_files_as_user(self._owner_uid_and_gid):
-            return has_lost_write_ahead_log(self.etcd_data_dir, self.wal_directory)
-
-    def read_disk_state(self) -> EtcdDiskState:
-        """Return the state of this host's etcd data on disk."""
-        founders = json.loads(self._read_file(self._founding_hosts_file) or "{}")
-        with access_files_as_user(self._owner_uid_and_gid):
-            if not has_write_ahead_log(self._effective_wal_directory):
+    def read_state(self) -> EtcdDiskState:
+        founders = json.loads(self._read(self._founders) or "{}")
+        with access_files_as_user(self._owner):
+            if not has_write_ahead_log(self._wal):
                 return EtcdDiskState(
                     status=EtcdDataStatus.EMPTY,
-                    random_bootstrap_id=self._read_file(self._join_ticket_file),
+                    random_bootstrap_id=self._read(self._ticket),
                     bootstrap_id_by_founding_host=founders,
                 )
-            identity = read_data_owner(self._effective_wal_directory)
+            identity = read_data_owner(self._wal)
             return EtcdDiskState(
-                status=EtcdDataStatus.MEMBER
-                if has_had_leader(self._effective_wal_directory)
-                else EtcdDataStatus.FOUNDING,
+                status=EtcdDataStatus.MEMBER if has_had_leader(self._wal) else EtcdDataStatus.FOUNDING,
                 bootstrap_id_by_founding_host=founders,
                 member_id="" if identity is None else identity.member_id,
                 cluster_id="" if identity is None else identity.cluster_id,
-                is_declared_last_host_with_data=self.other_hosts_lost_flag_file.exists(),
-                directory=str(self._data_and_records_directory.absolute()),
+                is_declared_last_host_with_data=self.alone_file.exists(),
+                directory=str(self._data.absolute()),
             )
 
-    def record_founding_hosts(self, founders: Mapping[str, str]) -> None:
-        """Record the hosts with which this host founds an etcd cluster."""
-        self._write_or_remove_file(self._founding_hosts_file, json.dumps(dict(founders), sort_keys=True))
+    def record_founders(self, founders: Mapping[str, str]) -> None:
+        self._write(self._founders, json.dumps(dict(founders), sort_keys=True))
 
     @property
-    def tickets_of_admitted_hosts(self) -> frozenset[str]:
+    def invited_tickets(self) -> frozenset[str]:
         """The tickets of the hosts that 0.3.0 has added as voters here, which may still have to start."""
-        return frozenset(json.loads(self._read_file(self._admitted_tickets_file) or "{}").values())
+        return frozenset(json.loads(self._read(self._invited) or "{}").values())
 
     @property
-    def was_host_in_member_list(self) -> bool:
-        """Whether this host, while it had no etcd data, found itself in etcd's member list.
+    def was_listed(self) -> bool:
+        """Whether this host, while it had no data, found itself in etcd's member list. If so, it keeps its entry."""
+        return bool(self._read(self._listed))
 
-        If so, it keeps its entry in that list.
-        """
-        return bool(self._read_file(self._membership_flag_file))
-
-    def record_host_in_member_list(self) -> None:
-        """Record that this host is among the members of etcd."""
-        self._write_or_remove_file(self._membership_flag_file, "yes")
+    def record_listed(self) -> None:
+        self._write(self._listed, "yes")
 
     @property
     def is_damaged(self) -> bool:
         """Whether this host's data was found to differ from that of the other hosts."""
-        with access_files_as_user(self._owner_uid_and_gid):
-            return self._damage_flag_file.exists()
+        with access_files_as_user(self._owner):
+            return self._damaged.exists()
 
     def record_damage(self) -> None:
-        """Record that this host's data differs from that of the other hosts."""
-        self._write_or_remove_file(self._damage_flag_file, "yes")
+        self._write(self._damaged, "yes")
 
     @property
-    def has_plaintext_peer_port(self) -> bool:
+    def has_plain_port(self) -> bool:
         """Whether etcd listens for the others without TLS, because it is not yet secured."""
-        return bool(self._read_file(self._plaintext_peer_port_file))
+        return bool(self._read(self._plain_port))
 
-    def record_plaintext_peer_port(self, *, is_ending: bool) -> None:
-        """Record that this host's etcd uses no TLS on the port for the other hosts.
+    def record_plain_port(self, *, is_ending: bool) -> None:
+        """Without `is_ending`, the port is plain from etcd's next start on. With it, only until that start."""
+        self._write(self._plain_port, _UNTIL_RESTART if is_ending else "yes")
 
-        Without `is_ending`, this holds from etcd's next start on. With `is_ending`, it holds only until that start.
-        """
-        self._write_or_remove_file(
-            self._plaintext_peer_port_file, _PLAINTEXT_UNTIL_RESTART_MARKER if is_ending else "yes"
-        )
-
-    def update_crash_count(self, *, has_crashed: bool) -> int:
+    def count_crashes(self, *, has_crashed: bool) -> int:
         """Record whether etcd's last run crashed, and return the number of crashes in a row with this data."""
-        crash_dots = self._read_file(self._crash_count_file) + "." if has_crashed else ""
-        self._write_or_remove_file(self._crash_count_file, crash_dots)
-        return len(crash_dots)
+        dots = self._read(self._crashes) + "." if has_crashed else ""
+        self._write(self._crashes, dots)
+        return len(dots)
 
     def record_start(self, *, is_alone: bool) -> None:
-        """Record in the state files that etcd starts now.
-
-        If etcd starts without the other hosts, the operator's `other_hosts_lost_flag_file` is kept for now, because
-        etcd may be killed before it has removed the other members.
-        """
+        """If etcd starts alone, `alone_file` stays for now: etcd may be killed before it has removed the others."""
         start = str(os.getpid())
-        self._write_or_remove_file(self.other_hosts_lost_flag_file, start if is_alone else "")
-        if self._read_file(self._plaintext_peer_port_file) == _PLAINTEXT_UNTIL_RESTART_MARKER:
-            self._write_or_remove_file(self._plaintext_peer_port_file, "")
-        self.start_delay_reason = ""
-        self._write_or_remove_file(self._start_id_file, start)
+        self._write(self.alone_file, start if is_alone else "")
+        if self._read(self._plain_port) == _UNTIL_RESTART:
+            self._write(self._plain_port, "")
+        self.wait_reason = ""
+        self._write(self._started, start)
 
     @property
-    def has_started_without_other_hosts(self) -> bool:
-        """Whether etcd was last started without the other hosts, because of `other_hosts_lost_flag_file`.
+    def has_started_alone(self) -> bool:
+        """Whether etcd was last started because of `alone_file`, and that file still exists."""
+        return self._read(self.alone_file) == self.start_id != ""
 
-        It is true only while that file still exists.
-        """
-        return self._read_file(self.other_hosts_lost_flag_file) == self.last_etcd_start_id != ""
-
-    def record_etcd_is_serving(self) -> None:
-        """Record that etcd now serves requests, by removing the files that were only needed for its start.
-
-        This host's join ticket is removed, so that it cannot be used again after a loss of the data. The operator's
-        `other_hosts_lost_flag_file` is removed if etcd was started because of it.
-        """
-        self._write_or_remove_file(self._join_ticket_file, "")
-        if self.has_started_without_other_hosts:
-            self._write_or_remove_file(self.other_hosts_lost_flag_file, "")
-        self.start_delay_reason = ""
+    def record_serving(self) -> None:
+        """Remove the files that only the start needed. The ticket must not be used again after a loss of the data."""
+        self._write(self._ticket, "")
+        if self.has_started_alone:
+            self._write(self.alone_file, "")
+        self.wait_reason = ""
 
     @property
-    def last_etcd_start_id(self) -> str:
+    def start_id(self) -> str:
         """A text that differs after each start of etcd."""
-        return self._read_file(self._start_id_file)
+        return self._read(self._started)
 
-    def move_data_aside(self) -> Path:
+    def move_aside(self) -> Path:
         """Rename the data directory so that etcd starts without it, and return its new path."""
-        with access_files_as_user(self._owner_uid_and_gid):
+        with access_files_as_user(self._owner):
             # The log goes first, because with a log alone the host would pass for a member.
-            for each in (
-                path
-                for path in (self.wal_directory, self._data_and_records_directory)
-                if path is not None and path.exists()
-            ):
+            for each in (path for path in (self.wal_directory, self._data) if path is not None and path.exists()):
                 aside = next(path for number in count(1) if not (path := Path(f"{each}.unused-{number}")).exists())
                 each.rename(aside)
-        self.create_directories()
+        self.create()
         return aside.absolute()
 
     @property
-    def start_delay_reason(self) -> str:
+    def wait_reason(self) -> str:
         """The reason why etcd does not start yet; empty if it is starting or has started."""
-        return self._read_file(self._start_delay_reason_file)
+        return self._read(self._waits)
 
-    @start_delay_reason.setter
-    def start_delay_reason(self, reason: str) -> None:
-        self._write_or_remove_file(self._start_delay_reason_file, reason)
+    @wait_reason.setter
+    def wait_reason(self, reason: str) -> None:
+        self._write(self._waits, reason)
 
-    def _read_file(self, file: Path) -> str:
-        """Return the content of a file, or an empty string if it cannot be read."""
+    def _read(self, file: Path) -> str:
+        """Return "" if the file cannot be read."""
         try:
-            with access_files_as_user(self._owner_uid_and_gid):
+            with access_files_as_user(self._owner):
                 return file.read_text(encoding="utf-8")
         except OSError:
             return ""
 
-    def _write_or_remove_file(self, file: Path, text: str) -> None:
-        """Write a text to a file, or remove the file if the text is empty."""
-        with access_files_as_user(self._owner_uid_and_gid):
+    def _write(self, file: Path, text: str) -> None:
+        """An empty text removes the file."""
+        with access_files_as_user(self._owner):
             if not text:
                 file.unlink(missing_ok=True)
-            elif text != self._read_file(file):
-                write_atomically(file, text, is_synced=file.parent == self._data_and_records_directory)
+            elif text != self._read(file):
+                write_atomically(file, text, is_synced=file.parent == self._data)

@@ -18,7 +18,7 @@ from quaestor_actors.adapters.keeper.cluster_etcd import parse_local_etcd, parse
 from quaestor_actors.adapters.keeper.cluster_hosts import ClusterEtcdHostsClient
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd
 from quaestor_actors.adapters.keeper.program import execute_etcd
-from quaestor_actors.adapters.keeper.start import EtcdStartPlan, EtcdVersionCheck, prepare_etcd_start
+from quaestor_actors.adapters.keeper.start import EtcdStartPlan, VersionCheck, prepare_start
 from quaestor_actors.adapters.members.etcd_start import EtcdStartOptions, pop_start_options
 from quaestor_actors.adapters.output.member_output import build_log_path
 from quaestor_actors.adapters.records import store_file
@@ -28,21 +28,16 @@ from quaestor_actors.core.etcd.choice import EtcdProgram
 from quaestor_actors.core.etcd.exposure import parse_url
 from quaestor_actors.core.etcd.flags import (
     convert_variable_to_flag,
-    has_initial_state_override,
+    overrides_initial_state,
     parse_flags,
     uses_cookie_certificates,
 )
-from quaestor_actors.core.etcd.known_bugs import Version, strip_workaround_arguments
+from quaestor_actors.core.etcd.known_bugs import Version, strip_workaround
 from quaestor_actors.core.spec import StoreSpec
 
 
 def main(program: str, arguments: list[str]) -> None:
-    """Find the other hosts, and replace this process by etcd.
-
-    Args:
-        program: the path of etcd in the configuration.
-        arguments: etcd's arguments in the configuration.
-    """
+    """`program` and `arguments` are those of the configuration."""
     options = pop_start_options(os.environ)
     logging.basicConfig(format="quaestor: %(message)s", level=logging.WARNING)
     variables = {
@@ -53,8 +48,8 @@ def main(program: str, arguments: list[str]) -> None:
     if owner is not None:
         os.setgroups(owner.groups)
     kept = parse_local_etcd(flags, directory=Path.cwd(), owner=None if owner is None else (owner.uid, owner.gid))
-    kept.files.prepare_for_start()
-    spec = _prepare_etcd_client_spec(kept, flags, options)
+    kept.files.prepare()
+    spec = _prepare_client(kept, flags, options)
 
     def choose_program(joins: Version) -> EtcdProgram:
         named = None if options.is_program_found else program
@@ -64,12 +59,12 @@ def main(program: str, arguments: list[str]) -> None:
         )
 
     start = EtcdStartPlan((), checks_corruption=False)
-    if not has_initial_state_override(arguments):
+    if not overrides_initial_state(arguments):
         # Choosing a program runs programs, and writes into the data directory. Only etcd's own user may do that.
         check_version = choose_program if owner is None else lambda _: None
         log = build_log_path(find_log_directory(os.environ, Path(options.directory)), ETCD_MEMBER_NAME)
-        start = asyncio.run(_prepare_etcd_start(kept, flags, spec, log, check_version))
-    if kept.files.has_plaintext_peer_port:
+        start = asyncio.run(_plan_start(kept, flags, spec, log, check_version))
+    if kept.files.has_plain_port:
         arguments.append(f"--listen-peer-urls={flags['listen-peer-urls'].replace('https:', 'http:')}")
     if uses_cookie_certificates(flags):
         from quaestor_actors.adapters.keeper.certificates import record_loaded_cas  # noqa: PLC0415 - it delays a start
@@ -81,13 +76,13 @@ def main(program: str, arguments: list[str]) -> None:
         os.setresuid(owner.uid, owner.uid, owner.uid)
     chosen = choose_program(start.cluster_version)
     # The configuration's arguments are for `program`, which need not be the chosen one.
-    command = [*strip_workaround_arguments(arguments), *start.arguments]
+    command = [*strip_workaround(arguments), *start.arguments]
     execute_etcd(
         chosen.path, chosen.version, command, os.environ, checks_corruption=start.checks_corruption, is_attended=False
     )
 
 
-def _prepare_etcd_client_spec(kept: LocalEtcd, flags: Mapping[str, str], options: EtcdStartOptions) -> StoreSpec:
+def _prepare_client(kept: LocalEtcd, flags: Mapping[str, str], options: EtcdStartOptions) -> StoreSpec:
     """Return the settings with which the cluster connects to its etcd.
 
     The certificates are written again if needed, because they may have been lost with the data.
@@ -104,18 +99,18 @@ def _prepare_etcd_client_spec(kept: LocalEtcd, flags: Mapping[str, str], options
     return cluster.stores[0]
 
 
-async def _prepare_etcd_start(
-    kept: LocalEtcd, flags: Mapping[str, str], spec: StoreSpec, log: Path, check_version: EtcdVersionCheck
+async def _plan_start(
+    kept: LocalEtcd, flags: Mapping[str, str], spec: StoreSpec, log: Path, check_version: VersionCheck
 ) -> EtcdStartPlan:
     url = parse_url(flags["listen-peer-urls"].partition(",")[0])
     if kept.other_hosts and url is not None:
-        from quaestor_actors.adapters.keeper.waiting_port import serve_host_report  # noqa: PLC0415 - as above
+        from quaestor_actors.adapters.keeper.waiting_port import serve_report  # noqa: PLC0415 - as above
 
-        serve_host_report(url, kept)
+        serve_report(url, kept)
     others = ClusterEtcdHostsClient(
         kept, spec, parse_upkeep_rules(flags), environ=os.environ, has_cookie=uses_cookie_certificates(flags)
     )
     try:
-        return await prepare_etcd_start(kept, others, log=log, check_version=check_version)
+        return await prepare_start(kept, others, log=log, check_version=check_version)
     finally:
         await others.close()

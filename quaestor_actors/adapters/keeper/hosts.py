@@ -15,8 +15,6 @@ from quaestor_actors.util.data_classes import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalEtcd:
-    """The etcd member on this host, with its files, its TLS settings and the list of all hosts."""
-
     this_host: EtcdMemberHost
     hosts: tuple[EtcdMemberHost, ...]
     """All hosts of the etcd, including this one."""
@@ -25,23 +23,18 @@ class LocalEtcd:
 
     @property
     def addresses(self) -> frozenset[str]:
-        """The addresses of all hosts."""
         return frozenset(each.address for each in self.hosts)
 
     @property
     def other_hosts(self) -> tuple[EtcdMemberHost, ...]:
-        """All hosts of the etcd except this one."""
         return tuple(each for each in self.hosts if each.address != self.this_host.address)
 
     def find_host(self, member: ListedEtcdMember) -> EtcdMemberHost:
-        """Return the host on which an etcd member runs.
-
-        If the configuration does not name that host, it is built from the member's entry in etcd's member list.
-        """
+        """A host that the configuration does not name is built from the member's entry in etcd's list."""
         listed = (each for each in self.hosts if member.has_peer_url(each.url))
         return next(listed, member.host if member.name else EtcdMemberHost(member.peer_urls[0], member.peer_urls[0]))
 
-    def is_member_on_other_host(self, member: ListedEtcdMember) -> bool:
+    def is_elsewhere(self, member: ListedEtcdMember) -> bool:
         """Return whether an etcd member is at the address of another configured host.
 
         If this host has that member's data, the data is a copy.
@@ -50,15 +43,13 @@ class LocalEtcd:
 
 
 class EtcdJoinParameters(NamedTuple):
-    """What a newly admitted member needs to start: the initial cluster and its id."""
-
     initial_cluster: str
     """The value of etcd's `--initial-cluster` flag, which lists all members as `name=url,...`."""
     member_id: str
 
 
 class OtherHostsClient(Protocol):
-    """The interface through which the keeper queries the other hosts of an etcd.
+    """How the keeper queries the other hosts of an etcd.
 
     For the etcd of groups, it talks to their peers daemons. For the etcd of a cluster, it talks to their etcd servers,
     because those hosts have no other port.
@@ -83,7 +74,7 @@ class OtherHostsClient(Protocol):
         The result is None if that is unknown.
         """
 
-    async def publish_host_list(self, own: ListedEtcdMember, members: Sequence[ListedEtcdMember]) -> Collection[str]:
+    async def publish_hosts(self, own: ListedEtcdMember, members: Sequence[ListedEtcdMember]) -> Collection[str]:
         """Publish this host's list of hosts, and return the ids of the members with a newer list.
 
         Raises:
@@ -91,14 +82,14 @@ class OtherHostsClient(Protocol):
         """
 
 
-async def fetch_host_reports(
+async def fetch_reports(
     others: OtherHostsClient, hosts: Iterable[EtcdMemberHost]
 ) -> dict[str, EtcdHostReport | MissingReportReason]:
-    """Fetch the state of each host's etcd, and return the reports by address."""
+    """Return the reports by address."""
     asked = {host.address: host for host in hosts}
     return dict(zip(asked, await asyncio.gather(*map(others.fetch_report, asked.values())), strict=True))
 
 
-def is_host_serving(report: EtcdHostReport | MissingReportReason) -> bool:
+def is_serving(report: EtcdHostReport | MissingReportReason) -> bool:
     """Return whether a host answers, and its etcd has a majority."""
     return isinstance(report, EtcdHostReport) and report.members is not None

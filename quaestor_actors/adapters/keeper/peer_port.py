@@ -1,8 +1,7 @@
 """Queries an etcd server over HTTP at its peer port, where it answers even without a majority.
 
-The servers of etcd query each other in the same way.
-
-Source: etcd 3.5, `server/etcdserver/api/etcdhttp/peer.go` and `server/etcdserver/corrupt.go`.
+The servers of etcd query each other in the same way. Source: etcd 3.5, `server/etcdserver/api/etcdhttp/peer.go` and
+`server/etcdserver/corrupt.go`.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Final, NamedTuple, NotRequired, TypedDict, cast
 from urllib.parse import urlsplit
 
-from quaestor_actors.core.etcd.damage import HashAndCompactedRevision
+from quaestor_actors.core.etcd.damage import DataDigest
 from quaestor_actors.core.etcd.founding import EtcdHostReport, MissingReportReason
 from quaestor_actors.core.etcd.known_bugs import Version, parse_version
 from quaestor_actors.core.etcd.membership import ListedEtcdMember
@@ -24,11 +23,8 @@ if TYPE_CHECKING:
 
     from quaestor_actors.util.json_types import Json
 
-    class _EtcdMemberJson(TypedDict):
-        """The JSON form of one member in the member list that etcd serves at its peer port.
-
-        A member that has not started has no name and no client URLs.
-        """
+    class _MemberJson(TypedDict):
+        """A member that has not started has no name and no client URLs."""
 
         id: int
         name: NotRequired[str]
@@ -44,19 +40,14 @@ _MAX_RESPONSE_BYTES: Final = 1_000_000
 
 
 class EtcdPeerTlsFiles(NamedTuple):
-    """The TLS files with which the servers of an etcd authenticate each other.
-
-    A field is None if there is no such file.
-    """
+    """The files with which the servers of an etcd authenticate each other. None means that there is no such file."""
 
     ca_certificate: str | None
     certificate: str | None
     key: str | None
 
     def build_context(self, *, is_server: bool) -> ssl.SSLContext:
-        """Build the TLS context for the server or the client end of a connection to etcd's peer port.
-
-        Host names are not checked, because etcd itself checks them when it joins the other servers.
+        """Host names are not checked, because etcd itself checks them when it joins the other servers.
 
         Raises:
             OSError: a file cannot be used.
@@ -81,16 +72,11 @@ class EtcdClusterView(NamedTuple):
     members: tuple[ListedEtcdMember, ...]
 
     def find_member(self, url: str) -> ListedEtcdMember | None:
-        """Return the etcd member that has this peer URL, or None if there is none."""
         return next((each for each in self.members if each.has_peer_url(url)), None)
 
 
 async def fetch_members(url: str, tls: EtcdPeerTlsFiles) -> EtcdClusterView | EtcdHostReport | MissingReportReason:
-    """Fetch the cluster id and the member list from an etcd server's peer port.
-
-    If that host's etcd has not started yet, its keeper answers at the port, and the result is an `EtcdHostReport`. If
-    there is no usable answer, the result is the reason.
-    """
+    """If the host's etcd has not started yet, its keeper answers at the port, with a report."""
     answer = await asyncio.to_thread(_get_json, url, MEMBERS_URL_PATH, tls)
     if isinstance(answer, MissingReportReason):
         return answer
@@ -99,7 +85,7 @@ async def fetch_members(url: str, tls: EtcdPeerTlsFiles) -> EtcdClusterView | Et
         return (
             records.decode(EtcdHostReport, found)
             if isinstance(found, dict)
-            else EtcdClusterView(cluster_id, tuple(map(_parse_member, cast("list[_EtcdMemberJson]", found))))
+            else EtcdClusterView(cluster_id, tuple(map(_parse_member, cast("list[_MemberJson]", found))))
         )
     except records.DAMAGED:
         return MissingReportReason.LOST
@@ -122,11 +108,8 @@ async def fetch_cluster_version(url: str, tls: EtcdPeerTlsFiles) -> Version:
     return ()
 
 
-async def fetch_data_digest(url: str, tls: EtcdPeerTlsFiles, revision: int) -> HashAndCompactedRevision | None:
-    """Fetch the hash of an etcd server's data at a revision.
-
-    Return None if the server does not answer, or does not have the revision.
-    """
+async def fetch_digest(url: str, tls: EtcdPeerTlsFiles, revision: int) -> DataDigest | None:
+    """Return None if the server does not answer, or does not have the revision."""
     match await asyncio.to_thread(_get_json, url, "/members/hashkv", tls, json.dumps({"revision": revision})):
         case {"hash": int() as digest, "compact_revision": int() as compacted}, _:
             return digest, compacted
@@ -136,7 +119,7 @@ async def fetch_data_digest(url: str, tls: EtcdPeerTlsFiles, revision: int) -> H
 def _get_json(
     url: str, path: str, tls: EtcdPeerTlsFiles, body: str | None = None
 ) -> tuple[Json, str] | MissingReportReason:
-    """Send a GET request to etcd's peer port, and return the JSON body and the cluster id header."""
+    """Return the JSON body and the cluster id header."""
     import ssl  # noqa: PLC0415 - as above
     from http.client import HTTPConnection, HTTPException, HTTPSConnection  # noqa: PLC0415
 
@@ -156,7 +139,7 @@ def _get_json(
         return MissingReportReason.LOST
 
 
-def _parse_member(member: _EtcdMemberJson) -> ListedEtcdMember:
+def _parse_member(member: _MemberJson) -> ListedEtcdMember:
     return ListedEtcdMember(
         member_id=f"{member['id']:x}",
         name=member.get("name", ""),

@@ -2,31 +2,29 @@
 
 from __future__ import annotations
 
+import errno
 import os
-from collections.abc import Mapping, Sequence
+import socket
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import Final, NoReturn
 
-from quaestor_actors.adapters.etcd.sockets import remove_dead_sockets
 from quaestor_actors.core.etcd.flags import convert_variable_to_flag, parse_flags
 from quaestor_actors.core.etcd.known_bugs import Version, list_workaround_arguments
 from quaestor_actors.core.etcd.upkeep import LOG_ENTRIES_PER_SNAPSHOT
 
 DEFAULT_ETCD_VARIABLES: Final = {"ETCD_SNAPSHOT_COUNT": str(LOG_ENTRIES_PER_SNAPSHOT), "ETCD_LOGGER": "zap"}
-"""The settings that quaestor gives every etcd, as environment variables.
+"""These are variables, because etcd refuses to start with an unknown argument, while it only logs an unknown variable.
 
-They are not arguments, because etcd refuses to start with an unknown argument, while it only logs an unknown variable.
 The logger is set because etcd 3.4 has another log format by default.
 """
-CORRUPTION_CHECKS_BEFORE_3_6: Final = {
+CHECKS_BEFORE_3_6: Final = {
     "ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK": "true",
     "ETCD_EXPERIMENTAL_CORRUPT_CHECK_TIME": "1h",
 }
 """The variables that make etcd check for damaged data at its start, and each hour."""
-CORRUPTION_CHECKS_SINCE_3_6: Final = {"ETCD_FEATURE_GATES": "InitialCorruptCheck=true", "ETCD_CORRUPT_CHECK_TIME": "1h"}
-"""The environment variables that enable the corruption checks of etcd 3.6 and later.
-
-These versions do not start if they also get the variables for earlier versions.
-"""
+CHECKS_SINCE_3_6: Final = {"ETCD_FEATURE_GATES": "InitialCorruptCheck=true", "ETCD_CORRUPT_CHECK_TIME": "1h"}
+"""These versions do not start if they also get the variables for earlier ones."""
 ETCD_3_6: Final = (3, 6)
 NO_PROXY_VARIABLES: Final = {"NO_PROXY": "*"}
 """The variables that keep etcd from reaching other hosts through HTTPS_PROXY, meant for the internet."""
@@ -41,20 +39,15 @@ def execute_etcd(
     checks_corruption: bool,
     is_attended: bool,
 ) -> NoReturn:
-    """Replace this process by etcd.
+    """The arguments and the environment take precedence over the settings here.
 
-    Args:
-        program: the path of etcd.
-        version: its version.
-        arguments: they take precedence over the settings here.
-        environment: its variables take precedence, too.
-        checks_corruption: whether etcd compares its data with that of others. If they differ at its start, it ends.
-        is_attended: see `list_workaround_arguments`.
+    With `checks_corruption`, etcd compares its data with that of others, and ends if they differ at its start.
+    `list_workaround_arguments` explains `is_attended`.
     """
     given = parse_flags(arguments).keys() | set(filter(None, map(convert_variable_to_flag, environment)))
     has_own_checks = any("corrupt-check" in flag for flag in given)
     settings = DEFAULT_ETCD_VARIABLES | (
-        (CORRUPTION_CHECKS_SINCE_3_6 if version >= ETCD_3_6 else CORRUPTION_CHECKS_BEFORE_3_6)
+        (CHECKS_SINCE_3_6 if version >= ETCD_3_6 else CHECKS_BEFORE_3_6)
         if checks_corruption and not has_own_checks
         else {}
     )
@@ -66,5 +59,17 @@ def execute_etcd(
         if given.isdisjoint(parse_flags([word]))
     )
     command = [program, *arguments, *careful]
-    remove_dead_sockets(command)
+    _remove_dead_sockets(command)
     os.execve(program, command, {**environment, **variables, **NO_PROXY_VARIABLES})  # noqa: S606 - it needs no shell
+
+
+def _remove_dead_sockets(arguments: Iterable[str]) -> None:
+    """Remove the Unix sockets that a killed etcd has left behind, because etcd 3.4 does not start while they exist."""
+    lists = (value for flag, value in parse_flags(arguments).items() if flag.startswith("listen-"))
+    for url in ",".join(lists).split(","):
+        scheme, _, path = url.partition("://")
+        if scheme in {"unix", "unixs"} and Path(path).is_socket():
+            with socket.socket(socket.AF_UNIX) as probe:
+                probe.setblocking(False)  # noqa: FBT003 - it has no name
+                if probe.connect_ex(path) == errno.ECONNREFUSED:
+                    Path(path).unlink(missing_ok=True)

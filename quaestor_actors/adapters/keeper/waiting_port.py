@@ -18,10 +18,8 @@ from quaestor_actors.util import records
 MAX_CONNECTIONS = 32
 
 
-def serve_host_report(url: EtcdUrl, local_etcd: LocalEtcd) -> None:
-    """Start an HTTP server that tells the other hosts the state of this host's etcd data.
-
-    The server runs on background threads, until this process execs etcd.
+def serve_report(url: EtcdUrl, local_etcd: LocalEtcd) -> None:
+    """Serve on background threads, until this process execs etcd.
 
     Raises:
         OSError: the port or a certificate cannot be used.
@@ -29,11 +27,11 @@ def serve_host_report(url: EtcdUrl, local_etcd: LocalEtcd) -> None:
     context = local_etcd.tls.build_context(is_server=True) if url.use_tls else None
     family = socket.AF_INET6 if ":" in url.host else socket.AF_INET
     listener = socket.create_server((url.host, url.port), family=family)
-    connection_slots = threading.Semaphore(MAX_CONNECTIONS)
+    slots = threading.Semaphore(MAX_CONNECTIONS)
 
-    class HostReportHandler(BaseHTTPRequestHandler):
+    class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            report = EtcdHostReport(disk=local_etcd.files.read_disk_state(), hosts=local_etcd.addresses)
+            report = EtcdHostReport(disk=local_etcd.files.read_state(), hosts=local_etcd.addresses)
             body = records.dumps(report).encode() if self.path == MEMBERS_URL_PATH else b""
             # The etcds of other hosts ask here, too. They try again after this status, and would end after some others.
             self.send_response(HTTPStatus.SERVICE_UNAVAILABLE)
@@ -43,16 +41,16 @@ def serve_host_report(url: EtcdUrl, local_etcd: LocalEtcd) -> None:
         def log_message(self, *_arguments: Any, **_names: Any) -> None:
             """Log nothing. The etcd of each other host sends ten requests a second, which would flood the log."""
 
-    def handle_connection(connection: socket.socket, address: Any) -> None:
+    def answer(connection: socket.socket, address: Any) -> None:
         # The other side reports a failed connection.
         with suppress(OSError), connection:
             connection.settimeout(PEER_PORT_TIMEOUT_S)
             with connection if context is None else context.wrap_socket(connection, server_side=True) as stream:
-                HostReportHandler(stream, address, None)  # type: ignore[arg-type]  # it does not use its server
-        connection_slots.release()
+                Handler(stream, address, None)  # type: ignore[arg-type]  # it does not use its server
+        slots.release()
 
-    def accept_connections() -> None:
-        while connection_slots.acquire():
-            threading.Thread(target=handle_connection, args=listener.accept(), daemon=True).start()
+    def accept() -> None:
+        while slots.acquire():
+            threading.Thread(target=answer, args=listener.accept(), daemon=True).start()
 
-    threading.Thread(target=accept_connections, daemon=True).start()
+    threading.Thread(target=accept, daemon=True).start()

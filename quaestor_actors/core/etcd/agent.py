@@ -25,16 +25,15 @@ DEFAULT_QUOTA_BYTES: Final = 2 << 30
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EtcdQuotaSettings:
-    """The configured facts about an etcd that decide when its database counts as nearly full."""
+    """What decides when an etcd's database counts as nearly full."""
 
     is_managed: bool = False
     """Whether a cluster or the peers daemon manages the etcd."""
     quota_bytes: int = DEFAULT_QUOTA_BYTES
-    """The quota in bytes to assume for an etcd that does not report its own, or 0 for no quota."""
+    """It is assumed for an etcd that does not report its own. 0 means no quota."""
 
 
 def find_etcd_agent(spec: ClusterSpec) -> AgentSpec | None:
-    """Return the agent that configures a cluster's etcd, or None if there is none."""
     return next((agent for agent in spec.agents if agent.agent_type == KEY_VALUE_STORE), None)
 
 
@@ -52,18 +51,15 @@ def manages_etcd(spec: ClusterSpec) -> bool:
 def find_managed_etcd(spec: ClusterSpec) -> AgentSpec | None:
     """Return the agent of the etcd that this host starts with generated arguments, or None."""
     agent = find_etcd_agent(spec)
-    return agent if agent is not None and spec.stores and _is_managed_etcd_on_this_host(agent) else None
+    return agent if agent is not None and spec.stores and _is_managed_here(agent) else None
 
 
 def is_multi_host_etcd(agent: AgentSpec) -> bool:
-    """Return whether an agent runs this host's member of a managed etcd that has several members.
-
-    Managed means that this host starts it with generated arguments.
-    """
-    return _is_managed_etcd_on_this_host(agent) and "," in read_etcd_flags(agent)["initial-cluster"]
+    """Return whether this host starts the agent with generated arguments, as one of several members of an etcd."""
+    return _is_managed_here(agent) and "," in read_etcd_flags(agent)["initial-cluster"]
 
 
-def _is_managed_etcd_on_this_host(agent: AgentSpec) -> bool:
+def _is_managed_here(agent: AgentSpec) -> bool:
     return (
         agent.agent_type == KEY_VALUE_STORE
         and agent.process_count > 0
@@ -91,7 +87,6 @@ def read_etcd_flags(agent: AgentSpec) -> dict[str, str]:
 
 
 def derive_quota_settings(spec: ClusterSpec) -> EtcdQuotaSettings:
-    """Return the quota of a cluster's etcd and whether it is managed, according to the configuration."""
     agent = find_etcd_agent(spec)
     return EtcdQuotaSettings(
         is_managed=manages_etcd(spec), quota_bytes=read_quota({} if agent is None else read_etcd_flags(agent))

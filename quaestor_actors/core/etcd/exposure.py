@@ -21,15 +21,12 @@ _FALSE_VALUES: Final = frozenset({"0", "f", "F", "false", "FALSE", "False"})
 
 
 class EtcdUrl(NamedTuple):
-    """An address of etcd."""
-
     host: str
     port: int
     use_tls: bool
 
     @property
     def address(self) -> str:
-        """The address as `host:port`."""
         return join_address(self.host, self.port)
 
 
@@ -47,12 +44,7 @@ def parse_url(text: str) -> EtcdUrl | None:
 
 
 def find_unprotected_addresses(spec: ClusterSpec, environ: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the non-loopback addresses at which a cluster's etcd accepts anyone, by its configuration.
-
-    Args:
-        spec: the cluster.
-        environ: has the user of a store that names none.
-    """
+    """Return the non-loopback addresses at which a cluster's etcd accepts anyone, by its configuration."""
     agent = find_etcd_agent(spec)
     if agent is None or not spec.stores:
         return ()
@@ -69,16 +61,15 @@ def find_unprotected_addresses(spec: ClusterSpec, environ: Mapping[str, str]) ->
         return ()
     # Authentication protects only the port for clients.
     clients = () if has_login else ("listen-client-urls", "listen-client-http-urls")
-    found = [url for flag in clients for url in _find_unprotected_urls(flags, flag, prefix="")]
-    found += _find_unprotected_urls(flags, "listen-peer-urls", prefix="peer-")
+    found = [url for flag in clients for url in _find_open_urls(flags, flag, prefix="")]
+    found += _find_open_urls(flags, "listen-peer-urls", prefix="peer-")
     return tuple(dict.fromkeys(url.address for url in found))
 
 
-def _find_unprotected_urls(flags: Mapping[str, str], flag: str, *, prefix: str) -> Iterator[EtcdUrl]:
+def _find_open_urls(flags: Mapping[str, str], flag: str, *, prefix: str) -> Iterator[EtcdUrl]:
     # A CA alone also makes etcd require a certificate.
-    needs_certificate = flags.get(f"{prefix}client-cert-auth", "0") not in _FALSE_VALUES or flags.get(
-        f"{prefix}trusted-ca-file"
-    )
+    has_client_auth = flags.get(f"{prefix}client-cert-auth", "0") not in _FALSE_VALUES
+    needs_certificate = has_client_auth or flags.get(f"{prefix}trusted-ca-file")
     for url in filter(None, map(parse_url, flags.get(flag, "").split(","))):
         if not is_loopback(url.host) and not (url.use_tls and needs_certificate):
             yield url

@@ -15,19 +15,13 @@ from quaestor_actors.core.location import join_address
 from quaestor_actors.util.data_classes import dataclass
 
 ETCD_VARIABLE_PREFIX: Final = "ETCD_"
-"""The prefix of the environment variables that set etcd's flags.
-
-etcd refuses a flag that is set both by such a variable and by an argument.
-"""
+"""Such variables set etcd's flags. etcd refuses a flag that is set both by a variable and by an argument."""
 
 START_RECORD_FILE: Final = "started"
 """The name of the file that the keeper writes at each start, next to etcd's data."""
 CA_CERTIFICATE_FILE: Final = "cookie-tls/authority.pem"
 HOST_CERTIFICATE_FILE: Final = "cookie-tls/host.pem"
-"""The file with this host's certificate and key.
-
-This file and the CA's are below the data directory if `clusterConfig.etcd` is set.
-"""
+"""This host's certificate and key. With `clusterConfig.etcd`, both files are below the data directory."""
 
 GENERATED_FLAGS: Final = (
     "name",
@@ -48,7 +42,6 @@ class EtcdListener:
     """One of the two addresses on which an etcd listens: for clients, or for peers."""
 
     advertised_host: str
-    """The host name under which clients or peers reach this listener."""
     listen_address: str
     """The IP address to listen on; etcd accepts no names here."""
     port: int
@@ -56,16 +49,13 @@ class EtcdListener:
 
     @property
     def listen_url(self) -> str:
-        """The URL on which etcd listens."""
         return f"{self._scheme}://{join_address(self.listen_address, self.port)}"
 
     @property
     def advertised_url(self) -> str:
-        """The URL at which clients or peers reach this listener."""
-        return self.build_url_for_host(self.advertised_host)
+        return self.url_at(self.advertised_host)
 
-    def build_url_for_host(self, host: str) -> str:
-        """Return the URL of the same listener on another host."""
+    def url_at(self, host: str) -> str:
         return f"{self._scheme}://{join_address(host, self.port)}"
 
     @property
@@ -87,14 +77,11 @@ class EtcdMember:
 
 
 def build_etcd_arguments(member: EtcdMember) -> tuple[str, ...]:
-    """Return the arguments that start an etcd as this member."""
     clients, peers = member.client_listener, member.peer_listener
-    cluster = (
-        f"{_format_member_name(host, clients.port)}={peers.build_url_for_host(host)}"
-        for host in member.all_member_hosts
-    )
+    # A member's name is its client address, because that is what people search for in lists of members.
+    cluster = (f"{join_address(host, clients.port)}={peers.url_at(host)}" for host in member.all_member_hosts)
     values = (
-        _format_member_name(peers.advertised_host, clients.port),
+        join_address(peers.advertised_host, clients.port),
         member.data_directory,
         clients.listen_url,
         clients.advertised_url,
@@ -111,10 +98,8 @@ def build_etcd_arguments(member: EtcdMember) -> tuple[str, ...]:
 
 def has_generated_arguments(arguments: Sequence[str]) -> bool:
     """Return whether etcd's arguments begin with those that `build_etcd_arguments` generates."""
-    return (
-        tuple(word.partition("=")[0].removeprefix("--") for word in arguments[: len(GENERATED_FLAGS)])
-        == GENERATED_FLAGS
-    )
+    first = arguments[: len(GENERATED_FLAGS)]
+    return tuple(word.partition("=")[0].removeprefix("--") for word in first) == GENERATED_FLAGS
 
 
 def strip_other_members(arguments: str) -> str:
@@ -129,19 +114,13 @@ def strip_other_members(arguments: str) -> str:
     return arguments.replace(flags["initial-cluster"], f"{flags['name']}={flags['initial-advertise-peer-urls']}", 1)
 
 
-def has_initial_state_override(arguments: Sequence[str]) -> bool:
-    """Return whether the user has set `--initial-cluster-state` after the generated arguments.
-
-    That flag says whether etcd founds a cluster or joins one.
-    """
+def overrides_initial_state(arguments: Sequence[str]) -> bool:
+    """Return whether the user has said, after the generated arguments, whether etcd founds a cluster or joins one."""
     return "initial-cluster-state" in parse_flags(arguments[len(GENERATED_FLAGS) :])
 
 
 def build_tls_arguments(data_directory: str) -> tuple[str, ...]:
-    """Return the arguments that make etcd require mutual TLS, with certificates derived from the cookie.
-
-    They apply to clients and to peers.
-    """
+    """Make etcd require mutual TLS of clients and peers, with certificates that are derived from the cookie."""
     values = {
         "trusted-ca-file": CA_CERTIFICATE_FILE,
         "cert-file": HOST_CERTIFICATE_FILE,
@@ -152,10 +131,7 @@ def build_tls_arguments(data_directory: str) -> tuple[str, ...]:
 
 
 def uses_cookie_certificates(flags: Mapping[str, str]) -> bool:
-    """Return whether etcd's flags use the certificates that are derived from the cluster's cookie.
-
-    `build_tls_arguments` generates such flags.
-    """
+    """Return whether the flags are those of `build_tls_arguments`."""
     return flags.get("trusted-ca-file") == f"{flags.get('data-dir')}/{CA_CERTIFICATE_FILE}"
 
 
@@ -170,12 +146,9 @@ def parse_flags(arguments: Iterable[str]) -> dict[str, str]:
 
 
 def convert_variable_to_flag(variable: str) -> str | None:
-    """Return the flag that an environment variable sets, or None."""
-    return (
-        variable.removeprefix(ETCD_VARIABLE_PREFIX).lower().replace("_", "-")
-        if variable.startswith(ETCD_VARIABLE_PREFIX)
-        else None
-    )
+    if not variable.startswith(ETCD_VARIABLE_PREFIX):
+        return None
+    return variable.removeprefix(ETCD_VARIABLE_PREFIX).lower().replace("_", "-")
 
 
 def drop_foreign_etcd_variables(arguments: Sequence[str], environment: Mapping[str, str]) -> Mapping[str, str]:
@@ -190,11 +163,3 @@ def drop_foreign_etcd_variables(arguments: Sequence[str], environment: Mapping[s
         for name, value in environment.items()
         if (flag := convert_variable_to_flag(name)) is None or not (is_ours or flag in flags)
     }
-
-
-def _format_member_name(host: str, port: int) -> str:
-    """Return the name of an etcd member, which is its client address.
-
-    That is what people search for in lists of members.
-    """
-    return join_address(host, port)

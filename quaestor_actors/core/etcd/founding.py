@@ -26,14 +26,12 @@ class EtcdMemberHost(NamedTuple):
     """One of the hosts that run an etcd together."""
 
     address: str
-    """The host's address, which is also the name of its etcd member."""
+    """It is also the name of its etcd member."""
     url: str
     """The URL at which the host's etcd listens for its peers."""
 
 
 class EtcdDataStatus(StrEnum):
-    """The kind of etcd data that a host has on its disk."""
-
     EMPTY = "empty"
     FOUNDING = "founding"
     """The host has data of an etcd that has never had a leader, and so has confirmed no write."""
@@ -42,8 +40,6 @@ class EtcdDataStatus(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EtcdDiskState:
-    """The state of the etcd data on a host's disk."""
-
     status: Annotated[EtcdDataStatus, Key("standing")]
     random_bootstrap_id: Annotated[str, Key("ticket")] = ""
     """The random id that identifies this host until its etcd has data, or "" if it has data."""
@@ -63,15 +59,12 @@ class EtcdDiskState:
     """The data directory, for messages. It is known only for this host."""
 
     @property
-    def has_data_or_bootstrap_id(self) -> bool:
-        """Whether the host has etcd data, or else has already drawn its random bootstrap id."""
+    def has_data_or_ticket(self) -> bool:
         return self.status is not EtcdDataStatus.EMPTY or bool(self.random_bootstrap_id)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EtcdHostReport:
-    """What a host reports to the others about its etcd."""
-
     disk: Annotated[EtcdDiskState, INLINE]
     hosts: frozenset[str]
     """The addresses of all etcd hosts, according to the reporting host's configuration."""
@@ -90,8 +83,6 @@ class EtcdHostReport:
 
 
 class MissingReportReason(StrEnum):
-    """Why there is no report from a host."""
-
     LOST = "lost"
     FOREIGN = "foreign"
     """The host has a different cookie, so it does not belong to this cluster."""
@@ -120,18 +111,15 @@ class StartupAction(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartupDecision:
-    """A host's next action towards starting etcd, with the details for that action."""
-
     action: StartupAction
     wait_reason: str = ""
-    """Why the host waits, if it does."""
-    bootstrap_id_by_founding_host: Mapping[str, str] = field(default_factory=dict)
+    founders: Mapping[str, str] = field(default_factory=dict)
     """The random bootstrap id of each host that founds the etcd cluster, if this host is one of them."""
     hosts_to_ask: tuple[str, ...] = ()
     """The hosts to ask for admission to the etcd cluster, in order until one answers."""
 
 
-def build_initial_cluster_token(founders: Mapping[str, str]) -> str:
+def build_cluster_token(founders: Mapping[str, str]) -> str:
     """Return the token from which etcd derives a new cluster's ids, made of its founders' random ids."""
     return " ".join(f"{address}={ticket}" for address, ticket in sorted(founders.items()))
 
@@ -144,23 +132,16 @@ def compute_member_id(url: str, token: str) -> str:
 def decide_startup(
     address: str, own: EtcdDiskState, hosts: frozenset[str], reports: Mapping[str, EtcdHostReport | MissingReportReason]
 ) -> StartupDecision:
-    """Decide how this host starts its etcd, from its own disk and the reports of the other hosts.
-
-    Args:
-        address: the address of this host.
-        own: what this host has on its disk.
-        hosts: the addresses of all hosts.
-        reports: the reports of the other hosts, by address.
-    """
+    """Decide from this host's disk and the other hosts' reports. Hosts are named by their addresses."""
     # A host that is about to begin has no ticket for a moment.
     answers = {
         each: report
         for each, report in reports.items()
-        if isinstance(report, EtcdHostReport) and report.disk.has_data_or_bootstrap_id
+        if isinstance(report, EtcdHostReport) and report.disk.has_data_or_ticket
     }
     silent = {each: report for each, report in reports.items() if each not in answers}
     if own.status is EtcdDataStatus.EMPTY:
-        return _decide_startup_with_empty_disk(address, own.random_bootstrap_id, hosts, answers, silent)
+        return _decide_without_data(address, own.random_bootstrap_id, hosts, answers, silent)
     serving = {each: report for each, report in answers.items() if report.members is not None}
     if not serving:
         if own.is_declared_last_host_with_data and own.status is EtcdDataStatus.MEMBER:
@@ -168,7 +149,7 @@ def decide_startup(
         is_over = (
             own.status is EtcdDataStatus.FOUNDING
             and not silent
-            and not _can_new_cluster_still_get_leader(own.bootstrap_id_by_founding_host, hosts, answers)
+            and not _may_get_leader(own.bootstrap_id_by_founding_host, hosts, answers)
         )
         return StartupDecision(action=StartupAction.MOVE_ASIDE if is_over else StartupAction.CONTINUE)
     same = [report.members for report in serving.values() if report.disk.cluster_id == own.cluster_id]
@@ -178,12 +159,12 @@ def decide_startup(
         return StartupDecision(action=StartupAction.CONTINUE)
     if same or own.is_data_rejected or own.status is EtcdDataStatus.FOUNDING or not own.member_id:
         return StartupDecision(action=StartupAction.MOVE_ASIDE)
-    return _build_wait_decision(
+    return _wait(
         f"this host has other data than {format_address_list(serving)}: if nobody needs it, remove {own.directory}"
     )
 
 
-def _decide_startup_with_empty_disk(
+def _decide_without_data(
     address: str,
     ticket: str,
     hosts: frozenset[str],
@@ -194,7 +175,7 @@ def _decide_startup_with_empty_disk(
         founders = report.disk.bootstrap_id_by_founding_host
         if has_etcd_data(report) and founders.get(address) == ticket and founders.keys() == hosts:
             # The others have begun without this host, which is the last one to start.
-            return StartupDecision(action=StartupAction.FOUND, bootstrap_id_by_founding_host=founders)
+            return StartupDecision(action=StartupAction.FOUND, founders=founders)
     if invites := tuple(each for each, report in answers.items() if ticket in report.bootstrap_ids_of_admitted_hosts):
         return StartupDecision(action=StartupAction.ASK_TO_JOIN, hosts_to_ask=invites)
     serving = {each: report for each, report in answers.items() if report.members is not None}
@@ -206,38 +187,30 @@ def _decide_startup_with_empty_disk(
     with_data = [each for each, report in answers.items() if report.disk.status is EtcdDataStatus.MEMBER]
     founding = [each for each, report in answers.items() if report.disk.status is EtcdDataStatus.FOUNDING]
     if with_data and not serving:
-        return _build_wait_decision(
-            f"{format_address_list(with_data)} {_conjugate_have_for_hosts(with_data)} the data, "
-            "but no majority of the hosts that keep it"
+        return _wait(
+            f"{format_address_list(with_data)} {_have(with_data)} the data, but no majority of the hosts that keep it"
         )
     if with_others:
         first = min(with_others)
         host_list = ", ".join(sorted(with_others[first]))
-        return _build_wait_decision(f"{first} names other hosts ({host_list}): name the same ones everywhere")
+        return _wait(f"{first} names other hosts ({host_list}): name the same ones everywhere")
     if serving:
         return StartupDecision(action=StartupAction.ASK_TO_JOIN, hosts_to_ask=tuple(serving))
     if foreign := [each for each, why in silent.items() if why is MissingReportReason.FOREIGN]:
-        return _build_wait_decision(_explain_cookie_mismatch(foreign))
+        return _wait(_explain_foreign(foreign))
     if silent:
         do = "does" if len(silent) == 1 else "do"
-        return _build_wait_decision(
-            f"the first start needs all hosts at once, and {format_address_list(silent)} {do} not answer"
-        )
+        return _wait(f"the first start needs all hosts at once, and {format_address_list(silent)} {do} not answer")
     if founding:
-        return _build_wait_decision(
-            f"{format_address_list(founding)} {_conjugate_have_for_hosts(founding)} begun without this host, "
-            "and will begin anew"
-        )
+        return _wait(f"{format_address_list(founding)} {_have(founding)} begun without this host, and will begin anew")
     tickets = {address: ticket} | {each: report.disk.random_bootstrap_id for each, report in answers.items()}
     have_agreed = all(report.disk.bootstrap_id_by_founding_host == tickets for report in answers.values())
     return StartupDecision(
-        action=StartupAction.FOUND if have_agreed else StartupAction.RECORD_FOUNDERS,
-        bootstrap_id_by_founding_host=tickets,
+        action=StartupAction.FOUND if have_agreed else StartupAction.RECORD_FOUNDERS, founders=tickets
     )
 
 
 def has_etcd_data(report: EtcdHostReport | MissingReportReason) -> bool:
-    """Return whether another host has answered, and reports that its disk has etcd data."""
     return isinstance(report, EtcdHostReport) and report.disk.status is not EtcdDataStatus.EMPTY
 
 
@@ -260,24 +233,19 @@ def explain_no_majority(
     if hosts - len(empty) - len(foreign) - len(lost) >= compute_majority(hosts):
         return ""
     if foreign:
-        return _explain_cookie_mismatch(foreign)
+        return _explain_foreign(foreign)
     facts = [describe_missing_majority(hosts, lost, unusable=len(empty))] if lost else []
-    facts += [f"{format_address_list(empty)} {_conjugate_have_for_hosts(empty)} no data"] if empty else []
+    facts += [f"{format_address_list(empty)} {_have(empty)} no data"] if empty else []
     if alone_file and hosts - len(empty) - sum(each not in configured_hosts for each in lost) < compute_majority(hosts):
         facts.append(f"if that is for good, continue on one host only, with its data: touch {alone_file}")
     return ("" if lost else "no majority: ") + "; ".join(facts)
 
 
-def _explain_cookie_mismatch(addresses: Sequence[str]) -> str:
-    return (
-        f"{format_address_list(addresses)} {_conjugate_have_for_hosts(addresses)} another cookie: "
-        "all hosts need the same one"
-    )
+def _explain_foreign(addresses: Sequence[str]) -> str:
+    return f"{format_address_list(addresses)} {_have(addresses)} another cookie: all hosts need the same one"
 
 
-def _can_new_cluster_still_get_leader(
-    founders: Mapping[str, str], hosts: frozenset[str], answers: Mapping[str, EtcdHostReport]
-) -> bool:
+def _may_get_leader(founders: Mapping[str, str], hosts: frozenset[str], answers: Mapping[str, EtcdHostReport]) -> bool:
     """Return whether an etcd cluster that this host has begun to found may still get a leader.
 
     Call this only if `answers` has the reports of all other hosts.
@@ -296,9 +264,9 @@ def _can_new_cluster_still_get_leader(
     return founders.keys() == hosts and 2 * (1 + len(supporters)) > len(founders)
 
 
-def _build_wait_decision(why: str) -> StartupDecision:
+def _wait(why: str) -> StartupDecision:
     return StartupDecision(action=StartupAction.WAIT, wait_reason=why)
 
 
-def _conjugate_have_for_hosts(addresses: Sequence[str]) -> str:
+def _have(addresses: Sequence[str]) -> str:
     return "has" if len(addresses) == 1 else "have"

@@ -24,11 +24,8 @@ See https://github.com/etcd-io/etcd/issues/14370.
 LOST_WRITE_BUG: Final[VersionRanges] = (((3, 5), (3, 5, 3)),)
 """The versions in which a killed server may lose a change (https://github.com/etcd-io/etcd/issues/13766)."""
 
-_DAEMON_WORKAROUND_ARGUMENTS: Final = (
-    "--backend-batch-interval=1000h",
-    "--experimental-compaction-batch-limit=1000000000",
-)
-STANDALONE_WORKAROUND_ARGUMENTS: Final = ("--backend-batch-interval=1000h", "--backend-batch-limit=1")
+_ATTENDED_WORKAROUND: Final = ("--backend-batch-interval=1000h", "--experimental-compaction-batch-limit=1000000000")
+WORKAROUND: Final = ("--backend-batch-interval=1000h", "--backend-batch-limit=1")
 
 
 def has_bug(bug: VersionRanges, version: Version) -> bool:
@@ -39,35 +36,23 @@ def has_bug(bug: VersionRanges, version: Version) -> bool:
 def list_workaround_arguments(version: Version, *, is_attended: bool) -> tuple[str, ...]:
     """Return the arguments that keep a killed etcd from losing a write, if its version has that bug.
 
-    Most versions need none.
-
     The versions with `LOST_WRITE_BUG` record which change was made last before they make it. If the database is saved
     between these two steps, and the server is then killed, the change is lost. With these arguments no timer saves the
     database, but only the thread that makes changes, after a complete change. Later changes are safe in etcd's log, as
     always.
 
-    Args:
-        version: that of etcd.
-        is_attended: the peers daemon has etcd save its database every few seconds, and compact its history in small
-            steps (`upkeep`). Otherwise etcd saves it after each change, so that many changes at once take 4 to 5 times
-            as long.
+    With `is_attended`, the peers daemon has etcd save its database every few seconds, and compact its history in small
+    steps (`upkeep`). Otherwise etcd saves it after each change, so that many changes at once take 4 to 5 times as long.
     """
     if not has_bug(LOST_WRITE_BUG, version):
         return ()
-    return _DAEMON_WORKAROUND_ARGUMENTS if is_attended else STANDALONE_WORKAROUND_ARGUMENTS
+    return _ATTENDED_WORKAROUND if is_attended else WORKAROUND
 
 
-def strip_workaround_arguments(arguments: Sequence[str]) -> tuple[str, ...]:
-    """Return etcd's generated arguments without the appended workaround for its lost-write bug.
-
-    The configuration appends the arguments of `list_workaround_arguments`.
-    """
+def strip_workaround(arguments: Sequence[str]) -> tuple[str, ...]:
+    """Remove the workaround that the configuration has appended to the generated arguments."""
     derived, rest = tuple(arguments[: len(GENERATED_FLAGS)]), tuple(arguments[len(GENERATED_FLAGS) :])
-    return derived + (
-        rest[len(STANDALONE_WORKAROUND_ARGUMENTS) :]
-        if rest[: len(STANDALONE_WORKAROUND_ARGUMENTS)] == STANDALONE_WORKAROUND_ARGUMENTS
-        else rest
-    )
+    return derived + (rest[len(WORKAROUND) :] if rest[: len(WORKAROUND)] == WORKAROUND else rest)
 
 
 def parse_version(version: str) -> Version:

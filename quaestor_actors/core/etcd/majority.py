@@ -6,7 +6,6 @@ from collections.abc import Iterable, Sequence
 
 
 def compute_majority(hosts: int) -> int:
-    """Return the smallest number of hosts that is a majority."""
     return hosts // 2 + 1
 
 

@@ -15,18 +15,17 @@ class ListedEtcdMember:
     """A member in etcd's own list."""
 
     member_id: str
-    """The member's id, in the form that etcdctl uses."""
+    """In the form that etcdctl uses."""
     name: str
-    """The member's name, or "" if the member was added and has never run."""
+    """Empty if the member was added and has never run."""
     peer_urls: tuple[str, ...]
     client_urls: tuple[str, ...]
-    """The member's URLs for clients, which are empty if the member has never served."""
+    """Empty if the member has never served."""
     is_learner: bool = False
     """Whether the member gets the data, but does not count for the majority. It refuses most requests."""
 
     @property
     def host(self) -> EtcdMemberHost:
-        """The host on which the member runs."""
         return EtcdMemberHost(self.name, self.peer_urls[0])
 
     def has_peer_url(self, *urls: str) -> bool:
@@ -39,22 +38,16 @@ def _strip_scheme(url: str) -> str:
 
 
 class CannotJoinError(Exception):
-    """The error that the other hosts' etcd cluster does not accept this host as a member.
-
-    The message says how to correct that.
-    """
+    """The other hosts' etcd does not accept this host as a member. The message says how to correct that."""
 
 
-def find_member_to_replace(
+def find_replaced(
     members: Sequence[ListedEtcdMember], newcomer: str, hosts: Collection[str], *, active_ids: Collection[str] = ()
 ) -> ListedEtcdMember | None:
     """Return the next member to remove before a host without data is added as a learner, or None.
 
-    Args:
-        members: the current members.
-        newcomer: the URL of the host's etcd.
-        hosts: the URLs of all hosts, as the asked one names them. Its list may be an old one.
-        active_ids: the members outside that list that serve, and the learners that may still catch up.
+    `newcomer` is the URL of its etcd. `hosts` are the URLs of all hosts, as the asked one names them, whose list may be
+    old. `active_ids` are the members outside that list that serve, and the learners that may still catch up.
 
     Raises:
         CannotJoinError: the asked host does not name the newcomer.
@@ -69,7 +62,7 @@ def find_member_to_replace(
     return next(chain(own, unnamed, (each for each in idle if each.is_learner)), None)
 
 
-def is_awaited_as_second_voter(members: Iterable[ListedEtcdMember], url: str) -> bool:
+def is_awaited_voter(members: Iterable[ListedEtcdMember], url: str) -> bool:
     """Return whether a host was added as the second voter, by etcdctl or by 0.3.0, and has never started.
 
     There is no majority to replace that member. The other voter has every write, so the place is safe to take.
@@ -87,28 +80,22 @@ def is_ready_to_vote(members: Iterable[ListedEtcdMember], member_id: str) -> boo
 def may_advise_alone(members: Sequence[ListedEtcdMember], own_id: str, hosts: Sequence[EtcdMemberHost]) -> bool:
     """Return whether this host has served as a voter, and no voter on one of `hosts` is still to join."""
     voters = [each for each in members if not each.is_learner]
-    is_joining = any(is_awaited_as_second_voter(members, host.url) for host in hosts)
+    is_joining = any(is_awaited_voter(members, host.url) for host in hosts)
     return not is_joining and any(each.member_id == own_id and each.client_urls for each in voters)
 
 
-def find_member_of_unconfigured_host(
-    members: Iterable[ListedEtcdMember], urls: Collection[str], kept_member_ids: Collection[str]
+def find_unconfigured(
+    members: Iterable[ListedEtcdMember], urls: Collection[str], kept_ids: Collection[str]
 ) -> ListedEtcdMember | None:
-    """Return an etcd member that belongs to no configured host and need not be kept, or None."""
-    return next(
-        (each for each in members if each.member_id not in kept_member_ids and not each.has_peer_url(*urls)), None
-    )
+    return next((each for each in members if each.member_id not in kept_ids and not each.has_peer_url(*urls)), None)
 
 
-def should_remove_member(
+def may_remove(
     member: ListedEtcdMember, hosts: frozenset[str], reports: Mapping[str, EtcdHostReport | MissingReportReason]
 ) -> bool:
-    """Return whether to remove an etcd member whose host is no longer in the configuration.
+    """Return whether to remove a member whose host is no longer among the addresses in `hosts`.
 
-    Args:
-        member: one that has another URL than all hosts.
-        hosts: the addresses of all hosts.
-        reports: those of all other hosts, and of the member's.
+    `reports` are those of all other hosts, and of the member's.
     """
     answers = {each: report for each, report in reports.items() if isinstance(report, EtcdHostReport)}
     others = reports.keys() - {member.name}
@@ -118,24 +105,18 @@ def should_remove_member(
     )
 
 
-def should_keep_peer_port_without_tls(own: ListedEtcdMember, members: Collection[ListedEtcdMember], url: str) -> bool:
+def needs_plain_port(own: ListedEtcdMember, members: Collection[ListedEtcdMember], url: str) -> bool:
     """Return whether an etcd member must listen without TLS, since its peers still use its `http:` URL."""
     return (
         len(members) > 1 and own.has_peer_url(url) and url.startswith("https:") and own.peer_urls[0].startswith("http:")
     )
 
 
-def is_next_to_enable_peer_tls(
-    own: ListedEtcdMember, members: Iterable[ListedEtcdMember], serving_ids: Collection[str]
-) -> bool:
+def is_next_for_tls(own: ListedEtcdMember, members: Iterable[ListedEtcdMember], serving_ids: Collection[str]) -> bool:
     """Return whether it is this etcd member's turn to switch its peer port to TLS.
 
-    The switch restarts the member, so only one switches at a time.
-
-    Args:
-        own: the member.
-        members: all of them. A member that takes clients without TLS has no certificate, so it could not follow.
-        serving_ids: the members that serve.
+    The switch restarts the member, so only one switches at a time. A member that takes clients without TLS has no
+    certificate, so it could not follow.
     """
     others = [each for each in members if each != own]
     have_certificates = all(url.startswith("https:") for each in others for url in each.client_urls)
@@ -155,20 +136,13 @@ def format_initial_cluster(members: Iterable[ListedEtcdMember], newcomer: str, n
     )
 
 
-def find_better_etcd_leader(
-    members: Iterable[ListedEtcdMember], own_url: str, leaders: Iterable[tuple[str, bool]]
-) -> str:
-    """Return the id of the etcd member that should take over as etcd's leader, or "" if none should.
+def find_better_leader(members: Iterable[ListedEtcdMember], own_url: str, leaders: Iterable[tuple[str, bool]]) -> str:
+    """Return the id of a member whose host has fewer group leaders than this one, which leads etcd; or "".
 
-    It is a member whose host has fewer group leaders than this host.
+    If one host has both a group's leader and etcd's leader, and is lost, the next leader of the group waits for an
+    election in etcd, and then for the whole lease.
 
-    The reason: if one host has both a group's leader and etcd's leader, and is lost, the next leader of the group waits
-    for an election in etcd, and then for the whole lease.
-
-    Args:
-        members: those of etcd.
-        own_url: the URL of this host's etcd, which leads.
-        leaders: for each member of a group, the URL of the etcd on its host, and whether it leads.
+    `leaders` has, for each member of a group, the URL of the etcd on its host, and whether it leads.
     """
     counts: Counter[str] = Counter()
     for url, leads in leaders:

@@ -6,10 +6,7 @@ import codecs
 from typing import Final
 
 MAX_PASSWORD_FILE_BYTES: Final = 4096
-"""The maximum number of bytes that are read from a password file.
-
-The configuration may name a wrong file, of any size.
-"""
+"""No more is read, because the configuration may name a wrong file, of any size."""
 
 
 def parse_password(content: bytes) -> str:

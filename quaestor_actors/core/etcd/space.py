@@ -11,28 +11,18 @@ from typing import Final
 from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
 
-QUOTA_WARNING_FRACTION: Final = 0.8
-"""The fraction of the quota from which a warning is given."""
+WARNING_FRACTION: Final = 0.8
 
 DATABASE_FULL_MESSAGE: Final = "refuses all changes, because its database is full"
 MANAGED_ETCD_REMEDY: Final = "delete data, or raise its --quota-backend-bytes"
-"""The advice for a nearly full etcd that quaestor manages.
-
-quaestor compacts and defragments such an etcd, and clears its alarm.
-"""
+"""quaestor itself compacts and defragments such an etcd, and clears its alarm."""
 BUILT_IN_ETCD_REMEDY: Final = "delete data of its shared states"
-"""The advice for the user if the etcd that the peers daemon runs is nearly full.
-
-It does not suggest a higher quota, because users cannot pass arguments to that etcd.
-"""
+"""Users cannot pass arguments to the peers daemon's etcd, so they cannot raise its quota."""
 EXTERNAL_ETCD_REMEDY: Final = "compact and defragment it, or raise its --quota-backend-bytes"
-REMEDY_IF_ETCD_REFUSES_DELETES: Final = (
-    "if it refuses to delete, use `etcdctl del` (docs/reference/etcd.md#a-full-etcd)"
-)
-"""The advice for the user if a full etcd even refuses to delete keys.
+NO_DELETES_REMEDY: Final = "if it refuses to delete, use `etcdctl del` (docs/reference/etcd.md#a-full-etcd)"
+"""While the file is above the quota, etcd 3.5.1 refuses all transactions, even those that only delete.
 
-While the file is above the quota, etcd 3.5.1 refuses all transactions, even those that only delete. quaestor itself
-deletes only in transactions, because an unconditional deletion that arrives late could remove a newer value.
+quaestor deletes only in transactions, because an unconditional deletion that arrives late could remove a newer value.
 """
 ALARM_REMEDY: Final = "run `etcdctl alarm disarm`"
 
@@ -46,10 +36,8 @@ SPACE_METRIC_DESCRIPTIONS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DatabaseSpace:
-    """The size and the quota of one etcd server's database."""
-
     size_bytes: int
-    """The size of the database file."""
+    """The size of one server's database file."""
     used_bytes: int
     """The bytes of the database file that hold data or their history."""
     quota_bytes: int
@@ -59,22 +47,16 @@ class DatabaseSpace:
 
 
 def is_database_full_error(error: str) -> bool:
-    """Return whether an error message says that etcd's database is full.
-
-    A full etcd still answers, and renews leases.
-    """
+    """A full etcd still answers, and renews leases."""
     return DATABASE_FULL_MESSAGE in error
 
 
 def parse_database_space(received: Mapping[str, object] | None) -> DatabaseSpace | None:
-    """Parse the size and quota of etcd's database from an answer of the peers daemon.
-
-    The answer of a later version may have more fields.
-    """
+    """Parse an answer of the peers daemon. That of a later version may have more fields."""
     return None if received is None else records.decode(DatabaseSpace, received)
 
 
-def compute_quota_usage(space: DatabaseSpace, *, is_managed: bool) -> float:
+def quota_usage(space: DatabaseSpace, *, is_managed: bool) -> float:
     """Return the fraction of etcd's quota that counts as used.
 
     Free space in the file does not count if quaestor defragments it, or if most of the file is free.
@@ -85,7 +67,7 @@ def compute_quota_usage(space: DatabaseSpace, *, is_managed: bool) -> float:
 
 def describe_space_warning(space: DatabaseSpace, *, is_managed: bool) -> tuple[str, str] | None:
     """Return a warning and its remedy if etcd's database is nearly full, else None."""
-    if not space.has_alarm and compute_quota_usage(space, is_managed=is_managed) < QUOTA_WARNING_FRACTION:
+    if not space.has_alarm and quota_usage(space, is_managed=is_managed) < WARNING_FRACTION:
         return None
     state = "is full, and it refuses all changes" if space.has_alarm else "is nearly full"
     sizes = f"{_format_size(space.used_bytes)} in use, in a file of {_format_size(space.size_bytes)}"

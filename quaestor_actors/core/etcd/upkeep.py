@@ -14,14 +14,13 @@ from quaestor_actors.core.etcd.agent import DEFAULT_QUOTA_BYTES
 from quaestor_actors.util.data_classes import dataclass
 
 MAX_HISTORY_REVISIONS: Final = 10_000
-"""The maximum number of changes in the history."""
 MAX_HISTORY_BYTES: Final = 32_000_000
 """The size in bytes at which etcd's history of old values is compacted completely.
 
 It cannot be cut to a smaller size, because etcd reports only the total size, not that of each change.
 """
-COMPACTION_BATCH_REVISIONS: Final = 50
-"""The maximum number of etcd revisions that one compaction removes.
+COMPACTION_STEP: Final = 50
+"""The maximum number of revisions that one compaction removes.
 
 A revision may have 128 keys. A compaction that deletes 10,000 keys makes etcd save its database, perhaps at a moment at
 which that can lose a write: see `list_workaround_arguments`.
@@ -37,7 +36,7 @@ IN_MEMORY_LOG_ENTRIES: Final = 5_000 + LOG_ENTRIES_PER_SNAPSHOT
 
 Before 3.6 no flag changes the 5,000.
 """
-LOG_FLUSH_THRESHOLD_BYTES: Final = 64_000_000
+LOG_FLUSH_BYTES: Final = 64_000_000
 """The number of written bytes after which large log entries are flushed out of etcd's memory.
 
 If the bytes are in few entries, empty entries are written to push those out.
@@ -51,22 +50,20 @@ DEFRAGMENT_INTERVAL_S: Final = 600.0
 
 The request is periodic because the leader knows only the size of its own file.
 """
-MAX_DEFRAGMENTATIONS_OF_FULL_DB: Final = 2
+MAX_TRIES_WHEN_FULL: Final = 2
 """The number of immediate attempts to defragment a full database, as long as nothing is written to it.
 
 One is not enough, because the compaction may still be running during the first.
 """
-_USABLE_QUOTA_FRACTION: Final = 0.95
-_QUOTA_FRACTION_TO_DEFRAGMENT_AT_ONCE: Final = 0.6
+_USABLE_FRACTION: Final = 0.95
+_URGENT_FRACTION: Final = 0.6
 """The fraction of the quota above which etcd's file may be defragmented even during writes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EtcdStatus:
-    """The status that one etcd server reports."""
-
     member_id: str
-    """The server's member id, in the form that etcdctl uses."""
+    """In the form that etcdctl uses."""
     has_leader: bool
     is_leader: bool
     revision: int
@@ -83,16 +80,11 @@ class EtcdStatus:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EtcdMaintenanceSettings:
-    """The settings that control when an etcd is compacted and defragmented."""
-
+class UpkeepRules:
     quota_bytes: int = DEFAULT_QUOTA_BYTES
-    has_user_set_history_retention: bool = False
-    """Whether the user has configured how much history etcd keeps.
-
-    If so, quaestor compacts the history only when etcd would otherwise fill up.
-    """
-    is_db_saved_by_peers_daemon: bool = False
+    has_own_retention: bool = False
+    """Whether the user has set how much history etcd keeps. Then it is compacted only to keep etcd from filling up."""
+    is_attended: bool = False
     """Whether the peers daemon, and not etcd itself, triggers etcd's database saves and compactions.
 
     That avoids a bug by which some etcd versions lose writes: see `list_workaround_arguments`.
@@ -100,16 +92,11 @@ class EtcdMaintenanceSettings:
 
     @property
     def max_history_bytes(self) -> int:
-        """The maximum size of etcd's history in bytes before it is compacted."""
-        return (
-            self.quota_bytes // 2
-            if self.has_user_set_history_retention
-            else min(MAX_HISTORY_BYTES, self.quota_bytes // 8)
-        )
+        return self.quota_bytes // 2 if self.has_own_retention else min(MAX_HISTORY_BYTES, self.quota_bytes // 8)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EtcdMaintenanceState:
+class UpkeepState:
     """The state that etcd's leader keeps between two maintenance checks."""
 
     last_status: EtcdStatus
@@ -120,30 +107,26 @@ class EtcdMaintenanceState:
 
     It includes what was written between that compaction and the next check, and is None until then.
     """
-    bytes_since_log_flush_check: int = 0
-    log_index_at_last_flush_check: int = 0
-    """The index of etcd's log at which the counting of `bytes_since_log_flush_check` began."""
-    next_defragment_at: float = 0.0
+    written_bytes: int = 0
+    """What was written since the last decision whether to flush the log."""
+    counted_from: int = 0
+    """The index of etcd's log at which the counting of `written_bytes` began."""
+    defragment_at: float = 0.0
     """The time at which all etcd members next check whether to defragment their files."""
-    defragmentations_while_full: int = 0
+    tries_when_full: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EtcdMaintenanceActions:
-    """The maintenance that the leader of etcd performs now."""
-
-    compaction_revisions: tuple[int, ...] = ()
+class Chores:
+    compactions: tuple[int, ...] = ()
     """The revisions before which the history is compacted, one after the other."""
     should_flush_log: bool = False
-    """Whether to write empty log entries that push large ones out of etcd's memory.
-
-    Their number is `IN_MEMORY_LOG_ENTRIES`.
-    """
+    """Whether to write `IN_MEMORY_LOG_ENTRIES` empty entries, which push large ones out of etcd's memory."""
     should_defragment: bool = False
     """Whether each member defragments its file, if it needs to."""
     is_quiet: bool = False
     """Whether nothing was written since the last check."""
-    next_check_delay_s: float = UPKEEP_CHECK_INTERVAL_S
+    delay_s: float = UPKEEP_CHECK_INTERVAL_S
 
 
 def list_auto_compaction_arguments(user_flags: Collection[str]) -> tuple[str, ...]:
@@ -152,80 +135,61 @@ def list_auto_compaction_arguments(user_flags: Collection[str]) -> tuple[str, ..
     return () if flags.keys() & user_flags else tuple(f"--{flag}={value}" for flag, value in flags.items())
 
 
-def decide_upkeep(
-    state: EtcdMaintenanceState, status: EtcdStatus, now: float, rules: EtcdMaintenanceSettings
-) -> tuple[EtcdMaintenanceState, EtcdMaintenanceActions]:
-    """Decide which maintenance etcd's leader performs now, and return it with the next state."""
+def decide_upkeep(state: UpkeepState, status: EtcdStatus, now: float, rules: UpkeepRules) -> tuple[UpkeepState, Chores]:
     is_quiet = status.revision == state.last_status.revision
     values_bytes = status.used_bytes if state.values_bytes is None else min(state.values_bytes, status.used_bytes)
     growth = status.used_bytes - values_bytes
     is_large = status.revision > state.compacted_revision and (growth > rules.max_history_bytes or status.is_full)
     compactions = _plan_compactions(state, status.revision, rules, is_whole=is_large)
 
-    written = state.bytes_since_log_flush_check + (growth if is_large else 0)
-    is_judged = written >= LOG_FLUSH_THRESHOLD_BYTES
-    should_flush_log = is_judged and status.log_index - state.log_index_at_last_flush_check < 2 * IN_MEMORY_LOG_ENTRIES
+    written = state.written_bytes + (growth if is_large else 0)
+    is_judged = written >= LOG_FLUSH_BYTES
+    should_flush_log = is_judged and status.log_index - state.counted_from < 2 * IN_MEMORY_LOG_ENTRIES
 
-    attempts_while_full = state.defragmentations_while_full if status.is_full and is_quiet else 0
+    tries = state.tries_when_full if status.is_full and is_quiet else 0
     if status.is_full:
-        is_due = attempts_while_full < MAX_DEFRAGMENTATIONS_OF_FULL_DB or now >= state.next_defragment_at
+        is_due = tries < MAX_TRIES_WHEN_FULL or now >= state.defragment_at
     else:
-        is_due = (is_quiet and now >= state.next_defragment_at) or needs_defragmentation(
-            status, rules, is_quiet=is_quiet
-        )
+        is_due = (is_quiet and now >= state.defragment_at) or needs_defragmentation(status, rules, is_quiet=is_quiet)
     should_defragment = is_due and not is_large
 
-    is_busy = (
-        is_large
-        or state.values_bytes is None
-        or status.used_bytes - state.last_status.used_bytes > _compute_growth_for_faster_checks(rules)
-    )
+    # Less growth does not fill the history soon.
+    grows_fast = status.used_bytes - state.last_status.used_bytes > rules.max_history_bytes // 32
+    is_busy = is_large or state.values_bytes is None or grows_fast
     after = replace(
         state,
         last_status=status,
         compacted_revision=max((state.compacted_revision, *compactions)),
         values_bytes=None if is_large else values_bytes,
-        bytes_since_log_flush_check=0 if is_judged else written,
-        log_index_at_last_flush_check=status.log_index + should_flush_log * IN_MEMORY_LOG_ENTRIES
-        if is_judged
-        else state.log_index_at_last_flush_check,
-        next_defragment_at=now + DEFRAGMENT_INTERVAL_S if should_defragment else state.next_defragment_at,
-        defragmentations_while_full=attempts_while_full + should_defragment,
+        written_bytes=0 if is_judged else written,
+        counted_from=status.log_index + should_flush_log * IN_MEMORY_LOG_ENTRIES if is_judged else state.counted_from,
+        defragment_at=now + DEFRAGMENT_INTERVAL_S if should_defragment else state.defragment_at,
+        tries_when_full=tries + should_defragment,
     )
-    return after, EtcdMaintenanceActions(
-        compaction_revisions=compactions,
+    return after, Chores(
+        compactions=compactions,
         should_flush_log=should_flush_log,
         should_defragment=should_defragment,
         is_quiet=is_quiet,
-        next_check_delay_s=BUSY_CHECK_INTERVAL_S if is_busy else UPKEEP_CHECK_INTERVAL_S,
+        delay_s=BUSY_CHECK_INTERVAL_S if is_busy else UPKEEP_CHECK_INTERVAL_S,
     )
 
 
-def _compute_growth_for_faster_checks(rules: EtcdMaintenanceSettings) -> int:
-    """Return the database growth between two checks above which etcd is checked more often.
-
-    Less growth does not fill the history soon.
-    """
-    return rules.max_history_bytes // 32
-
-
-def _plan_compactions(
-    state: EtcdMaintenanceState, revision: int, rules: EtcdMaintenanceSettings, *, is_whole: bool
-) -> tuple[int, ...]:
+def _plan_compactions(state: UpkeepState, revision: int, rules: UpkeepRules, *, is_whole: bool) -> tuple[int, ...]:
     """Return the revisions at which to compact etcd's history now.
 
-    With `rules.is_db_saved_by_peers_daemon`, there is a compaction whenever anything was written, because that makes
+    With `rules.is_attended`, there is a compaction whenever anything was written, because that makes
     etcd save its database file.
     """
-    if not rules.is_db_saved_by_peers_daemon:
+    if not rules.is_attended:
         return (revision,) if is_whole else ()
     if not is_whole and revision <= max(state.last_status.revision, state.compacted_revision):
         return ()
     oldest = revision if is_whole else max(state.compacted_revision + 1, revision - MAX_HISTORY_REVISIONS)
-    return (*range(state.compacted_revision + COMPACTION_BATCH_REVISIONS, oldest, COMPACTION_BATCH_REVISIONS), oldest)
+    return (*range(state.compacted_revision + COMPACTION_STEP, oldest, COMPACTION_STEP), oldest)
 
 
-def needs_defragmentation(status: EtcdStatus, rules: EtcdMaintenanceSettings, *, is_quiet: bool) -> bool:
+def needs_defragmentation(status: EtcdStatus, rules: UpkeepRules, *, is_quiet: bool) -> bool:
     """Return whether an etcd server should defragment its database file now.
 
     The server answers no requests while it does. Before etcd 3.5.6, a server that is killed meanwhile may also apply
@@ -233,14 +197,12 @@ def needs_defragmentation(status: EtcdStatus, rules: EtcdMaintenanceSettings, *,
     """
     free = status.size_bytes - status.used_bytes
     # `used_bytes` includes the pages of the last compaction until the next change, and a full etcd has none.
-    if status.size_bytes > _QUOTA_FRACTION_TO_DEFRAGMENT_AT_ONCE * rules.quota_bytes and (
-        status.is_full or free > rules.quota_bytes / 4
-    ):
+    if status.size_bytes > _URGENT_FRACTION * rules.quota_bytes and (status.is_full or free > rules.quota_bytes / 4):
         return True
     return is_quiet and free > max(status.used_bytes, 2 * MAX_HISTORY_BYTES)
 
 
-def can_stop_awaiting_defragmentation(status: EtcdStatus, *, is_quiet: bool, is_running: bool) -> bool:
+def may_defragment_next(status: EtcdStatus, *, is_quiet: bool, is_running: bool) -> bool:
     """Return whether the next etcd member may defragment, although the previous one has not reported its end.
 
     If the previous member still runs, it may still be defragmenting, so the answer is no. If it is lost, the pause of a
@@ -250,9 +212,9 @@ def can_stop_awaiting_defragmentation(status: EtcdStatus, *, is_quiet: bool, is_
     return not is_running and (status.is_full or not is_quiet)
 
 
-def has_free_space(status: EtcdStatus, rules: EtcdMaintenanceSettings) -> bool:
+def has_free_space(status: EtcdStatus, rules: UpkeepRules) -> bool:
     """Return whether an etcd server's file is far enough below its quota to accept writes for a while.
 
     etcd compares the quota with the size of the file.
     """
-    return status.size_bytes < _USABLE_QUOTA_FRACTION * rules.quota_bytes
+    return status.size_bytes < _USABLE_FRACTION * rules.quota_bytes

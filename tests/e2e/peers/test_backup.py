@@ -137,7 +137,7 @@ def test__restore__killed__nobody_leads_or_writes_meanwhile_and_it_can_be_repeat
 
 
 def test__restore__the_leaders_work_does_not_end__changes_nothing(groups: Groups, tmp_path: Path, monkeypatch):
-    monkeypatch.setattr(restore, "LEADERSHIP_TAKEOVER_TIMEOUT_S", 0.3)
+    monkeypatch.setattr(restore, "TAKEOVER_TIMEOUT_S", 0.3)
     write_stock(tmp_path / "shop.backup", 1)
     answers = []
     with Cluster("shop", "a") as member:

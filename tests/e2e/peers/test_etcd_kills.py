@@ -40,7 +40,7 @@ class SlowStore(EtcdAdminClient):
 
     async def put_slowly(self, key: str) -> None:
         put = etcdrpc.RequestOp(request_put=etcdrpc.PutRequest(key=key.encode()))
-        await self._send_write(lambda server: server.kv.Txn, etcdrpc.TxnRequest(compare=[LOOKED_AT_ALL], success=[put]))
+        await self._write(lambda server: server.kv.Txn, etcdrpc.TxnRequest(compare=[LOOKED_AT_ALL], success=[put]))
 
 
 @asynccontextmanager

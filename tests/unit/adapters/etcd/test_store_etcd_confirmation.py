@@ -9,7 +9,7 @@ import grpc
 import pytest
 from support.simulated_etcd import Call, SimEtcdStore, kept, members, read
 
-from quaestor_actors.adapters.etcd.store import MAX_LEASE_CONFIRMATION_ATTEMPTS
+from quaestor_actors.adapters.etcd.store import MAX_CONFIRMATIONS
 from quaestor_actors.core.store import LeaseNotFoundError, StoreUnavailableError
 
 LEASE, TTL_S, OLD, NEW = 7, 10.0, 2, 3
@@ -73,7 +73,7 @@ def test__ended_lease__is_reported_when_a_majority_follows_the_same_leader() -> 
 
 def test__leader_that_keeps_changing__keeps_no_lease_alive() -> None:
     keeping = Keeping()
-    for term in range(MAX_LEASE_CONFIRMATION_ATTEMPTS - 1):
+    for term in range(MAX_CONFIRMATIONS - 1):
         keeping.say(kept(LEASE, TTL_S, term))
         keeping.say(read(term + 1))
     keeping.say(kept(LEASE, TTL_S, OLD))

@@ -116,8 +116,8 @@ def test__unusable_password_file__is_denied(
 
 def token_of(store: EtcdStore) -> str:
     assert store._connection is not None
-    assert store._connection._auth_token
-    return store._connection._auth_token
+    assert store._connection._token
+    return store._connection._token
 
 
 def ended_tokens(node: EtcdNode) -> set[str]:

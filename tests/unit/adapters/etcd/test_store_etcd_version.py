@@ -58,7 +58,7 @@ def test__data_may_be_lost__if_one_server_is_of_a_faulty_version(versions: tuple
         with run_servers(*versions) as spec:
             async with open_etcd(spec) as store:
                 for _ in range(2):
-                    reason = await store.explain_data_loss_risk()
+                    reason = await store.explain_risk()
                     assert reason.startswith(f"etcd {faulty} at 127.0.0.1:{spec.endpoints[1][1]}" if faulty else "")
                     assert bool(reason) is bool(faulty)
 

@@ -120,7 +120,7 @@ async def test__member_that_runs_and_does_not_answer__ends_the_round(tmp_path: P
         async with connected(cluster) as store:
             await fill(store)
             async with kept(cluster, reaches_others=False):
-                while len(asked := ASKED.findall(caplog.text)) < upkeep.MAX_DEFRAGMENTATIONS_OF_FULL_DB:  # noqa: ASYNC110 - no event
+                while len(asked := ASKED.findall(caplog.text)) < upkeep.MAX_TRIES_WHEN_FULL:  # noqa: ASYNC110 - no event
                     await asyncio.sleep(0.02)
     assert len(set(asked)) == 1
     assert "was defragmented" not in caplog.text
@@ -180,7 +180,7 @@ async def test__another_etcd_at_the_port__is_left_alone(tmp_path: Path, monkeypa
 @pytest.mark.long
 @on_loop
 async def test__key_that_is_rewritten__never_fills_etcd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(upkeep, "LOG_FLUSH_THRESHOLD_BYTES", QUOTA)
+    monkeypatch.setattr(upkeep, "LOG_FLUSH_BYTES", QUOTA)
     monkeypatch.setattr(upkeep, "IN_MEMORY_LOG_ENTRIES", 300)
     checked, decide_upkeep = asyncio.Event(), upkeep.decide_upkeep
     monkeypatch.setattr(upkeep, "decide_upkeep", lambda *arguments: checked.set() or decide_upkeep(*arguments))
@@ -220,7 +220,7 @@ async def test__learner__gives_way_unless_it_runs_and_is_promoted(
         async with connected(cluster) as store, asyncio.timeout(EVENT_TIMEOUT_S), asyncio.TaskGroup() as tasks:
             await admit(cluster, "failed")
             assert await store.put("key", "value")
-            assert await store._read_raft_term_if_single_server()
+            assert await store._read_term_if_alone()
             node = EtcdNode(await admit(cluster, "second"))
             stack.callback(node.kill)
             while not all(each.name for each in await store.list_members()):  # noqa: ASYNC110 - no event
@@ -241,7 +241,7 @@ async def test__learner_that_has_caught_up_and_ended__gets_no_vote(tmp_path: Pat
     with run_etcd(tmp_path) as cluster, ExitStack() as stack:
         async with connected(cluster) as store, asyncio.timeout(EVENT_TIMEOUT_S):
             # etcd itself would promote a learner that has nine tenths of the log.
-            await store.append_no_op_raft_log_entries(100)
+            await store.pad_log(100)
             node = EtcdNode(await admit(cluster, "second"))
             stack.callback(node.kill)
             while not all(each.name for each in await store.list_members()):  # noqa: ASYNC110 - no event
@@ -252,7 +252,7 @@ async def test__learner_that_has_caught_up_and_ended__gets_no_vote(tmp_path: Pat
             own = parse_local_etcd(flags, directory=Path(), owner=None)
             others = ClusterEtcdHostsClient(own, cluster.spec(), parse_upkeep_rules({}), environ={}, has_cookie=False)
             care = MembershipMaintainer(own, store, others, restart=pytest.fail, report=lambda _: None)
-            await care.check_membership_and_data(await store.read_status())
+            await care.check(await store.read_status())
             await others.close()
             assert [each.name for each in await store.list_members() if each.is_learner] == ["second"]
 
@@ -266,5 +266,5 @@ async def test__etcd_that_restarts_for_a_second_host__gets_no_advice_to_continue
         disk=EtcdDiskState(status=EtcdDataStatus.EMPTY), hosts=own.addresses
     )
     care = MembershipMaintainer(own, AsyncMock(), others, restart=pytest.fail, report=reasons.append)
-    await care.check_membership_and_data(None)
+    await care.check(None)
     assert reasons == ["no majority: second has no data"]

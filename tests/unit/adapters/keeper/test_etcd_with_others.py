@@ -23,8 +23,8 @@ from quaestor_actors.adapters.etcd.database import is_database_blank
 from quaestor_actors.adapters.etcd.wal import read_data_owner
 from quaestor_actors.adapters.joining.etcd_flag import REMOVAL_FLAG_FILE_NAME
 from quaestor_actors.adapters.members.etcd_start import EtcdStartOptions, EtcdUserAccount, build_etcd_start_command
+from quaestor_actors.core.etcd.damage import DAMAGE_CRASHES
 from quaestor_actors.core.etcd.flags import EtcdListener, EtcdMember, build_etcd_arguments
-from quaestor_actors.core.etcd.last_run import CRASH_COUNT_TO_ASSUME_DAMAGED_DATA
 
 NEW = "127.0.0.2"
 HASTE = ("--unsafe-no-fsync", "--heartbeat-interval", "50", "--election-timeout", "500")
@@ -203,7 +203,7 @@ def test__member_with_damaged_or_copied_data__joins_as_a_new_one(cluster: EtcdCl
         cluster.ctl("put", "key", "v" * 2000)
         log = next(new.data.glob("member/wal/*.wal"))
         wait_until(lambda: b"v" * 2000 in _read_start(log), 20, "the put in its log")
-    for harm, crashes in ((damage_log, 1), (cut_database, CRASH_COUNT_TO_ASSUME_DAMAGED_DATA), (copy_other_disk, 0)):
+    for harm, crashes in ((damage_log, 1), (cut_database, DAMAGE_CRASHES), (copy_other_disk, 0)):
         before = read_data_owner(new.data / "member" / "wal")
         harm(new, cluster)
         void = {None, before, read_data_owner(new.data / "member" / "wal")}

@@ -12,10 +12,10 @@ from quaestor_actors.core.etcd.founding import (
     EtcdHostReport,
     MissingReportReason,
     StartupAction,
-    build_initial_cluster_token,
+    build_cluster_token,
     decide_startup,
 )
-from quaestor_actors.core.etcd.membership import ListedEtcdMember, find_member_to_replace
+from quaestor_actors.core.etcd.membership import ListedEtcdMember, find_replaced
 
 
 @dataclass
@@ -128,9 +128,9 @@ class FoundingWorld:
             return
         match next_.action:
             case StartupAction.RECORD_FOUNDERS:
-                host.disk = replace(host.disk, bootstrap_id_by_founding_host=dict(next_.bootstrap_id_by_founding_host))
+                host.disk = replace(host.disk, bootstrap_id_by_founding_host=dict(next_.founders))
             case StartupAction.FOUND:
-                self._found(host, dict(next_.bootstrap_id_by_founding_host))
+                self._found(host, dict(next_.founders))
             case StartupAction.CONTINUE:
                 host.runs = True
             case StartupAction.MOVE_ASIDE:
@@ -141,7 +141,7 @@ class FoundingWorld:
                     self._admit(asked[0], host, changes=changes, is_answered=is_answered)
 
     def _found(self, host: SimHost, founders: dict[str, str]) -> None:
-        token = build_initial_cluster_token(founders)
+        token = build_cluster_token(founders)
         self.clusters.setdefault(token, SimCluster({f"{token}/{each}": each for each in founders}))
         self._start(host, token, f"{token}/{host.address}", founders)
 
@@ -166,7 +166,7 @@ class FoundingWorld:
                 for member, url in cluster.listed.items()
             ]
             active = cluster.learners.keys() & {each.disk.member_id for each in self._reachable(asked) if each.runs}
-            if replaced := find_member_to_replace(listed, newcomer.address, asked.hosts, active_ids=active):
+            if replaced := find_replaced(listed, newcomer.address, asked.hosts, active_ids=active):
                 del (cluster.learners if replaced.is_learner else cluster.members)[replaced.member_id]
             elif not cluster.learners:
                 cluster.learners[own := f"m{next(self._numbers)}"] = newcomer.address
@@ -215,7 +215,7 @@ class FoundingWorld:
         alive = {disk.member_id for disk in others}
         tickets = {disk.random_bootstrap_id for disk in others if disk.random_bootstrap_id}
         late = {
-            f"{build_initial_cluster_token(disk.bootstrap_id_by_founding_host)}/{address}"
+            f"{build_cluster_token(disk.bootstrap_id_by_founding_host)}/{address}"
             for disk in others
             for address, ticket in disk.bootstrap_id_by_founding_host.items()
             if ticket in tickets

@@ -4,32 +4,32 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.etcd.damage import DataComparisonVerdict, HashAndCompactedRevision, check_data_consistency
+from quaestor_actors.core.etcd.damage import DataDigest, DataVerdict, compare_data
 
-A: HashAndCompactedRevision = (1, 5)
-B: HashAndCompactedRevision = (2, 5)
-C: HashAndCompactedRevision = (1, 6)
+A: DataDigest = (1, 5)
+B: DataDigest = (2, 5)
+C: DataDigest = (1, 6)
 
 
 @pytest.mark.parametrize(
     ("own", "others", "expected"),
     [
-        (A, [A, A], DataComparisonVerdict.CONTINUE),
-        (A, [A, None], DataComparisonVerdict.CONTINUE),
-        (A, [A, B], DataComparisonVerdict.WAIT),
-        (B, [A, A], DataComparisonVerdict.DISCARD_DATA),
-        (B, [A, None], DataComparisonVerdict.WAIT),
-        (A, [B, C], DataComparisonVerdict.WAIT),
-        (B, [C, C], DataComparisonVerdict.WAIT),
-        (A, [B], DataComparisonVerdict.WAIT),
-        (A, [None, None], DataComparisonVerdict.WAIT),
-        (None, [A, A], DataComparisonVerdict.WAIT),
-        (B, [A, A, B, A], DataComparisonVerdict.DISCARD_DATA),
-        (B, [A, A, B, None], DataComparisonVerdict.WAIT),
-        (B, [A, A, None, None], DataComparisonVerdict.WAIT),
+        (A, [A, A], DataVerdict.CONTINUE),
+        (A, [A, None], DataVerdict.CONTINUE),
+        (A, [A, B], DataVerdict.WAIT),
+        (B, [A, A], DataVerdict.DISCARD_DATA),
+        (B, [A, None], DataVerdict.WAIT),
+        (A, [B, C], DataVerdict.WAIT),
+        (B, [C, C], DataVerdict.WAIT),
+        (A, [B], DataVerdict.WAIT),
+        (A, [None, None], DataVerdict.WAIT),
+        (None, [A, A], DataVerdict.WAIT),
+        (B, [A, A, B, A], DataVerdict.DISCARD_DATA),
+        (B, [A, A, B, None], DataVerdict.WAIT),
+        (B, [A, A, None, None], DataVerdict.WAIT),
     ],
 )
 def test__a_host_gives_up_its_data_only_for_those_of_a_majority(
-    own: HashAndCompactedRevision | None, others: list[HashAndCompactedRevision | None], expected: DataComparisonVerdict
+    own: DataDigest | None, others: list[DataDigest | None], expected: DataVerdict
 ) -> None:
-    assert check_data_consistency(own, others) is expected
+    assert compare_data(own, others) is expected

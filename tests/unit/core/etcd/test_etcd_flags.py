@@ -6,9 +6,9 @@ from quaestor_actors.core.etcd.flags import (
     GENERATED_FLAGS,
     drop_foreign_etcd_variables,
     has_generated_arguments,
-    has_initial_state_override,
+    overrides_initial_state,
 )
-from quaestor_actors.core.etcd.known_bugs import STANDALONE_WORKAROUND_ARGUMENTS, strip_workaround_arguments
+from quaestor_actors.core.etcd.known_bugs import WORKAROUND, strip_workaround
 
 OURS = tuple(f"--{flag}=x" for flag in GENERATED_FLAGS)
 ENVIRONMENT = {"ETCD_NAME": "other", "ETCD_WAL_DIR": "/other", "ETCDCTL_API": "3", "PATH": "/bin"}
@@ -26,14 +26,14 @@ def test__own_arguments__get_the_variables_that_they_do_not_override() -> None:
 
 
 def test__state_among_the_arguments_of_the_user__decides_the_start() -> None:
-    assert not has_initial_state_override((*OURS, "--log-level", "warn"))
-    assert has_initial_state_override((*OURS, "--initial-cluster-state", "existing"))
+    assert not overrides_initial_state((*OURS, "--log-level", "warn"))
+    assert overrides_initial_state((*OURS, "--initial-cluster-state", "existing"))
 
 
 def test__careful_arguments__are_removed_only_where_the_configuration_has_put_them() -> None:
-    assert strip_workaround_arguments((*OURS, *STANDALONE_WORKAROUND_ARGUMENTS, "--debug")) == (*OURS, "--debug")
-    assert strip_workaround_arguments((*OURS, "--debug", *STANDALONE_WORKAROUND_ARGUMENTS)) == (
+    assert strip_workaround((*OURS, *WORKAROUND, "--debug")) == (*OURS, "--debug")
+    assert strip_workaround((*OURS, "--debug", *WORKAROUND)) == (
         *OURS,
         "--debug",
-        *STANDALONE_WORKAROUND_ARGUMENTS,
+        *WORKAROUND,
     )

@@ -13,22 +13,22 @@ from quaestor_actors.core.etcd.founding import (
     EtcdHostReport,
     MissingReportReason,
     StartupAction,
-    build_initial_cluster_token,
+    build_cluster_token,
     decide_startup,
     explain_no_majority,
 )
 from quaestor_actors.core.etcd.membership import (
     CannotJoinError,
     ListedEtcdMember,
-    find_better_etcd_leader,
-    find_member_to_replace,
+    find_better_leader,
+    find_replaced,
     format_initial_cluster,
-    is_awaited_as_second_voter,
-    is_next_to_enable_peer_tls,
+    is_awaited_voter,
+    is_next_for_tls,
     is_ready_to_vote,
     may_advise_alone,
-    should_keep_peer_port_without_tls,
-    should_remove_member,
+    may_remove,
+    needs_plain_port,
 )
 from quaestor_actors.core.peers.hosts import build_etcd_host
 from quaestor_actors.util import records
@@ -62,14 +62,8 @@ def test__hosts_without_data__found_one_cluster_from_their_tickets() -> None:
     )
     first = decide_startup("a:1", empty("ta"), HOSTS, {"b:1": b, "c:1": c})
     last = decide_startup("c:1", empty("tc"), HOSTS, {"b:1": says(empty("tb")), "a:1": says(FOUNDED)})
-    assert (
-        (first.action, first.bootstrap_id_by_founding_host)
-        == (last.action, last.bootstrap_id_by_founding_host)
-        == (StartupAction.FOUND, FOUNDERS)
-    )
-    assert build_initial_cluster_token(first.bootstrap_id_by_founding_host) != build_initial_cluster_token(
-        {**FOUNDERS, "c:1": "another disk"}
-    )
+    assert (first.action, first.founders) == (last.action, last.founders) == (StartupAction.FOUND, FOUNDERS)
+    assert build_cluster_token(first.founders) != build_cluster_token({**FOUNDERS, "c:1": "another disk"})
 
 
 @pytest.mark.parametrize(
@@ -220,13 +214,13 @@ def listed(text: str) -> list[ListedEtcdMember]:
 def test__host_without_data__replaces_what_is_in_its_way(
     members: str, hosts: str, active: str, replaced: str | None
 ) -> None:
-    found = find_member_to_replace(listed(members), URLS["c"], [URLS[each] for each in hosts], active_ids=[active])
+    found = find_replaced(listed(members), URLS["c"], [URLS[each] for each in hosts], active_ids=[active])
     assert (found and found.member_id) == replaced
 
 
 def test__unused_place__is_taken_only_if_the_majority_needs_it() -> None:
     lists = ("a -b", "a -b ?c", "a b", "a -?b", "a -b c", "a -c", "a")
-    assert [each for each in lists if is_awaited_as_second_voter(listed(each), URLS["b"])] == ["a -b", "a -b ?c"]
+    assert [each for each in lists if is_awaited_voter(listed(each), URLS["b"])] == ["a -b", "a -b ?c"]
 
 
 def test__host_that_0_3_0_has_added_as_a_voter__asks_again_without_a_majority() -> None:
@@ -250,19 +244,19 @@ def test__members_without_tls__change_to_it_in_turn_when_all_have_certificates()
         return replace(member(name), peer_urls=(URLS[name].replace("https", peers),), client_urls=(f"{clients}://u",))
 
     a, b, c = (known(name, "http") for name in "abc")
-    assert should_keep_peer_port_without_tls(a, [a, b, c], URLS["a"])
-    assert not should_keep_peer_port_without_tls(a, [a], URLS["a"])
-    assert not should_keep_peer_port_without_tls(known("a", "https"), [a, b, c], URLS["a"])
-    assert not is_next_to_enable_peer_tls(a, [a, b, known("c", "http", "http")], serving_ids=[])
-    assert is_next_to_enable_peer_tls(a, [a, b, c], serving_ids=[])
-    assert not is_next_to_enable_peer_tls(b, [a, b, c], serving_ids=["a0"])
-    assert not is_next_to_enable_peer_tls(b, [known("a", "https"), b, c], serving_ids=[])
-    assert is_next_to_enable_peer_tls(b, [known("a", "https"), b, c], serving_ids=["a0"])
+    assert needs_plain_port(a, [a, b, c], URLS["a"])
+    assert not needs_plain_port(a, [a], URLS["a"])
+    assert not needs_plain_port(known("a", "https"), [a, b, c], URLS["a"])
+    assert not is_next_for_tls(a, [a, b, known("c", "http", "http")], serving_ids=[])
+    assert is_next_for_tls(a, [a, b, c], serving_ids=[])
+    assert not is_next_for_tls(b, [a, b, c], serving_ids=["a0"])
+    assert not is_next_for_tls(b, [known("a", "https"), b, c], serving_ids=[])
+    assert is_next_for_tls(b, [known("a", "https"), b, c], serving_ids=["a0"])
 
 
 def test__host_that_nobody_names__does_not_get_in() -> None:
     with pytest.raises(CannotJoinError, match="name the same hosts everywhere"):
-        find_member_to_replace([member("a")], URLS["d"], frozenset({URLS["a"], URLS["b"]}))
+        find_replaced([member("a")], URLS["d"], frozenset({URLS["a"], URLS["b"]}))
 
 
 def test__new_member__names_all_with_itself() -> None:
@@ -273,20 +267,20 @@ def test__new_member__names_all_with_itself() -> None:
 def test__leader_of_etcd__moves_to_the_host_with_the_fewest_leaders() -> None:
     members = [member(name) for name in "abc"]
     leaders = [(URLS["a"], True), (URLS["b"], True), (URLS["c"], False)]
-    assert find_better_etcd_leader(members, URLS["a"], leaders) == "c0"
-    assert not find_better_etcd_leader(members, URLS["c"], leaders)
-    assert not find_better_etcd_leader(listed("a b ?c"), URLS["a"], leaders)
+    assert find_better_leader(members, URLS["a"], leaders) == "c0"
+    assert not find_better_leader(members, URLS["c"], leaders)
+    assert not find_better_leader(listed("a b ?c"), URLS["a"], leaders)
     # A host without members may be lost.
-    assert not find_better_etcd_leader(members, URLS["a"], leaders[:2])
+    assert not find_better_leader(members, URLS["a"], leaders[:2])
 
 
 def test__member_whose_host_nobody_names__is_removed_when_all_others_agree() -> None:
     gone = member("d")
     serves = says(SERVED, members="12")
     reports = {"b:1": serves, "c:1": serves, gone.name: MissingReportReason.LOST}
-    assert should_remove_member(gone, HOSTS, reports)
-    assert should_remove_member(gone, HOSTS, {**reports, gone.name: serves})
-    assert not should_remove_member(gone, HOSTS, {**reports, "c:1": MissingReportReason.LOST})
-    assert not should_remove_member(gone, HOSTS, {**reports, "c:1": says(SERVED)})
+    assert may_remove(gone, HOSTS, reports)
+    assert may_remove(gone, HOSTS, {**reports, gone.name: serves})
+    assert not may_remove(gone, HOSTS, {**reports, "c:1": MissingReportReason.LOST})
+    assert not may_remove(gone, HOSTS, {**reports, "c:1": says(SERVED)})
     # Its services still name it.
-    assert not should_remove_member(gone, HOSTS, {**reports, gone.name: says(SERVED, hosts=OTHERS, members="12")})
+    assert not may_remove(gone, HOSTS, {**reports, gone.name: says(SERVED, hosts=OTHERS, members="12")})

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.etcd.last_run import CRASH_COUNT_TO_ASSUME_DAMAGED_DATA, parse_last_run
+from quaestor_actors.core.etcd.damage import DAMAGE_CRASHES, parse_last_run
 
 
 @pytest.mark.parametrize(
@@ -25,10 +25,7 @@ def test__output__shows_a_crash_and_damage(output, expected):
 
 def test__crash_without_a_cause__is_damage_only_if_it_repeats():
     last = parse_last_run("fatal error: fault")
-    assert [
-        last.has_damaged_data(crashes)
-        for crashes in (CRASH_COUNT_TO_ASSUME_DAMAGED_DATA - 1, CRASH_COUNT_TO_ASSUME_DAMAGED_DATA)
-    ] == [
+    assert [last.has_damaged_data(crashes) for crashes in (DAMAGE_CRASHES - 1, DAMAGE_CRASHES)] == [
         False,
         True,
     ]
