@@ -31,34 +31,25 @@ from quaestor_actors.adapters.connections.addresses import AddressResolver
 from quaestor_actors.core.balancing.live_view import LiveView, is_service_known
 from quaestor_actors.core.dns.choice import WeightedLocation, choose_locations
 from quaestor_actors.core.dns.names import (
-    NoDnsRecordsReason,
+    NoRecords,
     ResolvedServiceName,
     ServiceNameIndex,
-    format_dns_name_for_ip,
-    format_srv_target,
+    name_address,
+    name_server,
     resolve_name,
 )
 from quaestor_actors.core.location import Location, Registration
 
-DNS_RECORD_TTL_S = 0
-"""The time to live of all DNS records, which is zero so that no resolver caches an answer.
-
-So the next client gets the location that is the best one then, and none that has died.
-"""
+_TTL_S = 0
+"""No resolver may cache an answer. So the next client gets the location that is best then, and none that has died."""
 
 MAX_UDP_BYTES = 1232
-"""The maximum size of a DNS answer over UDP, in bytes.
-
-It fits into one packet on all usual networks: dnsflagday.net/2020.
-"""
+"""It fits into one packet on all usual networks: dnsflagday.net/2020."""
 
 MAX_TCP_BYTES = 65_535
 
 INITIAL_CHECKS_TIMEOUT_S = 2.0
-"""The maximum seconds that a DNS query waits for a new balancer to finish checking all locations.
-
-Resolvers ask again after 5 s.
-"""
+"""So long, a query waits for a new balancer to check all locations. Resolvers ask again after 5 s."""
 
 LOOKUP_TIMEOUT_S = 2.0
 """The longest time that an answer waits for the addresses of host names."""
@@ -68,15 +59,15 @@ NEW_LOCATION_LOOKUP_TIMEOUT_S = 0.25
 
 _HEADER_BYTES = 12
 
-_NOT_KNOWN_REASON = "the balancer does not know the locations of this service yet"
+_NOT_KNOWN = "the balancer does not know the locations of this service yet"
 
 _log = logging.getLogger(__name__)
 
 _Address = IPv4Address | IPv6Address
 
 
-class DnsLocationSource(Protocol):
-    """The interface through which the DNS server gets locations from the balancer."""
+class LocationSource(Protocol):
+    """What the DNS server needs of the balancer."""
 
     @property
     def view(self) -> LiveView:
@@ -88,46 +79,36 @@ class DnsLocationSource(Protocol):
         ...
 
 
-class _ResolvedLocation(NamedTuple):
+class _Place(NamedTuple):
     """A chosen location with the IP address to which a client connects."""
 
     address: _Address
-    weighted_location: WeightedLocation
+    choice: WeightedLocation
 
 
 class DnsResponder:
-    """Builds the answers to DNS queries for services.
-
-    It belongs to the balancer's loop.
-    """
+    """Builds the answers to queries. It belongs to the balancer's loop."""
 
     def __init__(
-        self, discovery: DnsLocationSource, *, non_grpc_servers: Container[Registration], domain: str, host: _Address
+        self, discovery: LocationSource, *, non_grpc_servers: Container[Registration], domain: str, host: _Address
     ) -> None:
-        """Store the balancer, the domain and the address from which DNS answers are built.
-
-        Args:
-            discovery: The balancer.
-            non_grpc_servers: The servers that speak no gRPC, and serve.
-            domain: The domain below which the services are.
-            host: The address at which this server listens.
-        """
+        """`host` is the address at which this server listens."""
         self._discovery = discovery
         self._non_grpc_servers = non_grpc_servers
         self._domain = dns.name.from_text(domain)
-        self._address_resolver = AddressResolver()
+        self._resolver = AddressResolver()
         self._service_names = ServiceNameIndex()
-        self._initial_checks_done_event = asyncio.Event()
-        server = f"{format_dns_name_for_ip(host)}.{domain}."
+        self._checked = asyncio.Event()
+        server = f"{name_address(host)}.{domain}."
         # Serial, refresh, retry, expire, and the time for which resolvers remember that there is no such name.
         self._soa_record = _build_record(
-            self._domain, "SOA", f"{server} hostmaster.{domain}. 1 3600 600 86400 {DNS_RECORD_TTL_S}"
+            self._domain, "SOA", f"{server} hostmaster.{domain}. 1 3600 600 86400 {_TTL_S}"
         )
         self._ns_record = _build_record(self._domain, "NS", server)
 
     def start_serving(self) -> None:
         """Answer the waiting DNS queries and all new ones, now that all locations have been checked once."""
-        self._initial_checks_done_event.set()
+        self._checked.set()
 
     def update_service_names(self) -> None:
         """Index the registered services, and let go of the removed ones."""
@@ -135,7 +116,7 @@ class DnsResponder:
 
     def has_address(self, registration: Registration) -> bool:
         """Return whether a location's IP address is known, and start a lookup if it is not."""
-        return self._get_cached_address(registration.location) is not None
+        return self._get_address(registration.location) is not None
 
     async def answer(self, question: bytes, *, is_udp: bool) -> bytes | None:
         """Return the response to a DNS message, or None if the message must not be answered."""
@@ -144,13 +125,13 @@ class DnsResponder:
         except Exception:  # noqa: BLE001
             # A question that finds a bug in this code must not end the balancer for all clients.
             _log.exception("the DNS query %s has failed", question.hex())
-            return _build_error_response(question, dns.rcode.SERVFAIL)
+            return _build_error(question, dns.rcode.SERVFAIL)
 
     async def _build_answer(self, question: bytes, *, is_udp: bool) -> bytes | None:
         try:
             query = dns.message.from_wire(question)
         except dns.exception.DNSException:
-            return _build_error_response(question, dns.rcode.FORMERR)
+            return _build_error(question, dns.rcode.FORMERR)
         if query.flags & dns.flags.QR:
             # Two servers that answer each other's answers would never end.
             return None
@@ -173,93 +154,91 @@ class DnsResponder:
         response.flags |= dns.flags.AA
         labels = question.name.relativize(self._domain).labels
         if labels:
-            await self._wait_for_initial_checks()
+            await self._await_checks()
             name = ".".join(label.decode("latin-1") for label in labels)
             self.update_service_names()
             match resolve_name(name, self._service_names):
-                case NoDnsRecordsReason() if not self._discovery.view.has_complete_list:
-                    _set_server_failure(response, dns.edns.EDECode.NOT_READY, _NOT_KNOWN_REASON)
-                case NoDnsRecordsReason.NAME:
+                case NoRecords() if not self._discovery.view.has_complete_list:
+                    _set_failure(response, dns.edns.EDECode.NOT_READY, _NOT_KNOWN)
+                case NoRecords.NAME:
                     response.set_rcode(dns.rcode.NXDOMAIN)
-                case NoDnsRecordsReason.DATA:
+                case NoRecords.DATA:
                     pass
                 case ResolvedServiceName() as found:
-                    await self._add_service_records(response, question, found)
+                    await self._add_service(response, question, found)
                 case address:
-                    response.answer += _build_address_records(question.name, [address])
+                    response.answer += _build_addresses(question.name, [address])
         else:
             response.answer += [self._soa_record, self._ns_record]
-        response.answer = [each for each in response.answer if _asks_for_record_type(question, each.rdtype)]
+        response.answer = [each for each in response.answer if _asks_for(question, each.rdtype)]
         if not response.answer and response.rcode() != dns.rcode.SERVFAIL:
             response.authority.append(self._soa_record)
 
-    async def _wait_for_initial_checks(self) -> None:
+    async def _await_checks(self) -> None:
         with suppress(TimeoutError):
             async with asyncio.timeout(INITIAL_CHECKS_TIMEOUT_S):
-                await self._initial_checks_done_event.wait()
+                await self._checked.wait()
 
-    async def _add_service_records(
+    async def _add_service(
         self, response: dns.message.Message, question: dns.rrset.RRset, found: ResolvedServiceName
     ) -> None:
         choices = choose_locations(
             self._discovery.view, found.service, non_grpc_servers=self._non_grpc_servers, shuffle=random.shuffle
         )
         if not choices and not is_service_known(self._discovery.view, found.service):
-            _set_server_failure(response, dns.edns.EDECode.NOT_READY, _NOT_KNOWN_REASON)
-        places, failure = await self._resolve_locations(choices)
+            _set_failure(response, dns.edns.EDECode.NOT_READY, _NOT_KNOWN)
+        places, failure = await self._resolve(choices)
         if choices and not places:
-            _set_server_failure(response, dns.edns.EDECode.OTHER, failure)
-        has_ports = _asks_for_record_type(question, dns.rdatatype.SRV)
+            _set_failure(response, dns.edns.EDECode.OTHER, failure)
+        has_ports = _asks_for(question, dns.rdatatype.SRV)
         if not has_ports:
             kind = question.rdtype if found.has_address_records else None
-            places = [place for place in places if _select_record_type(place.address) == kind]
+            places = [place for place in places if _choose_type(place.address) == kind]
         if not places:
             # Most clients ask for A and for AAAA. Only the question with an answer may count as a request.
             return
         scope, service_name = found.service
         best = self._discovery.discover_top(scope=scope, service_name=service_name, max_count=1)
-        places.sort(key=lambda place: place.weighted_location.location not in best)
+        places.sort(key=lambda place: place.choice.location not in best)
         if has_ports:
             self._add_srv_records(response, question.name, places)
         if found.has_address_records:
-            response.answer += _build_address_records(question.name, dict.fromkeys(place.address for place in places))
+            response.answer += _build_addresses(question.name, dict.fromkeys(place.address for place in places))
 
-    def _add_srv_records(
-        self, response: dns.message.Message, name: dns.name.Name, places: Iterable[_ResolvedLocation]
-    ) -> None:
+    def _add_srv_records(self, response: dns.message.Message, name: dns.name.Name, places: Iterable[_Place]) -> None:
         for address, choice in places:
             port = choice.location.port
-            server = dns.name.from_text(format_srv_target(address, port), self._domain)
+            server = dns.name.from_text(name_server(address, port), self._domain)
             # One priority for all: clients leave a location with a higher number alone while the first one answers.
             response.answer.append(_build_record(name, "SRV", f"0 {choice.weight} {port} {server}"))
-            response.additional += _build_address_records(server, [address])
+            response.additional += _build_addresses(server, [address])
 
-    async def _resolve_locations(self, choices: Sequence[WeightedLocation]) -> tuple[list[_ResolvedLocation], str]:
+    async def _resolve(self, choices: Sequence[WeightedLocation]) -> tuple[list[_Place], str]:
         """Return the locations whose IP address is known, and an error message if none is.
 
         Only the first queries about a location wait for the name service, and a bad name delays the others only once.
         """
-        places, failure = self._resolve_locations_from_cache(choices), ""
+        places, failure = self._list_resolved(choices), ""
         if len(places) == len(choices):
             return places, failure
         if places:
             servers = ((choice.location.host_name, choice.location.port) for choice in choices)
-            await self._address_resolver.wait_for_first_lookups(servers, max_age_s=NEW_LOCATION_LOOKUP_TIMEOUT_S)
+            await self._resolver.wait_for_first_lookups(servers, max_age_s=NEW_LOCATION_LOOKUP_TIMEOUT_S)
         else:
-            failure = await self._wait_for_addresses([choice.location for choice in choices])
-        return self._resolve_locations_from_cache(choices), failure
+            failure = await self._await_addresses([choice.location for choice in choices])
+        return self._list_resolved(choices), failure
 
-    def _resolve_locations_from_cache(self, choices: Iterable[WeightedLocation]) -> list[_ResolvedLocation]:
-        found = ((self._get_cached_address(choice.location), choice) for choice in choices)
-        return [_ResolvedLocation(address, choice) for address, choice in found if address is not None]
+    def _list_resolved(self, choices: Iterable[WeightedLocation]) -> list[_Place]:
+        found = ((self._get_address(choice.location), choice) for choice in choices)
+        return [_Place(address, choice) for address, choice in found if address is not None]
 
-    def _get_cached_address(self, location: Location) -> _Address | None:
-        address = self._address_resolver.resolve_cached(location.host_name, location.port)
+    def _get_address(self, location: Location) -> _Address | None:
+        address = self._resolver.resolve_cached(location.host_name, location.port)
         return None if address is None else _parse_address(address)
 
-    async def _wait_for_addresses(self, locations: Sequence[Location]) -> str:
+    async def _await_addresses(self, locations: Sequence[Location]) -> str:
         """Wait a limited time for the IP addresses of locations, and return the reason if a lookup fails."""
-        lookups = (self._address_resolver.resolve(location.host_name, location.port) for location in locations)
+        lookups = (self._resolver.resolve(location.host_name, location.port) for location in locations)
         try:
             async with asyncio.timeout(LOOKUP_TIMEOUT_S):
                 found = await asyncio.gather(*lookups, return_exceptions=True)
@@ -285,8 +264,8 @@ def _to_wire(response: dns.message.Message, longest: int) -> bytes:
     return write()
 
 
-def _build_address_records(name: dns.name.Name, addresses: Iterable[_Address]) -> list[dns.rrset.RRset]:
-    return [_build_record(name, _select_record_type(address).name, str(address)) for address in addresses]
+def _build_addresses(name: dns.name.Name, addresses: Iterable[_Address]) -> list[dns.rrset.RRset]:
+    return [_build_record(name, _choose_type(address).name, str(address)) for address in addresses]
 
 
 @lru_cache(maxsize=4096)
@@ -295,31 +274,26 @@ def _parse_address(address: str) -> _Address:
     return ip_address(address.partition("%")[0])
 
 
-def _select_record_type(address: _Address) -> dns.rdatatype.RdataType:
+def _choose_type(address: _Address) -> dns.rdatatype.RdataType:
     return dns.rdatatype.A if isinstance(address, IPv4Address) else dns.rdatatype.AAAA
 
 
 def _build_record(name: dns.name.Name, kind: str, text: str) -> dns.rrset.RRset:
-    """Return a DNS record set that holds a single record.
-
-    dnspython cuts a long answer only between sets.
+    """Each record gets a set of its own, because dnspython cuts a long answer only between sets.
 
     Clients that never ask again by TCP, such as HAProxy, use the records that fit.
     """
-    return dns.rrset.from_rdata(name, DNS_RECORD_TTL_S, _parse_record_data(kind, text))
+    return dns.rrset.from_rdata(name, _TTL_S, _parse_data(kind, text))
 
 
 @lru_cache(maxsize=4096)
-def _parse_record_data(kind: str, text: str) -> dns.rdata.Rdata:
-    """Parse the text of a DNS record into its data, with a cache.
-
-    Parsing takes longer than the rest of an answer.
-    """
+def _parse_data(kind: str, text: str) -> dns.rdata.Rdata:
+    """Parsing takes longer than the rest of an answer."""
     # As plain bytes, because dnspython 2.7 would compress the target of SRV, which RFC 2782 forbids.
     return dns.rdata.from_text("IN", kind, text).to_generic()
 
 
-def _asks_for_record_type(question: dns.rrset.RRset, kind: dns.rdatatype.RdataType) -> bool:
+def _asks_for(question: dns.rrset.RRset, kind: dns.rdatatype.RdataType) -> bool:
     return question.rdtype in {kind, dns.rdatatype.ANY}
 
 
@@ -327,14 +301,14 @@ def _is_in_domain(question: dns.rrset.RRset, domain: dns.name.Name) -> bool:
     return question.rdclass in {dns.rdataclass.IN, dns.rdataclass.ANY} and question.name.is_subdomain(domain)
 
 
-def _set_server_failure(response: dns.message.Message, code: dns.edns.EDECode, reason: str) -> None:
+def _set_failure(response: dns.message.Message, code: dns.edns.EDECode, reason: str) -> None:
     """Mark a DNS response as SERVFAIL, with a reason that `dig` shows (RFC 8914)."""
     response.set_rcode(dns.rcode.SERVFAIL)
     if response.edns >= 0:
         response.use_edns(payload=MAX_UDP_BYTES, options=[dns.edns.EDEOption(code, reason)])
 
 
-def _build_error_response(question: bytes, code: dns.rcode.Rcode) -> bytes | None:
+def _build_error(question: bytes, code: dns.rcode.Rcode) -> bytes | None:
     """Return an empty DNS response with an error code, or None if the message is not a query."""
     if len(question) < _HEADER_BYTES or question[2] & 0x80:
         return None

@@ -11,26 +11,20 @@ from contextlib import ExitStack, suppress
 from ipaddress import ip_address
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.dns.answers import DnsLocationSource, DnsResponder
+from quaestor_actors.adapters.dns.answers import DnsResponder, LocationSource
 from quaestor_actors.core.location import Registration, join_address
 from quaestor_actors.core.spec import DnsSpec
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.util.ports import holder_of, resolve_addresses
 
 MAX_PENDING_UDP_QUERIES = 1000
-"""The maximum number of DNS queries over UDP that may wait for their answer.
-
-They may wait for a dead name service, for example. Further queries are dropped.
-"""
+"""Queries may wait for a dead name service, for example. Further ones are dropped."""
 
 MAX_TCP_CONNECTIONS = 100
-"""The maximum number of open TCP connections to the DNS server.
-
-Further connections are closed at once.
-"""
+"""Further connections are closed at once."""
 
 IDLE_TIMEOUT_S = 10.0
-"""The seconds without a complete DNS query after which a TCP connection is closed."""
+"""After so long without a complete query, a TCP connection is closed."""
 
 _MAX_DATAGRAM_BYTES = 65_535
 _IP_PKTINFO = 8
@@ -48,36 +42,31 @@ async def start_dns_server(
     *,
     is_shared: bool,
     loop: LoopThread,
-    discovery: DnsLocationSource,
+    discovery: LocationSource,
     non_grpc_servers: Container[Registration],
 ) -> DnsResponder:
     """Listen for UDP and TCP on each address of the host, and return the responder that answers.
 
-    Args:
-        spec: The address and the domain.
-        listeners: Closing it, on the loop, stops listening. Queries that are under way end with the loop.
-        is_shared: Other processes of this user may listen there, too. While one restarts, the others answer.
-        loop: Runs everything.
-        discovery: The balancer.
-        non_grpc_servers: The servers that speak no gRPC, and serve.
+    Closing `listeners`, on the loop, stops listening. Queries that are under way end with the loop.
+    With `is_shared`, other processes of this user may listen there, too. While one restarts, the others answer.
 
     Raises:
         ConflictError: Another process uses the port; the message names it.
         OperationError: The host or the port cannot be used.
     """
     with ExitStack() as sockets:
-        pairs = _bind_sockets(spec, sockets, is_shared=is_shared)
+        pairs = _bind_all(spec, sockets, is_shared=is_shared)
         first_host = ip_address(pairs[0][0].getsockname()[0])
         responder = DnsResponder(discovery, non_grpc_servers=non_grpc_servers, domain=spec.domain, host=first_host)
-        connections = _DnsTcpHandler(responder)
+        connections = _TcpHandler(responder)
         for tcp, udp in pairs:
             listeners.callback((await asyncio.start_server(connections.serve, sock=tcp)).close)
-            listeners.callback(_DnsUdpListener(udp, responder, loop).close)
+            listeners.callback(_UdpListener(udp, responder, loop).close)
         sockets.pop_all()
     return responder
 
 
-class _DnsUdpListener:
+class _UdpListener:
     """Receives and answers DNS queries over UDP.
 
     Resolvers drop an answer that does not come from the address that they have asked. On a socket for all addresses,
@@ -88,7 +77,7 @@ class _DnsUdpListener:
         self._socket = udp
         self._responder = responder
         self._loop = loop
-        self._unanswered_query_count = 0
+        self._unanswered = 0
         udp.settimeout(0)
         if udp.family == socket.AF_INET:
             udp.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
@@ -97,7 +86,6 @@ class _DnsUdpListener:
         asyncio.get_running_loop().add_reader(udp, self._receive)
 
     def close(self) -> None:
-        """Stop listening."""
         asyncio.get_running_loop().remove_reader(self._socket)
         self._socket.close()
 
@@ -107,27 +95,23 @@ class _DnsUdpListener:
         except OSError:
             # Such as a datagram with a wrong checksum.
             return
-        if self._unanswered_query_count < MAX_PENDING_UDP_QUERIES:
-            self._unanswered_query_count += 1
-            self._loop.spawn(
-                self._answer(question, client, [_build_reply_source_ancillary_data(*each) for each in destination])
-            )
+        if self._unanswered < MAX_PENDING_UDP_QUERIES:
+            self._unanswered += 1
+            self._loop.spawn(self._answer(question, client, [_build_source(*each) for each in destination]))
 
     async def _answer(self, question: bytes, client: tuple[str, int], source: list[_AncillaryData]) -> None:
         try:
             answer = await self._responder.answer(question, is_udp=True)
         finally:
-            self._unanswered_query_count -= 1
+            self._unanswered -= 1
         if answer is not None:
             # The server may have been closed meanwhile, or its buffer be full. The client asks again.
             with suppress(OSError):
                 self._socket.sendmsg([answer], source, 0, client)
 
 
-def _build_reply_source_ancillary_data(level: int, kind: int, destination: bytes) -> _AncillaryData:
-    """Return the ancillary data that sends a UDP answer from the address at which the query arrived.
-
-    See ip(7) and ipv6(7).
+def _build_source(level: int, kind: int, destination: bytes) -> _AncillaryData:
+    """Send an answer from the address at which the query arrived; see ip(7) and ipv6(7).
 
     The route chooses the interface, except for a link-local address, which is only valid on its own.
     """
@@ -138,18 +122,14 @@ def _build_reply_source_ancillary_data(level: int, kind: int, destination: bytes
     return level, kind, _IN6_PKTINFO.pack(address, interface if ip_address(address).is_link_local else 0)
 
 
-class _DnsTcpHandler:
-    """Answers DNS queries over TCP (RFC 7766).
-
-    Each message follows its length, in two bytes.
-    """
+class _TcpHandler:
+    """Answers queries over TCP, where each message follows its length in two bytes (RFC 7766)."""
 
     def __init__(self, responder: DnsResponder) -> None:
         self._responder = responder
         self._open_connections = 0
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Answer the DNS queries of one TCP connection."""
         self._open_connections += 1
         is_accepted = self._open_connections <= MAX_TCP_CONNECTIONS
         try:
@@ -169,7 +149,7 @@ class _DnsTcpHandler:
             writer.close()
 
 
-def _bind_sockets(spec: DnsSpec, sockets: ExitStack, *, is_shared: bool) -> list[tuple[socket.socket, socket.socket]]:
+def _bind_all(spec: DnsSpec, sockets: ExitStack, *, is_shared: bool) -> list[tuple[socket.socket, socket.socket]]:
     """Return a bound TCP socket and a bound UDP socket for each local address of the configured host."""
     where = join_address(spec.host, spec.port)
     pairs = []
@@ -177,7 +157,7 @@ def _bind_sockets(spec: DnsSpec, sockets: ExitStack, *, is_shared: bool) -> list
         for family, address in resolve_addresses(spec.host):
             try:
                 tcp, udp = (
-                    sockets.enter_context(_create_bound_socket(family, kind, address, spec.port, is_shared=is_shared))
+                    sockets.enter_context(_bind(family, kind, address, spec.port, is_shared=is_shared))
                     for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM)
                 )
             except OSError as error:
@@ -193,9 +173,7 @@ def _bind_sockets(spec: DnsSpec, sockets: ExitStack, *, is_shared: bool) -> list
     return pairs
 
 
-def _create_bound_socket(
-    family: int, kind: socket.SocketKind, address: str, port: int, *, is_shared: bool
-) -> socket.socket:
+def _bind(family: int, kind: socket.SocketKind, address: str, port: int, *, is_shared: bool) -> socket.socket:
     bound = socket.socket(family, kind)
     try:
         # For UDP, because others may use the same port on all addresses: 5353 is also that of multicast DNS, such as of

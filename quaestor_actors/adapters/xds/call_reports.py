@@ -16,86 +16,75 @@ import grpc
 from envoy.service.load_stats.v3 import lrs_pb2
 from google.protobuf.message import DecodeError
 
-from quaestor_actors.adapters.xds.streams import format_client_version
+from quaestor_actors.adapters.xds.streams import format_version
 from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.balancing.traffic import ClientReport, name_client
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.xds.call_reports import AbandonedCallDetector, LocalityCalls, attribute_calls_to_members
+from quaestor_actors.core.xds.call_reports import AbandonedCalls, LocalityCalls, attribute_calls
 from quaestor_actors.core.xds.localities import XdsService
 from quaestor_actors.core.xds.user_agents import detect_dialect
 
 REPORT_INTERVAL_S = 1
-"""The seconds between a client's reports. gRPC's C core does not report more often."""
+"""gRPC's C core does not report more often."""
 
 MIN_DELAY_BETWEEN_REPORTS_S = 0.25
-"""The delay after each report, so that a client that ignores the interval cannot occupy the loop."""
+"""So a client that ignores the interval cannot occupy the loop."""
 
 MAX_REPORT_ENTRIES = 10_000
-"""The maximum number of entries that are read from one client's report of its calls.
-
-The limit applies to the report's services, and also to the localities of all its services together.
-"""
+"""So many services are read from one report, and so many localities of all its services together."""
 
 CallReportCallback = Callable[[ClientReport], None]
 
-_LRS_SERVICE_NAME = "envoy.service.load_stats.v3.LoadReportingService"
+_SERVICE_NAME = "envoy.service.load_stats.v3.LoadReportingService"
 
 
 class CallReportService:
-    """The load reporting service (LRS), which receives the counts of calls from xDS clients.
-
-    It reads their streams on the event loop.
-    """
+    """Reads the clients' streams on the event loop."""
 
     def __init__(self, services: Mapping[str, XdsService], on_calls: CallReportCallback) -> None:
-        """Store the live mapping of services by xDS name, and the callback that gets all reports."""
+        """`services` is the live mapping, by xDS name."""
         self._services = services
-        self._on_call_report = on_calls
+        self._on_calls = on_calls
 
     def add_to_server(self, server: grpc.aio.Server) -> None:
-        """Register this service with a gRPC server."""
-        handler: grpc.RpcMethodHandler[Any, Any] = grpc.stream_stream_rpc_method_handler(self._serve_stream)
+        handler: grpc.RpcMethodHandler[Any, Any] = grpc.stream_stream_rpc_method_handler(self._serve)
         server.add_generic_rpc_handlers(
-            (grpc.method_handlers_generic_handler(_LRS_SERVICE_NAME, {"StreamLoadStats": handler}),)
+            (grpc.method_handlers_generic_handler(_SERVICE_NAME, {"StreamLoadStats": handler}),)
         )
 
-    async def _serve_stream(self, _requests: object, context: grpc.aio.ServicerContext[Any, Any]) -> None:
+    async def _serve(self, _requests: object, context: grpc.aio.ServicerContext[Any, Any]) -> None:
         first = await _read_report(context)
         if first is None:
             return
         # Frontends pass reports on to each other, so a counter would not do.
         client = name_client(context.peer(), secrets.token_hex(8))
         # Envoy counts what HTTP calls an error of the server, and gRPC every status but OK.
-        has_caller_errors = not detect_dialect(first.node.user_agent_name, format_client_version(first.node)).is_envoy
+        has_caller_errors = not detect_dialect(first.node.user_agent_name, format_version(first.node)).is_envoy
         response = lrs_pb2.LoadStatsResponse(send_all_clusters=True)
         response.load_reporting_interval.FromSeconds(REPORT_INTERVAL_S)
         await context.write(response.SerializeToString())
         busy: set[tuple[str, str]] = set()
-        abandoned = AbandonedCallDetector()
+        abandoned = AbandonedCalls()
         try:
             while (report := await _read_report(context)) is not None:
                 by_service = _group_by_service(report)
-                calls = self._attribute_calls_to_locations(
-                    by_service if has_caller_errors else abandoned.count_abandoned_calls_as_failed(by_service)
-                )
+                calls = self._attribute(by_service if has_caller_errors else abandoned.add_as_failed(by_service))
                 # A report leaves out the services without calls.
                 for service in busy | calls.keys():
-                    self._on_call_report(
-                        ClientReport(client, service, *calls.get(service, ({}, {})), has_caller_errors)
-                    )
+                    self._on_calls(ClientReport(client, service, *calls.get(service, ({}, {})), has_caller_errors))
                 busy = {service for service, (_, running) in calls.items() if running}
                 await asyncio.sleep(MIN_DELAY_BETWEEN_REPORTS_S)
         finally:
             for service in busy:
-                self._on_call_report(ClientReport(client, service, {}, {}, has_caller_errors))
+                self._on_calls(ClientReport(client, service, {}, {}, has_caller_errors))
 
-    def _attribute_calls_to_locations(
+    def _attribute(
         self, report: Mapping[str, Sequence[LocalityCalls]]
     ) -> dict[tuple[str, str], tuple[dict[Location, CallCounts], dict[Location, int]]]:
         found = {}
         for name, reported in report.items():
             if (service := self._services.get(name)) is not None:
-                ended, running = attribute_calls_to_members(service, reported)
+                ended, running = attribute_calls(service, reported)
                 if ended or running:
                     location = service.members[0].location
                     found[location.scope, location.service_name] = ended, running
@@ -103,7 +92,7 @@ class CallReportService:
 
 
 async def _read_report(context: grpc.aio.ServicerContext[Any, Any]) -> lrs_pb2.LoadStatsRequest | None:
-    """Return a client's next load report, or None if the client has ended the stream."""
+    """Return None if the client has ended the stream."""
     raw = await context.read()
     try:
         return None if raw is grpc.aio.EOF else lrs_pb2.LoadStatsRequest.FromString(raw)

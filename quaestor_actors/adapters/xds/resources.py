@@ -28,28 +28,20 @@ from google.protobuf.message import Message
 
 from quaestor_actors.adapters.connections.addresses import is_ip_literal
 from quaestor_actors.core.spec import ServiceSpec
-from quaestor_actors.core.xds.localities import Locality, ServiceTls, XdsBalancingPolicy
+from quaestor_actors.core.xds.localities import Locality, ServiceTls, XdsPolicy
 from quaestor_actors.core.xds.names import CA_SECRET_NAME, CERTIFICATE_PROVIDER_NAME
 
 _CONNECT_TIMEOUT_S = 1
-"""The timeout of a new connection to a member. After it, Envoy tries another member."""
+"""After it, Envoy tries another member."""
 
-FIRST_RETRY_DELAY_S = 0.05
-MAX_RETRY_DELAY_S = 1.0
-"""The longest delay before an xDS client retries a call.
-
-The first delay is `FIRST_RETRY_DELAY_S`.
-
-The delays double: 0.05, 0.1, 0.2 and 0.4 s, about the time in which a service with one member gets another one.
-"""
+_FIRST_RETRY_DELAY_S = 0.05
+_MAX_RETRY_DELAY_S = 1.0
+"""The delays double: 0.05, 0.1, 0.2 and 0.4 s, about the time in which a service with one member gets another one."""
 
 _RETRY_CONDITIONS = "unavailable,resource-exhausted,connect-failure,refused-stream,reset"
-"""The kinds of failure after which xDS clients retry a call.
+"""gRPC understands only the first two. The others are for Envoy, whose `unavailable` leaves out failed connections."""
 
-gRPC understands only the first two. The others are for Envoy, whose `unavailable` does not cover failed connections.
-"""
-
-_CIRCUIT_BREAKER_UNLIMITED = 2**31 - 1
+_UNLIMITED = 2**31 - 1
 """The limit that effectively turns off the circuit breakers of xDS clients.
 
 By default, clients allow only 1,024 concurrent requests, and Envoy only 3 concurrent retries. The value must not be
@@ -82,24 +74,21 @@ def build_listener(spec: ServiceSpec) -> any_pb2.Any:
         retries = route.retry_policy
         retries.retry_on = _RETRY_CONDITIONS
         retries.num_retries.value = spec.xds_retries
-        retries.retry_back_off.base_interval.FromMilliseconds(round(FIRST_RETRY_DELAY_S * 1000))
-        retries.retry_back_off.max_interval.FromMilliseconds(round(MAX_RETRY_DELAY_S * 1000))
+        retries.retry_back_off.base_interval.FromMilliseconds(round(_FIRST_RETRY_DELAY_S * 1000))
+        retries.retry_back_off.max_interval.FromMilliseconds(round(_MAX_RETRY_DELAY_S * 1000))
     host = route_components_pb2.VirtualHost(name=name, domains=["*"])
     host.routes.add(match=route_components_pb2.RouteMatch(prefix=""), route=route)
     connections = http_connection_manager_pb2.HttpConnectionManager(
         stat_prefix=name, route_config=route_pb2.RouteConfiguration(name=name, virtual_hosts=[host])
     )
-    connections.http_filters.add(name="router", typed_config=_pack_any(router_pb2.Router()))
+    connections.http_filters.add(name="router", typed_config=_pack(router_pb2.Router()))
     found = listener_pb2.Listener(name=name)
-    found.api_listener.api_listener.CopyFrom(_pack_any(connections))
-    return _pack_any(found)
+    found.api_listener.api_listener.CopyFrom(_pack(connections))
+    return _pack(found)
 
 
 def _build_hash_policy(spec: ServiceSpec) -> list[route_components_pb2.RouteAction.HashPolicy]:
-    """Return the xDS hash policy that maps a call's affinity header to the consistent-hash ring.
-
-    A call without the header gets a random place.
-    """
+    """A call's affinity header gives its place on the ring. A call without the header gets a random place."""
     if spec.affinity_key is None:
         return []
     policy = route_components_pb2.RouteAction.HashPolicy()
@@ -107,32 +96,27 @@ def _build_hash_policy(spec: ServiceSpec) -> list[route_components_pb2.RouteActi
     return [policy]
 
 
-def build_cluster_resource(
-    spec: ServiceSpec, policy: XdsBalancingPolicy, tls: ServiceTls | None, *, needs_reports: bool, is_envoy: bool
+def build_cluster(
+    spec: ServiceSpec, policy: XdsPolicy, tls: ServiceTls | None, *, needs_reports: bool, is_envoy: bool
 ) -> any_pb2.Any:
     """Return the Cluster resource, which says how clients balance and reach a service.
 
-    Args:
-        spec: The service.
-        policy: How the client chooses a member.
-        tls: None: the members speak plain text.
-        needs_reports: gRPC reports its calls. Envoy does so if its bootstrap says so.
-        is_envoy: The client is Envoy.
+    With `needs_reports`, gRPC reports its calls. Envoy does so if its bootstrap says so.
     """
     found = cluster_pb2.Cluster(name=spec.name, type=cluster_pb2.Cluster.EDS)
     found.eds_cluster_config.eds_config.CopyFrom(_ADS_CONFIG_SOURCE)
     found.connect_timeout.FromSeconds(_CONNECT_TIMEOUT_S)
-    _set_balancing_policy(found, policy)
+    _set_policy(found, policy)
     if needs_reports and not is_envoy:
         found.lrs_server.self.SetInParent()
     # The rest is for Envoy. Its upstreams speak HTTP/1 unless they are said to speak HTTP/2, and its routes are the
     # user's.
     http2 = http_protocol_options_pb2.HttpProtocolOptions()
-    if is_envoy and policy is XdsBalancingPolicy.RING_HASH:
+    if is_envoy and policy is XdsPolicy.RING_HASH:
         http2.hash_policy.extend(_build_hash_policy(spec))
     http2.explicit_http_config.http2_protocol_options.CopyFrom(protocol_pb2.Http2ProtocolOptions())
     found.typed_extension_protocol_options["envoy.extensions.upstreams.http.v3.HttpProtocolOptions"].CopyFrom(
-        _pack_any(http2)
+        _pack(http2)
     )
     # Without these, Envoy uses members that are withheld: removed ones while its own checks find them healthy, and all
     # if half of them are not.
@@ -146,17 +130,15 @@ def build_cluster_resource(
         unlimited.max_pending_requests,
         unlimited.max_retries,
     ):
-        limit.value = _CIRCUIT_BREAKER_UNLIMITED
+        limit.value = _UNLIMITED
     if tls is not None:
         found.transport_socket.name = "envoy.transport_sockets.tls"
-        found.transport_socket.typed_config.CopyFrom(
-            _pack_any(_build_envoy_tls_context(tls) if is_envoy else _build_grpc_tls_context(tls))
-        )
-    return _pack_any(found)
+        found.transport_socket.typed_config.CopyFrom(_pack(_build_envoy_tls(tls) if is_envoy else _build_grpc_tls(tls)))
+    return _pack(found)
 
 
-def _build_grpc_tls_context(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
-    """Return the TLS context for gRPC clients, which names the certificate provider in their bootstrap."""
+def _build_grpc_tls(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
+    """It names the certificate provider in the client's bootstrap."""
     context = tls_pb2.UpstreamTlsContext()
     trusted = context.common_tls_context.validation_context
     trusted.ca_certificate_provider_instance.instance_name = CERTIFICATE_PROVIDER_NAME
@@ -168,8 +150,8 @@ def _build_grpc_tls_context(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
     return context
 
 
-def _build_envoy_tls_context(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
-    """Return the TLS context for Envoy, which names the secrets in Envoy's bootstrap configuration."""
+def _build_envoy_tls(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
+    """It names the secrets in Envoy's bootstrap."""
     context = tls_pb2.UpstreamTlsContext()
     trusted = context.common_tls_context.combined_validation_context
     trusted.validation_context_sds_secret_config.name = CA_SECRET_NAME
@@ -185,59 +167,52 @@ def _build_envoy_tls_context(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
 def build_endpoints(name: str, localities: Iterable[Locality], *, weighs_members: bool = False) -> any_pb2.Any:
     """Return the xDS endpoints resource that lists the members of a service, all marked healthy.
 
-    Args:
-        name: The service.
-        localities: Its members.
-        weighs_members: The client ignores the weights of localities, and heeds those of their members.
+    A client that `weighs_members` ignores the weights of localities, and heeds those of their members.
     """
     found = endpoint_pb2.ClusterLoadAssignment(cluster_name=name)
     for locality in localities:
         group = found.endpoints.add(priority=locality.priority)
         group.locality.zone = locality.name
         # gRPC drops a locality without a weight.
-        group.load_balancing_weight.value = locality.load_balancing_weight
+        group.load_balancing_weight.value = locality.weight
         for address, port in locality.members:
             member = group.lb_endpoints.add(health_status=health_check_pb2.HEALTHY)
             member.endpoint.address.socket_address.address = address
             member.endpoint.address.socket_address.port_value = port
             if weighs_members:
-                member.load_balancing_weight.value = locality.load_balancing_weight // len(locality.members)
-    return _pack_any(found)
+                member.load_balancing_weight.value = locality.weight // len(locality.members)
+    return _pack(found)
 
 
-def _set_balancing_policy(found: cluster_pb2.Cluster, policy: XdsBalancingPolicy) -> None:
-    """Set the load-balancing policy of an xDS cluster resource.
-
-    The resource may list several policies, and a client uses the first one that it supports. Old clients ignore that
-    list, and balance by locality.
-    """
+def _set_policy(found: cluster_pb2.Cluster, policy: XdsPolicy) -> None:
+    """Of several policies, a client uses the first that it supports. Old clients ignore them, and go by locality."""
     round_robin = round_robin_pb2.RoundRobin()
     match policy:
-        case XdsBalancingPolicy.LEAST_REQUEST:
+        case XdsPolicy.LEAST_REQUEST:
             least = least_request_pb2.LeastRequest(selection_method=least_request_pb2.LeastRequest.FULL_SCAN)
             least.choice_count.value = _LEAST_REQUEST_CHOICES
-            _append_balancing_policies(found.load_balancing_policy, least, round_robin)
-        case XdsBalancingPolicy.BY_LOCALITY:
+            _add_policies(found.load_balancing_policy, least, round_robin)
+        case XdsPolicy.BY_LOCALITY:
             by_load = client_side_weighted_round_robin_pb2.ClientSideWeightedRoundRobin()
             by_load.blackout_period.FromSeconds(1)
             by_load.weight_update_period.FromSeconds(1)
             by_load.error_utilization_penalty.value = 1.0
             by_weight = wrr_locality_pb2.WrrLocality()
-            _append_balancing_policies(by_weight.endpoint_picking_policy, by_load, round_robin)
-            _append_balancing_policies(found.load_balancing_policy, by_weight)
-        case XdsBalancingPolicy.RING_HASH:
+            _add_policies(by_weight.endpoint_picking_policy, by_load, round_robin)
+            _add_policies(found.load_balancing_policy, by_weight)
+        case XdsPolicy.RING_HASH:
             found.lb_policy = cluster_pb2.Cluster.RING_HASH
             found.ring_hash_lb_config.minimum_ring_size.value = _HASH_RING_SIZE
 
 
-def _append_balancing_policies(policies: cluster_pb2.LoadBalancingPolicy, *added: Message) -> None:
+def _add_policies(policies: cluster_pb2.LoadBalancingPolicy, *added: Message) -> None:
     for policy in added:
         config = policies.policies.add().typed_extension_config
         config.name = policy.DESCRIPTOR.name
-        config.typed_config.CopyFrom(_pack_any(policy))
+        config.typed_config.CopyFrom(_pack(policy))
 
 
-def _pack_any(message: Message) -> any_pb2.Any:
+def _pack(message: Message) -> any_pb2.Any:
     packed = any_pb2.Any()
     packed.Pack(message, deterministic=True)
     return packed

@@ -9,7 +9,7 @@ from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.util.data_classes import dataclass
 
 MAX_LOCATIONS_PER_ANSWER = 100
-"""The maximum number of locations in an answer. No client tries more, and each may need a host name lookup."""
+"""No client tries more, and each may need a lookup of its host name."""
 
 _MAX_SRV_WEIGHT = 10_000
 """The weight of the location with the most free capacity. HAProxy divides weights by 256."""
@@ -17,11 +17,9 @@ _MAX_SRV_WEIGHT = 10_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WeightedLocation:
-    """A location in a DNS answer, with its SRV weight."""
-
     location: Location
     weight: int
-    """The location's weight in an SRV record, from 1 to 10,000, which sets its share of the clients."""
+    """For the SRV record, from 1 to 10,000. It sets the location's share of the clients."""
 
 
 def choose_locations(
@@ -33,13 +31,8 @@ def choose_locations(
 ) -> tuple[WeightedLocation, ...]:
     """Return the locations of a service for a DNS answer, those with the most free capacity first.
 
-    They are the usable locations, or the busy ones if there are no others.
-
-    Args:
-        view: The current view.
-        service: A scope, and the name of a service in it.
-        non_grpc_servers: The serving servers that do not use gRPC.
-        shuffle: Shuffles a list in place, so that equal locations take turns.
+    They are the usable locations, or the busy ones if there are no others. `non_grpc_servers` are the serving servers
+    that do not use gRPC. `shuffle` lets equal locations take turns.
     """
     scope, service_name = service
     usable = list_usable(view, (scope, service_name))
@@ -47,19 +40,19 @@ def choose_locations(
     others = (each for each in view.services[service].values() if not each.is_usable)
     usable += [each for each in others if each.registration in non_grpc_servers]
     shuffle(usable)
-    usable.sort(key=_compute_free_capacity, reverse=True)
+    usable.sort(key=_count_free, reverse=True)
     del usable[MAX_LOCATIONS_PER_ANSWER:]
-    most = max(map(_compute_free_capacity, usable), default=0.0)
+    most = max(map(_count_free, usable), default=0.0)
     return tuple(
         WeightedLocation(
             location=each.registration.location,
-            weight=max(round(_MAX_SRV_WEIGHT * _compute_free_capacity(each) / most), 1) if most else 1,
+            weight=max(round(_MAX_SRV_WEIGHT * _count_free(each) / most), 1) if most else 1,
         )
         for each in usable
     )
 
 
-def _compute_free_capacity(entry: LiveLocation) -> float:
+def _count_free(entry: LiveLocation) -> float:
     """Return how many more requests a location can take at the same time; 1 if that is unknown."""
     if entry.busy_candidate is not None:
         return 0.0

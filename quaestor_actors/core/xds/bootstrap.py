@@ -19,7 +19,7 @@ if TYPE_CHECKING:
         type: str
         config: NotRequired[dict[str, str]]
 
-    class _BootstrapServerEntry(TypedDict):
+    class _Server(TypedDict):
         server_uri: str
         channel_creds: list[_ChannelCredentials]
         server_features: list[str]
@@ -37,40 +37,31 @@ if TYPE_CHECKING:
     class GrpcBootstrap(TypedDict):
         """The xDS bootstrap configuration of a gRPC client, with the fields that quaestor writes."""
 
-        xds_servers: list[_BootstrapServerEntry]
+        xds_servers: list[_Server]
         node: _XdsNode
         certificate_providers: NotRequired[dict[str, _CertificateProvider]]
 
 
 BOOTSTRAP_VARIABLE: Final = "GRPC_XDS_BOOTSTRAP_CONFIG"
-"""The environment variable in which gRPC expects the xDS bootstrap configuration as JSON."""
+"""gRPC expects the bootstrap there, as JSON."""
 BOOTSTRAP_FILE_VARIABLE: Final = "GRPC_XDS_BOOTSTRAP"
-"""The environment variable that names a file with gRPC's xDS bootstrap configuration.
-
-It takes precedence over the variable with the configuration itself.
-"""
+"""It names a file with the bootstrap, and takes precedence over the other variable."""
 
 _WILDCARD_ADDRESSES = frozenset({"0.0.0.0", "::"})  # noqa: S104 - nothing is bound
 _IPV4 = 4
-_CERTIFICATE_REFRESH_INTERVAL = "600s"
-"""The interval at which xDS clients reload their certificates.
-
-Node.js fails without a value.
-"""
+_REFRESH_INTERVAL = "600s"
+"""So often, clients reload their certificates. Node.js fails without a value."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ControlPlaneTarget:
-    """The addresses and TLS settings with which a client connects to the xDS control plane.
-
-    All files are on the client's machine.
-    """
+    """How a client connects to the control plane. All files are on the client's machine."""
 
     servers: tuple[str, ...]
     """`HOST:PORT` of each balancer, the nearest first. A client uses the first one that it reaches."""
     has_tls: bool = False
     tls: ClientTls = field(default_factory=ClientTls)
-    """The TLS settings for connections to the balancers."""
+    """For connections to the balancers."""
     service_tls: ClientTls = field(default_factory=ClientTls)
     cluster: str
     node: str = ""
@@ -91,12 +82,8 @@ def build_control_plane_target(
 ) -> ControlPlaneTarget:
     """Return the addresses and TLS settings with which clients on this host reach the xDS control plane.
 
-    Args:
-        spec: the specification of the cluster.
-        balancer: its balancer.
-        xds: where that serves xDS.
-        system_roots: returns the file with the CAs that the system trusts.
-        own: the files that the client has; None: only the CAs that the specification names.
+    `system_roots` returns the file with the CAs that the system trusts. `own` are the files that the client has.
+    Without them, it has only the CAs that the specification names.
     """
     own = ClientTls() if own is None else own
     named = own.ca_certificate_file or next(iter(list_service_ca_files(spec)), balancer.ca_certificate_file)
@@ -160,20 +147,18 @@ def build_grpc_bootstrap(plane: ControlPlaneTarget, *, joins_servers: bool = Fal
 
     The format is in https://github.com/grpc/grpc/blob/master/doc/grpc_xds_bootstrap_format.md.
 
-    Args:
-        plane: The balancers.
-        joins_servers: The first entry is that of `format_multi_address_target`, which Java cannot read.
+    With `joins_servers`, the first entry is that of `format_multi_address_target`, which Java cannot read.
     """
     credentials: _ChannelCredentials = {"type": "insecure"}
     if plane.has_tls:
-        credentials = {"type": "tls", "config": _collect_tls_files(plane.tls)}
-    of_services = _collect_tls_files(plane.service_tls)
+        credentials = {"type": "tls", "config": _list_files(plane.tls)}
+    of_services = _list_files(plane.service_tls)
     provider: _CertificateProvider = {
         "plugin_name": "file_watcher",
-        "config": {**of_services, "refresh_interval": _CERTIFICATE_REFRESH_INTERVAL},
+        "config": {**of_services, "refresh_interval": _REFRESH_INTERVAL},
     }
     # Clients of before 2022 need the feature.
-    servers: list[_BootstrapServerEntry] = [
+    servers: list[_Server] = [
         {"server_uri": server, "channel_creds": [credentials], "server_features": ["xds_v3"]}
         for server in plane.servers
     ]
@@ -191,18 +176,12 @@ def build_grpc_bootstrap(plane: ControlPlaneTarget, *, joins_servers: bool = Fal
 
 
 def build_bootstrap_variable(plane: ControlPlaneTarget, member: str) -> dict[str, str]:
-    """Return the environment variable with which a member's gRPC clients find the xDS control plane.
-
-    It works for clients in any language.
-    """
-    return {
-        BOOTSTRAP_VARIABLE: json.dumps(
-            build_grpc_bootstrap(replace(plane, node=f"{member}{plane.node}")), separators=(",", ":")
-        )
-    }
+    """Return the environment variable with which a member's gRPC clients, in any language, find the control plane."""
+    bootstrap = build_grpc_bootstrap(replace(plane, node=f"{member}{plane.node}"))
+    return {BOOTSTRAP_VARIABLE: json.dumps(bootstrap, separators=(",", ":"))}
 
 
-def _collect_tls_files(tls: ClientTls) -> dict[str, str]:
+def _list_files(tls: ClientTls) -> dict[str, str]:
     files = {
         "ca_certificate_file": tls.ca_certificate_file,
         "certificate_file": tls.client_certificate,

@@ -12,16 +12,13 @@ from typing import NamedTuple
 
 from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.xds.localities import XdsService, index_members_by_locality
+from quaestor_actors.core.xds.localities import XdsService, index_by_locality
 
 MAX_CALLS_PER_REPORT = 1_000_000
-"""The largest plausible number of calls to one member in one load report of a client.
-
-Reports are not trusted, so a larger count is ignored.
-"""
+"""To one member. A larger count is not plausible, and is ignored."""
 
 MAX_TRACKED_LOCALITIES = 10_000
-"""The maximum number of localities whose unfinished calls are tracked for one client."""
+"""For one client."""
 
 
 class LocalityCalls(NamedTuple):
@@ -34,7 +31,7 @@ class LocalityCalls(NamedTuple):
     issued_calls: int = 0
 
 
-class AbandonedCallDetector:
+class AbandonedCalls:
     """Detects calls that an Envoy proxy has started but never reports as ended, because the caller gave up.
 
     Callers of a hung member disconnect at their deadline, and Envoy reports no error for that. So such calls are the
@@ -42,25 +39,22 @@ class AbandonedCallDetector:
     """
 
     def __init__(self) -> None:
-        """Create a detector that has not seen any load report yet."""
-        self._unfinished_call_counts: dict[tuple[str, str], tuple[int, int]] = {}
+        self._unended: dict[tuple[str, str], tuple[int, int]] = {}
         """Two counts for each service and locality, from the client's last load report.
 
         The first is of the calls that were started but not reported as ended. The second is of those among them that
         were not reported as running either, and so may have been abandoned.
         """
 
-    def count_abandoned_calls_as_failed(
-        self, report: Mapping[str, Sequence[LocalityCalls]]
-    ) -> dict[str, list[LocalityCalls]]:
-        """Return a copy of a load report in which abandoned calls are added as failed calls."""
+    def add_as_failed(self, report: Mapping[str, Sequence[LocalityCalls]]) -> dict[str, list[LocalityCalls]]:
+        """Return a copy of a load report in which the abandoned calls count as failed."""
         completed = {name: list(localities) for name, localities in report.items()}
         growth, running = Counter[tuple[str, str]](), Counter[tuple[str, str]]()
         for name, localities in report.items():
             for each in localities:
                 growth[name, each.locality] += each.issued_calls - each.succeeded_calls - each.failed_calls
                 running[name, each.locality] += each.running_calls
-        before, self._unfinished_call_counts = self._unfinished_call_counts, {}
+        before, self._unended = self._unended, {}
         for key in growth.keys() | before.keys():
             unended, missed = before.get(key, (0, 0))
             unended = max(unended + growth[key], running[key])
@@ -68,19 +62,19 @@ class AbandonedCallDetector:
             abandoned = min(unended - running[key], missed)
             if abandoned:
                 completed.setdefault(key[0], []).append(LocalityCalls(key[1], 0, abandoned, 0))
-            if unended > abandoned and len(self._unfinished_call_counts) < MAX_TRACKED_LOCALITIES:
-                self._unfinished_call_counts[key] = unended - abandoned, unended - abandoned - running[key]
+            if unended > abandoned and len(self._unended) < MAX_TRACKED_LOCALITIES:
+                self._unended[key] = unended - abandoned, unended - abandoned - running[key]
         return completed
 
 
-def attribute_calls_to_members(
+def attribute_calls(
     service: XdsService, reported: Iterable[LocalityCalls]
 ) -> tuple[dict[Location, CallCounts], dict[Location, int]]:
     """Convert a client's call counts by locality into the counts of ended and of running calls by member.
 
     Members that report their own failed calls to the balancer are left out.
     """
-    members = index_members_by_locality(service)
+    members = index_by_locality(service)
     ended: dict[Location, CallCounts] = {}
     running: dict[Location, int] = {}
     for each in reported:

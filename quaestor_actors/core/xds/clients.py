@@ -1,4 +1,4 @@
-"""Data classes for the connected xDS clients, and for the resources that they have rejected."""
+"""The connected xDS clients, and the resources that they have rejected."""
 
 from __future__ import annotations
 
@@ -8,17 +8,14 @@ from quaestor_actors.util.data_classes import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rejection(WireMessage):
-    """An xDS resource that a client has rejected, with the reason.
-
-    The client keeps the previous version, if there was one.
-    """
+    """A resource that a client has rejected. The client keeps the previous version, if there was one."""
 
     kind: str
-    """The kind of resource: `listener`, `cluster` or `endpoints`."""
+    """`listener`, `cluster` or `endpoints`."""
     resource: str
-    """The name of the rejected resource, or empty if the client has not said which of several it means."""
+    """Empty if the client has not said which of several it means."""
     reason: str
-    """The error message with which the client has rejected the resource."""
+    """The client's error message."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,16 +28,12 @@ class XdsClient(WireMessage):
     address: str
     """The `HOST:PORT` from which the client has connected."""
     node_id: str
-    """The node ID in the client's xDS bootstrap configuration.
-
-    It need not be unique, because several clients may use the same bootstrap configuration.
-    """
+    """From the client's bootstrap. It need not be unique, because several clients may use the same one."""
     cluster: str
-    """The cluster name that the client gives for itself in its xDS bootstrap configuration."""
+    """The name that the client gives in its bootstrap."""
     user_agent: str
     user_agent_version: str
     connected_s: float
-    """The seconds for which the stream has been open."""
     services: tuple[str, ...]
     """The services that the client subscribes to, such as `Greeter`, `prod/Greeter`, or `*` for all."""
     unserved: tuple[str, ...]

@@ -3,7 +3,6 @@
 Localities are used to give members weights. gRPC's round robin ignores the weight of an endpoint, but every client
 picks a random locality by weight for each call. So members of equal weight share a locality, within which clients use
 round robin. Members that send ORCA load reports share another, within which clients that support
-
 `client_side_weighted_round_robin` compute the weights themselves.
 
 Clients report their failed calls only per locality. So a member that does not count its own failures gets a locality
@@ -23,7 +22,7 @@ from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.core.xds.user_agents import ClientDialect
 from quaestor_actors.util.data_classes import dataclass
 
-_BASE_ENDPOINT_WEIGHT = 100
+_BASE_WEIGHT = 100
 """The integer xDS weight of the member with the lowest weight, to which all others are scaled.
 
 It is reduced while that member gets only a part of its share of the calls. xDS weights are whole numbers, so this
@@ -31,17 +30,14 @@ also sets their precision.
 """
 
 _MAX_WEIGHT_RATIO = 1_000
-"""The maximum ratio of the largest member weight to the smallest.
-
-The sum over all members must fit into 32 bits.
-"""
+"""Of the largest weight to the smallest. The sum over all members must fit into 32 bits."""
 
 ORCA_LOCALITY_NAME = "measured"
-"""The name of the locality whose members the clients weigh by ORCA reports."""
+"""The locality whose members the clients weigh by ORCA reports."""
 
 
-class XdsBalancingPolicy(Enum):
-    """The load-balancing policy with which an xDS client chooses a member for a call."""
+class XdsPolicy(Enum):
+    """How a client chooses a member for a call."""
 
     LEAST_REQUEST = auto()
     """The client picks the member with the fewest of its own running calls, or else uses round robin.
@@ -63,7 +59,7 @@ class XdsEndpoint:
 
     location: Location
     address: str
-    """The member's IP address, because xDS endpoints (EDS) cannot be host names."""
+    """An IP address, because xDS endpoints (EDS) cannot be host names."""
     host: str
     """The identifier of the member's machine, as `same_host.identify_host` returns it."""
     weight: float | None
@@ -79,15 +75,13 @@ class XdsEndpoint:
     counts_failures: bool = False
 
     @property
-    def single_member_locality_name(self) -> str:
+    def own_locality(self) -> str:
         """The name that the member's locality has if the member is alone in it."""
         return join_address(self.address, self.location.port)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceTls:
-    """The TLS settings with which clients connect to the members of a service."""
-
     host_names: tuple[str, ...]
     """The host names that a member's certificate may be issued for."""
     asks_for_client_certificate: bool
@@ -100,17 +94,17 @@ class XdsService:
     spec: ServiceSpec
     members: tuple[XdsEndpoint, ...] = ()
     tls: ServiceTls | None = None
-    """The TLS settings for connections to the members, or None if clients connect in plain text."""
+    """None if clients connect in plain text."""
     has_orca_members: bool = False
     """Whether some members send ORCA load reports, and so may share one locality."""
     needs_call_reports: bool = False
     """Whether clients must report their calls, because some members do not count their own failures."""
-    hosts_calling_only_local_members: frozenset[str] = frozenset()
+    local_hosts: frozenset[str] = frozenset()
     """The hosts whose clients call only the members on the same host."""
     is_failing: bool = False
     """Whether the last calls have failed at every member."""
     is_awaiting_addresses: bool = False
-    """Whether the IP addresses of the service's members are not known yet."""
+    """Whether the IP addresses of the members are not known yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -118,14 +112,11 @@ class Locality:
     """An xDS locality, which is a weighted set of members that a client picks as a unit."""
 
     name: str
-    load_balancing_weight: int
+    weight: int
     members: tuple[tuple[str, int], ...]
     """The addresses and ports of the members, sorted."""
     priority: int = 0
-    """The locality's failover priority, 0 or 1.
-
-    Clients use priority 1 only while they reach no member with priority 0.
-    """
+    """0 or 1. Clients use priority 1 only while they reach no member with priority 0."""
 
 
 def limit_retries(service: XdsService) -> int:
@@ -139,34 +130,25 @@ def limit_retries(service: XdsService) -> int:
     return min(service.spec.xds_retries, 1) if len(service.members) > 1 else service.spec.xds_retries
 
 
-def choose_balancing_policy(service: XdsService, dialect: ClientDialect) -> XdsBalancingPolicy:
-    """Return the load-balancing policy of a service for one kind of client.
-
-    For Envoy the choice ignores the members' weights, because Envoy reconnects whenever its policy changes.
-    """
+def choose_policy(service: XdsService, dialect: ClientDialect) -> XdsPolicy:
+    """For Envoy the choice ignores the members' weights, because Envoy reconnects whenever its policy changes."""
     if service.spec.affinity_key is not None:
-        return XdsBalancingPolicy.RING_HASH
+        return XdsPolicy.RING_HASH
     if service.has_orca_members or (not dialect.is_envoy and len(set(_compute_weights(service).values())) > 1):
-        return XdsBalancingPolicy.BY_LOCALITY
-    return XdsBalancingPolicy.LEAST_REQUEST
+        return XdsPolicy.BY_LOCALITY
+    return XdsPolicy.LEAST_REQUEST
 
 
 def build_localities(
     service: XdsService, dialect: ClientDialect, *, preferred_host: str | None = None
 ) -> tuple[Locality, ...]:
-    """Group a service's members into sorted xDS localities for one kind of client.
-
-    Args:
-        service: The service.
-        dialect: The kind of client.
-        preferred_host: The members there come first; None: all are alike.
-    """
+    """Group the members into sorted localities. Those on `preferred_host` come first."""
     found = defaultdict[tuple[int, str], list[tuple[tuple[str, int], int]]](list)
     for member, weight in _compute_weights(service).items():
         priority = int(preferred_host not in {None, member.host})
         # On a ring, gRPC gives each member the weight of its whole locality.
         if not member.counts_failures or member.share < 1 or service.spec.affinity_key is not None:
-            name = member.single_member_locality_name
+            name = member.own_locality
         else:
             name = (
                 ORCA_LOCALITY_NAME if dialect.supports_client_side_wrr and member.reports_orca else f"weight-{weight}"
@@ -176,7 +158,7 @@ def build_localities(
     return tuple(
         Locality(
             name=name,
-            load_balancing_weight=sum(weight for _, weight in here),
+            weight=sum(weight for _, weight in here),
             members=tuple(sorted(place for place, _ in here)),
             priority=priority,
         )
@@ -184,27 +166,27 @@ def build_localities(
     )
 
 
-def index_members_by_locality(service: XdsService) -> Mapping[str, XdsEndpoint]:
+def index_by_locality(service: XdsService) -> Mapping[str, XdsEndpoint]:
     """Return a service's members by the name of the locality that each would have alone.
 
     Clients refuse an address that comes twice, so only the first member with an address counts.
     """
-    return {member.single_member_locality_name: member for member in reversed(service.members)}
+    return {member.own_locality: member for member in reversed(service.members)}
 
 
 def _compute_weights(service: XdsService) -> dict[XdsEndpoint, int]:
     """Return the members that get calls, with their weights."""
-    members = index_members_by_locality(service).values()
+    members = index_by_locality(service).values()
     # Ejected members are better than none.
     shares = {member: member.share for member in members if member.share} or dict.fromkeys(members, 1.0)
     if service.spec.affinity_key is not None:
         # Each change of a weight would move keys.
-        return {member: max(1, round(_BASE_ENDPOINT_WEIGHT * share)) for member, share in shares.items()}
+        return {member: max(1, round(_BASE_WEIGHT * share)) for member, share in shares.items()}
     known = [member.weight for member in shares if member.weight is not None] or [1.0]
     mean = sum(known) / len(known)
     weights = {member: member.weight or mean * (member.orca_weight or 1.0) for member in shares}
     least = min(weights.values(), default=1.0)
     return {
-        member: max(1, round(_BASE_ENDPOINT_WEIGHT * share * min(weights[member] / least, _MAX_WEIGHT_RATIO)))
+        member: max(1, round(_BASE_WEIGHT * share * min(weights[member] / least, _MAX_WEIGHT_RATIO)))
         for member, share in shares.items()
     }

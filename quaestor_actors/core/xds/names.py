@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 CERTIFICATE_PROVIDER_NAME = "quaestor"
-"""The name of the certificate provider in the xDS bootstrap configuration of gRPC clients.
-
-The xDS clusters of services with TLS refer to it.
-"""
+"""The provider in the bootstrap of gRPC clients. The xDS clusters of services with TLS refer to it."""
 
 CA_SECRET_NAME = "quaestor-authorities"  # noqa: S105 - a name
 """The name under which Envoy's bootstrap configuration lists the CA certificates of the services.

@@ -14,13 +14,10 @@ from quaestor_actors.core.xds.clients import Rejection, XdsClient, XdsRejected
 from quaestor_actors.util.data_classes import dataclass
 
 FORGET_REJECTION_AFTER_S = 600.0
-"""The seconds without a repetition after which a rejection counts as new again."""
+"""After so long without a repetition, a rejection counts as new again."""
 MAX_KNOWN_REJECTIONS = 1000
 MAX_NEW_REJECTIONS_PER_PERIOD = 20
-"""The maximum number of new rejections that are reported in one rate-limit period.
-
-Their reasons may vary, and they must not crowd out all other events.
-"""
+"""The reasons may vary, and rejections must not crowd out all other events."""
 REJECTION_RATE_LIMIT_PERIOD_S = 60.0
 
 RejectionKey = tuple[str, str, Rejection]
@@ -35,7 +32,7 @@ class KnownRejections:
     """The rejections that were reported to the operator already."""
 
     last_seen_at: Mapping[RejectionKey, float] = field(default_factory=dict)
-    """The time at which each rejection was last received, ordered from oldest to latest."""
+    """Ordered from oldest to latest."""
     report_times: tuple[float, ...] = ()
     """The times of the latest reports of new rejections."""
 
@@ -53,13 +50,7 @@ class NewRejection:
 def select_new_rejections(
     known: KnownRejections, rejected: Iterable[XdsRejected], now: float
 ) -> tuple[KnownRejections, list[NewRejection]]:
-    """Pick the rejections that the operator has not been told of, and return the updated state and that list.
-
-    Args:
-        known: from the last call.
-        rejected: the rejections.
-        now: seconds of a monotonic clock.
-    """
+    """Return the new state, and the rejections that the operator has not been told of. `now` is monotonic."""
     last = {key: at for key, at in known.last_seen_at.items() if at > now - FORGET_REJECTION_AFTER_S}
     report_times = [at for at in known.report_times if at > now - REJECTION_RATE_LIMIT_PERIOD_S]
     new: dict[Rejection, list[XdsClient]] = {}

@@ -11,11 +11,11 @@ from quaestor_actors.core.xds.localities import XdsEndpoint
 from quaestor_actors.util.data_classes import dataclass
 
 BALANCER_HOST_ID = ""
-"""The host identifier that stands for the machine on which the balancer runs."""
+"""It stands for the machine on which the balancer runs."""
 
 MIN_SPILLOVER_S = 2.0
 MAX_SPILLOVER_S = 30.0
-"""The maximum seconds for which clients keep calling other hosts after their local members were overloaded.
+"""So long at most, clients keep calling other hosts after their local members were overloaded.
 
 Sending calls elsewhere is itself what relieves the local members. So the period doubles, up to this limit, if they are
 overloaded again soon after it.
@@ -23,7 +23,7 @@ overloaded again soon after it.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CrossHostSpilloverPeriod:
+class Spillover:
     """A period in which a host's clients also call other hosts, because the local members are overloaded."""
 
     until: float
@@ -31,7 +31,7 @@ class CrossHostSpilloverPeriod:
 
 
 def identify_host(address: str, own_addresses: Container[str]) -> str:
-    """Return the host identifier for an IP address: `BALANCER_HOST_ID` on the balancer's machine, else the address."""
+    """All addresses of the balancer's machine mean one host."""
     return BALANCER_HOST_ID if is_loopback(address) or address in own_addresses else address
 
 
@@ -53,41 +53,28 @@ def find_failing_members(members: Collection[XdsEndpoint], calls: Mapping[Locati
     }
 
 
-def update_cross_host_spillover_periods(
-    before: Mapping[str, CrossHostSpilloverPeriod],
-    members: Collection[XdsEndpoint],
-    overloaded: Container[Location],
-    *,
-    now: float,
-) -> dict[str, CrossHostSpilloverPeriod]:
-    """Return, by host, the current and recent periods in which calls spill over to other hosts.
-
-    Args:
-        before: From the last call.
-        members: The members of one service.
-        overloaded: The members that are full or failing.
-        now: Seconds of a monotonic clock.
-    """
+def update_spillovers(
+    before: Mapping[str, Spillover], members: Collection[XdsEndpoint], overloaded: Container[Location], *, now: float
+) -> dict[str, Spillover]:
+    """Return the current and recent spillovers of one service, by host. Members are overloaded if full or failing."""
     spills = {host: spill for host, spill in before.items() if now < spill.until + spill.duration_s}
-    hosts_with_capacity = {
-        member.host for member in _select_members_with_highest_share(members) if member.location not in overloaded
-    }
-    for host in {member.host for member in _select_members_with_highest_share(members)} - hosts_with_capacity:
-        spill = spills.get(host, CrossHostSpilloverPeriod(until=now, duration_s=MIN_SPILLOVER_S / 2))
+    hosts_with_capacity = {member.host for member in _select_foremost(members) if member.location not in overloaded}
+    for host in {member.host for member in _select_foremost(members)} - hosts_with_capacity:
+        spill = spills.get(host, Spillover(until=now, duration_s=MIN_SPILLOVER_S / 2))
         duration_s = spill.duration_s if now < spill.until else min(2 * spill.duration_s, MAX_SPILLOVER_S)
-        spills[host] = CrossHostSpilloverPeriod(until=now + duration_s, duration_s=duration_s)
+        spills[host] = Spillover(until=now + duration_s, duration_s=duration_s)
     return spills
 
 
-def find_hosts_calling_only_local_members(
-    spills: Mapping[str, CrossHostSpilloverPeriod], members: Collection[XdsEndpoint], *, now: float
+def find_local_hosts(
+    spills: Mapping[str, Spillover], members: Collection[XdsEndpoint], *, now: float
 ) -> frozenset[str]:
     """Return the hosts whose clients call only the members on the same host."""
     spilling = {host for host, spill in spills.items() if now < spill.until}
-    return frozenset(member.host for member in _select_members_with_highest_share(members)) - spilling
+    return frozenset(member.host for member in _select_foremost(members)) - spilling
 
 
-def _select_members_with_highest_share(members: Collection[XdsEndpoint]) -> list[XdsEndpoint]:
+def _select_foremost(members: Collection[XdsEndpoint]) -> list[XdsEndpoint]:
     """Return the members whose share of the calls is the highest, which leaves out those on probation.
 
     Only these may serve their host's clients alone. A member with a reduced share would otherwise get all their calls.

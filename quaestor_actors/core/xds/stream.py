@@ -1,6 +1,6 @@
 """Tracks one xDS stream: the client's subscriptions, what it was sent, and what to send next.
 
-`apply_request` takes a request. `plan_next_response` compares the client's subscriptions with what it was sent last, so
+`apply_request` takes a request. `plan_response` compares the client's subscriptions with what it was sent last, so
 any order of requests and changes leads to the same state, and of several changes the client gets only the last.
 
 The rules are those of https://www.envoyproxy.io/docs/envoy/latest/api-docs/xds_protocol. Each resource that a client
@@ -19,10 +19,10 @@ from quaestor_actors.core.xds.clients import Rejection
 from quaestor_actors.util.data_classes import dataclass
 
 MAX_SUBSCRIBED_NAMES = 10_000
-"""The maximum number of resources of one kind that an xDS client may subscribe to by name."""
+"""Of one kind of resource, for one client."""
 
 WILDCARD = "*"
-"""The resource name with which an xDS client subscribes to all resources."""
+"""With this name, a client subscribes to all resources."""
 
 
 class ResourceKind(StrEnum):
@@ -36,17 +36,11 @@ class ResourceKind(StrEnum):
     LISTENER = "listener"
 
 
-_RESOURCE_KINDS = tuple(ResourceKind)
-"""All resource kinds as a tuple, which is faster to iterate than the enumeration.
+_KINDS = tuple(ResourceKind)
+"""A tuple is faster to iterate than the enumeration, and each change does so once per client."""
 
-Each change iterates over them once per client.
-"""
-
-_RESOURCE_KINDS_ALWAYS_SENT_IN_FULL = frozenset({ResourceKind.CLUSTER, ResourceKind.LISTENER})
-"""The resource kinds for which a state-of-the-world response must contain every resource.
-
-The client drops the resources that are missing.
-"""
+_SENT_IN_FULL = frozenset({ResourceKind.CLUSTER, ResourceKind.LISTENER})
+"""A state-of-the-world response must have every resource of these kinds. The client drops those that are missing."""
 
 
 class TooManyNamesError(ValueError):
@@ -76,7 +70,7 @@ class StateOfWorldRequest:
     nonce: str = ""
     """The nonce of the response to which the client refers."""
     error: str = ""
-    """The reason why the client rejects the response named by `nonce`, or empty if it does not."""
+    """Why the client rejects that response, or empty if it does not."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,30 +88,23 @@ class DeltaRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class XdsResponse:
-    """An xDS response, with the names and the version of the resources that are sent to a client."""
-
     kind: ResourceKind
     names: tuple[str, ...]
     removed_names: tuple[str, ...] = ()
-    """The names of the resources that no longer exist, which only a delta response lists."""
+    """Those that no longer exist. Only a delta response lists them."""
     version: str
-    """The version of the response, which is the same for equal content.
-
-    It is also the nonce, so equal responses can share their bytes.
-    """
+    """It is the same for equal content. It is also the nonce, so equal responses can share their bytes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Subscription:
-    """An xDS client's subscription to the resources of one kind."""
-
     names: frozenset[str] = frozenset()
     is_implicit_wildcard: bool = False
     """Whether the client subscribes to all resources because its first request named none."""
     sent_versions: Mapping[str, str] = field(default_factory=dict)
-    """The version of each resource that was last sent to the client, by resource name."""
+    """By the name of the resource."""
     last_response: XdsResponse | None = None
-    is_last_response_answered: bool = True
+    is_answered: bool = True
     """Whether the client has accepted or rejected the last response."""
     rejections: tuple[Rejection, ...] = ()
 
@@ -129,31 +116,20 @@ class Subscription:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class XdsStreamState:
-    """The state of one xDS stream, with the client's subscriptions by resource kind."""
-
     is_delta: bool
     subscriptions: Mapping[ResourceKind, Subscription] = field(default_factory=dict)
 
     @property
     def rejections(self) -> tuple[Rejection, ...]:
-        """The resources that the client has rejected, and of which it has accepted no later version."""
         return tuple(rejection for each in self.subscriptions.values() for rejection in each.rejections)
 
 
 def apply_request(
     stream: XdsStreamState, request: StateOfWorldRequest | DeltaRequest
 ) -> tuple[XdsStreamState, tuple[Rejection, ...]]:
-    """Apply a client's request to the stream, and return the new state and the resources that it rejects.
-
-    Raises:
-        TooManyNamesError: The client names too many resources.
-    """
+    """Return the new state and the resources that the request rejects, or raise `TooManyNamesError`."""
     before = stream.subscriptions.get(request.kind)
-    after = (
-        _update_subscription(before, request)
-        if isinstance(request, StateOfWorldRequest)
-        else _update_delta_subscription(before, request)
-    )
+    after = _subscribe(before, request) if isinstance(request, StateOfWorldRequest) else _apply_delta(before, request)
     if len(after.names) > MAX_SUBSCRIBED_NAMES:
         raise TooManyNamesError(f"at most {MAX_SUBSCRIBED_NAMES:,} resources of one kind can be followed on one stream")
     rejected: tuple[Rejection, ...] = ()
@@ -164,7 +140,7 @@ def apply_request(
             # Without a name, the rejection is about any of the resources.
             named = tuple(rejection.resource for rejection in rejected)
         kept = tuple(each for each in after.rejections if each.resource and each.resource not in named)
-        after = _copy_subscription(
+        after = _copy(
             after, sent=after.sent_versions, last=after.last_response, is_answered=True, rejections=(*kept, *rejected)
         )
     subscriptions = {**stream.subscriptions, request.kind: after}
@@ -182,22 +158,20 @@ def asks_for_resources(before: XdsStreamState, after: XdsStreamState, kind: Reso
     return old is None or old.names is not new.names or old.sent_versions is not new.sent_versions
 
 
-def _update_subscription(before: Subscription | None, request: StateOfWorldRequest) -> Subscription:
+def _subscribe(before: Subscription | None, request: StateOfWorldRequest) -> Subscription:
     names = frozenset(request.resource_names)
     if before is None:
-        return Subscription(
-            names=names, is_implicit_wildcard=not names and request.kind in _RESOURCE_KINDS_ALWAYS_SENT_IN_FULL
-        )
+        return Subscription(names=names, is_implicit_wildcard=not names and request.kind in _SENT_IN_FULL)
     if names == before.names:
         return before
     after = replace(before, names=names, is_implicit_wildcard=False)
-    return _forget_unsubscribed_versions(_forget_sent_versions(after, before.names - names))
+    return _forget_unsubscribed(_mark_unsent(after, before.names - names))
 
 
-def _update_delta_subscription(before: Subscription | None, request: DeltaRequest) -> Subscription:
+def _apply_delta(before: Subscription | None, request: DeltaRequest) -> Subscription:
     subscribed, unsubscribed = frozenset(request.subscribed_names), frozenset(request.unsubscribed_names)
     if before is None:
-        is_implicit = not subscribed and request.kind in _RESOURCE_KINDS_ALWAYS_SENT_IN_FULL
+        is_implicit = not subscribed and request.kind in _SENT_IN_FULL
         return Subscription(names=subscribed, is_implicit_wildcard=is_implicit, sent_versions=dict(request.versions))
     if not subscribed and not unsubscribed:
         return before
@@ -207,10 +181,10 @@ def _update_delta_subscription(before: Subscription | None, request: DeltaReques
         is_implicit_wildcard=before.is_implicit_wildcard and WILDCARD not in unsubscribed,
     )
     # A client that subscribes again has forgotten the resource.
-    return _forget_unsubscribed_versions(_forget_sent_versions(after, subscribed | unsubscribed))
+    return _forget_unsubscribed(_mark_unsent(after, subscribed | unsubscribed))
 
 
-def _copy_subscription(
+def _copy(
     subscription: Subscription,
     *,
     sent: Mapping[str, str],
@@ -218,24 +192,18 @@ def _copy_subscription(
     is_answered: bool,
     rejections: tuple[Rejection, ...] | None = None,
 ) -> Subscription:
-    """Return a copy of a subscription with new values for what was sent and answered.
-
-    `replace` would take three times as long.
-
-    This runs for each client at each change.
-    """
+    """`replace` would take three times as long, and this runs for each client at each change."""
     return Subscription(
         names=subscription.names,
         is_implicit_wildcard=subscription.is_implicit_wildcard,
         sent_versions=sent,
         last_response=last,
-        is_last_response_answered=is_answered,
+        is_answered=is_answered,
         rejections=subscription.rejections if rejections is None else rejections,
     )
 
 
-def _forget_sent_versions(subscription: Subscription, names: frozenset[str]) -> Subscription:
-    """Return the subscription with the named resources marked as not sent, so that they can be sent again."""
+def _mark_unsent(subscription: Subscription, names: frozenset[str]) -> Subscription:
     if subscription.sent_versions.keys().isdisjoint(names):
         return subscription
     return replace(
@@ -244,34 +212,28 @@ def _forget_sent_versions(subscription: Subscription, names: frozenset[str]) -> 
     )
 
 
-def _forget_unsubscribed_versions(subscription: Subscription) -> Subscription:
-    """Return the subscription without the sent versions of resources that the client has unsubscribed from.
-
-    The client has dropped these resources.
-    """
+def _forget_unsubscribed(subscription: Subscription) -> Subscription:
+    """The client has dropped those resources."""
     if subscription.is_wildcard:
         return subscription
-    return _forget_sent_versions(subscription, frozenset(subscription.sent_versions.keys() - subscription.names))
+    return _mark_unsent(subscription, frozenset(subscription.sent_versions.keys() - subscription.names))
 
 
 def _parse_rejections(response: XdsResponse, error: str) -> tuple[Rejection, ...]:
-    """Return a rejection for each resource that a client's error message names.
-
-    Clients name the resources only in the text.
-    """
+    """Clients name the rejected resources only in the text of their error."""
     named = response.names if len(response.names) == 1 else tuple(name for name in response.names if name in error)
     return tuple(Rejection(kind=response.kind.value, resource=name, reason=error) for name in named or ("",))
 
 
-def plan_next_response(stream: XdsStreamState, catalog: ResourceCatalog) -> tuple[XdsStreamState, XdsResponse] | None:
+def plan_response(stream: XdsStreamState, catalog: ResourceCatalog) -> tuple[XdsStreamState, XdsResponse] | None:
     """Return the stream's new state and the next response to send, or None if the client is up to date."""
-    for kind in _RESOURCE_KINDS:
+    for kind in _KINDS:
         subscription = stream.subscriptions.get(kind)
         if subscription is None:
             continue
-        names = _list_subscribed_names(kind, subscription, catalog)
+        names = _list_subscribed(kind, subscription, catalog)
         wanted = {name: version for name in names or () if (version := catalog.get_version(kind, name)) is not None}
-        if names is None or (kind in _RESOURCE_KINDS_ALWAYS_SENT_IN_FULL and len(wanted) < len(names)):
+        if names is None or (kind in _SENT_IN_FULL and len(wanted) < len(names)):
             # The client keeps what it has, until everything is known.
             continue
         if wanted == subscription.sent_versions and subscription.last_response is not None:
@@ -287,22 +249,18 @@ def plan_next_response(stream: XdsStreamState, catalog: ResourceCatalog) -> tupl
         } | wanted
         subscriptions = {
             **stream.subscriptions,
-            kind: _copy_subscription(subscription, sent=sent, last=response, is_answered=False),
+            kind: _copy(subscription, sent=sent, last=response, is_answered=False),
         }
         if kind is ResourceKind.CLUSTER and ResourceKind.ENDPOINTS in subscriptions:
             # Envoy uses a changed cluster only after it has got the endpoints once more, and does not ask for them:
             # https://github.com/envoyproxy/envoy/issues/13009
-            subscriptions[ResourceKind.ENDPOINTS] = _forget_sent_versions(
-                subscriptions[ResourceKind.ENDPOINTS], changed
-            )
+            subscriptions[ResourceKind.ENDPOINTS] = _mark_unsent(subscriptions[ResourceKind.ENDPOINTS], changed)
         return XdsStreamState(is_delta=stream.is_delta, subscriptions=subscriptions), response
     return None
 
 
-def _list_subscribed_names(
-    kind: ResourceKind, subscription: Subscription, catalog: ResourceCatalog
-) -> frozenset[str] | None:
-    """Return the names of all resources that the client subscribes to, or None if they are not known yet."""
+def _list_subscribed(kind: ResourceKind, subscription: Subscription, catalog: ResourceCatalog) -> frozenset[str] | None:
+    """Return None if the names are not known yet."""
     if not subscription.is_wildcard:
         return subscription.names
     known = catalog.list_names(kind)
@@ -318,15 +276,13 @@ def _build_response(
     # A client that follows everything waits for an answer even if there is nothing.
     if not changed and not removed and (subscription.last_response is not None or not subscription.is_wildcard):
         return None
-    if kind in _RESOURCE_KINDS_ALWAYS_SENT_IN_FULL and not is_delta:
+    if kind in _SENT_IN_FULL and not is_delta:
         # The client drops what is missing here.
         changed = sorted(wanted)
-    version = (
-        wanted[changed[0]] if len(changed) == 1 and not removed else _compute_response_version(wanted, changed, removed)
-    )
+    version = wanted[changed[0]] if len(changed) == 1 and not removed else _compute_version(wanted, changed, removed)
     return XdsResponse(kind=kind, names=tuple(changed), removed_names=tuple(removed), version=version)
 
 
-def _compute_response_version(wanted: Mapping[str, str], changed: Collection[str], removed: Collection[str]) -> str:
+def _compute_version(wanted: Mapping[str, str], changed: Collection[str], removed: Collection[str]) -> str:
     text = "\n".join((*(f"{name} {wanted[name]}" for name in changed), "", *removed))
     return f"{len(changed)}-{crc32(text.encode()):08x}"

@@ -7,7 +7,7 @@ from typing import Final
 
 from quaestor_actors.util.data_classes import dataclass
 
-_MIN_VERSIONS_WITH_CLIENT_WRR: Final[tuple[tuple[str, tuple[int, ...]], ...]] = (
+_FIRST_WITH_WRR: Final[tuple[tuple[str, tuple[int, ...]], ...]] = (
     # The version of C-core is another one than that of gRPC: this is the one of gRPC 1.56.
     ("gRPC C-core", (33,)),
     ("gRPC Go", (1, 56)),
@@ -25,29 +25,18 @@ class ClientDialect:
     """The xDS features of a client that decide the form of the resources that it is sent."""
 
     supports_client_side_wrr: bool
-    """Whether the client supports `client_side_weighted_round_robin`.
-
-    Other clients get their weights from the balancer.
-    """
+    """Whether it has `client_side_weighted_round_robin`. Other clients get their weights from the balancer."""
     is_envoy: bool
-    """Whether the client is Envoy.
-
-    Envoy names certificates by secrets, has routes of its own, and heeds the weights of members.
-    """
+    """Envoy names certificates by secrets, has routes of its own, and heeds the weights of members."""
 
 
 def detect_dialect(user_agent: str, version: str) -> ClientDialect:
-    """Return the xDS features that a client supports, judged by its user agent and version.
-
-    Args:
-        user_agent: Such as `gRPC C-core linux Python`.
-        version: Such as `C-core 59.0.0 Python 1.86.1`.
-    """
+    """The arguments are such as `gRPC C-core linux Python` and `C-core 59.0.0 Python 1.86.1`."""
     found = re.search(r"\d+(\.\d+)*", version, re.ASCII)
     numbers = tuple(map(int, found[0].split("."))) if found else ()
     return ClientDialect(
         supports_client_side_wrr=any(
-            user_agent.startswith(name) and numbers >= first for name, first in _MIN_VERSIONS_WITH_CLIENT_WRR
+            user_agent.startswith(name) and numbers >= first for name, first in _FIRST_WITH_WRR
         ),
         is_envoy=user_agent == "envoy",
     )

@@ -26,7 +26,10 @@ MIN_REQUESTS_FOR_SPEED = 20
 HALF_LIFE_REQUESTS = 1_000
 HALF_LIFE_S = 30.0
 QUEUED_REQUEST_FRACTION = 0.1
-"""Of a running one. With 0, a member that overstates its capacity would keep getting all its calls while it is full."""
+"""A queued request counts as this part of a running one.
+
+With 0, a member that overstates its capacity would keep getting all its calls while it is full.
+"""
 
 
 class MemberWeights:

@@ -9,12 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quaestor_actors.core.dns.names import (
-    NoDnsRecordsReason,
+    NoRecords,
     ResolvedName,
     ResolvedServiceName,
     ServiceNameIndex,
-    format_dns_name_for_ip,
-    format_srv_target,
+    name_address,
+    name_server,
     resolve_name,
 )
 
@@ -50,12 +50,12 @@ def srv(service: tuple[str, str]) -> ResolvedServiceName:
         ("My/Odd näme.eu.west", host(ODD)),
         ("_grpc._tcp.Greeter", srv(GREETER)),
         ("_postgresql._tcp.greeter.prod", srv(PROD)),
-        ("Greeter.test", NoDnsRecordsReason.NAME),
-        ("reeter", NoDnsRecordsReason.NAME),
-        ("x.greeter", NoDnsRecordsReason.NAME),
-        ("_udp.greeter", NoDnsRecordsReason.NAME),
-        ("_grpc._tcp.nobody", NoDnsRecordsReason.NAME),
-        ("_grpc._tcp.prod", NoDnsRecordsReason.NAME),
+        ("Greeter.test", NoRecords.NAME),
+        ("reeter", NoRecords.NAME),
+        ("x.greeter", NoRecords.NAME),
+        ("_udp.greeter", NoRecords.NAME),
+        ("_grpc._tcp.nobody", NoRecords.NAME),
+        ("_grpc._tcp.prod", NoRecords.NAME),
     ],
 )
 def test__a_name__means_a_service(name: str, meaning: ResolvedName) -> None:
@@ -64,11 +64,11 @@ def test__a_name__means_a_service(name: str, meaning: ResolvedName) -> None:
 
 @pytest.mark.parametrize("name", ["prod", "v1.orders", "west", "_tcp.greeter", "_tcp.greeter.prod", "addr"])
 def test__a_name_between_the_domain_and_a_service__exists_without_data(name: str) -> None:
-    assert resolve_name(name, SERVICES) is NoDnsRecordsReason.DATA
+    assert resolve_name(name, SERVICES) is NoRecords.DATA
 
 
 def test__grpc_asks_for_balancers_of_its_old_protocol__there_are_none() -> None:
-    assert resolve_name("_grpclb._tcp.Greeter", SERVICES) is NoDnsRecordsReason.NAME
+    assert resolve_name("_grpclb._tcp.Greeter", SERVICES) is NoRecords.NAME
 
 
 @pytest.mark.parametrize(
@@ -91,18 +91,18 @@ def test__several_services_have_one_name__the_first_in_alphabetical_order_gets_i
     [("10.0.0.7", "10-0-0-7.addr"), ("::1", "0000-0000-0000-0000-0000-0000-0000-0001.addr")],
 )
 def test__an_address__has_a_name(address: str, name: str) -> None:
-    assert format_dns_name_for_ip(ip_address(address)) == name
+    assert name_address(ip_address(address)) == name
 
 
 @given(st.ip_addresses())
 def test__the_names_of_an_address_and_of_a_server__mean_the_address(address: IPv6Address) -> None:
-    for name in (format_dns_name_for_ip(address), format_srv_target(address, 8080)):
+    for name in (name_address(address), name_server(address, 8080)):
         assert resolve_name(name, index([("addr", "Greeter")])) == address
 
 
 @pytest.mark.parametrize("name", ["1.addr", "256-0-0-1.addr", "0-0-0-0-0-0-0-1.addr", "-1.addr", "x.10-0-0-7.addr"])
 def test__something_else_among_the_addresses__does_not_exist(name: str) -> None:
-    assert resolve_name(name, SERVICES) is NoDnsRecordsReason.NAME
+    assert resolve_name(name, SERVICES) is NoRecords.NAME
 
 
 @given(st.text(min_size=1), st.lists(st.tuples(st.text(max_size=4), st.text(min_size=1, max_size=4))))

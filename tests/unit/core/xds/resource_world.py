@@ -12,7 +12,7 @@ from quaestor_actors.core.xds.stream import (
     XdsResponse,
     XdsStreamState,
     apply_request,
-    plan_next_response,
+    plan_response,
 )
 
 WHOLE = (ResourceKind.CLUSTER, ResourceKind.LISTENER)
@@ -95,7 +95,7 @@ class Client:
 
     def receive(self, *, error: str = "") -> XdsResponse | None:
         """Take the next response, if there is one, and accept or reject it."""
-        found = plan_next_response(self.stream, self.world)
+        found = plan_response(self.stream, self.world)
         if found is None:
             return None
         self.stream, response = found

@@ -9,20 +9,17 @@ from support.xds_clients import ENVOY, GRPC, NODE, member, service
 
 from quaestor_actors.core.xds.localities import (
     ORCA_LOCALITY_NAME,
-    XdsBalancingPolicy,
     XdsEndpoint,
+    XdsPolicy,
     build_localities,
-    choose_balancing_policy,
+    choose_policy,
     limit_retries,
 )
 from quaestor_actors.core.xds.names import build_resource_name
 
 
 def weights(*members: XdsEndpoint, affinity_key: str | None = None) -> dict[str, int]:
-    return {
-        each.name: each.load_balancing_weight
-        for each in build_localities(service(*members, affinity_key=affinity_key), GRPC)
-    }
+    return {each.name: each.weight for each in build_localities(service(*members, affinity_key=affinity_key), GRPC)}
 
 
 def test__equal_members__take_turns() -> None:
@@ -37,7 +34,7 @@ def test__unequal_members__get_calls_by_their_weights() -> None:
 def test__members_with_orca__are_weighed_by_clients_that_can() -> None:
     members = [member(1, 1.0, reports_orca=True), member(2, 3.0, reports_orca=True), member(3, 1.0)]
     assert weights(*members) == {ORCA_LOCALITY_NAME: 400, "weight-100": 100}
-    assert {each.load_balancing_weight: len(each.members) for each in build_localities(service(*members), NODE)} == {
+    assert {each.weight: len(each.members) for each in build_localities(service(*members), NODE)} == {
         200: 2,
         300: 1,
     }
@@ -80,16 +77,13 @@ def test__members_on_the_preferred_host__come_first() -> None:
 
 def test__policy__heeds_localities_only_where_it_has_to() -> None:
     equal, unequal = service(member(1), member(2), member(3, share=0)), service(member(1), member(2, share=0.5))
-    assert [choose_balancing_policy(each, GRPC) for each in (equal, unequal)] == [
-        XdsBalancingPolicy.LEAST_REQUEST,
-        XdsBalancingPolicy.BY_LOCALITY,
+    assert [choose_policy(each, GRPC) for each in (equal, unequal)] == [
+        XdsPolicy.LEAST_REQUEST,
+        XdsPolicy.BY_LOCALITY,
     ]
-    assert choose_balancing_policy(unequal, ENVOY) is XdsBalancingPolicy.LEAST_REQUEST
-    assert choose_balancing_policy(service(member(1), has_orca_members=True), ENVOY) is XdsBalancingPolicy.BY_LOCALITY
-    assert (
-        choose_balancing_policy(service(affinity_key="user", has_orca_members=True), GRPC)
-        is XdsBalancingPolicy.RING_HASH
-    )
+    assert choose_policy(unequal, ENVOY) is XdsPolicy.LEAST_REQUEST
+    assert choose_policy(service(member(1), has_orca_members=True), ENVOY) is XdsPolicy.BY_LOCALITY
+    assert choose_policy(service(affinity_key="user", has_orca_members=True), GRPC) is XdsPolicy.RING_HASH
 
 
 @pytest.mark.parametrize(

@@ -9,11 +9,11 @@ from quaestor_actors.core.xds.localities import XdsEndpoint
 from quaestor_actors.core.xds.same_host import (
     BALANCER_HOST_ID,
     MAX_SPILLOVER_S,
-    CrossHostSpilloverPeriod,
+    Spillover,
     find_failing_members,
-    find_hosts_calling_only_local_members,
+    find_local_hosts,
     identify_host,
-    update_cross_host_spillover_periods,
+    update_spillovers,
 )
 
 FIRST, SECOND, FAR = member(1, host="a"), member(2, host="a"), member(3, host="b")
@@ -27,26 +27,26 @@ def test__all_addresses_of_the_balancers_machine__are_one_host() -> None:
 
 def test__host__spills_when_all_its_members_are_overloaded() -> None:
     def preferring(*overloaded: XdsEndpoint) -> frozenset[str]:
-        spills = update_cross_host_spillover_periods({}, MEMBERS, {each.location for each in overloaded}, now=0)
-        return find_hosts_calling_only_local_members(spills, MEMBERS, now=0)
+        spills = update_spillovers({}, MEMBERS, {each.location for each in overloaded}, now=0)
+        return find_local_hosts(spills, MEMBERS, now=0)
 
     assert preferring(FIRST) == {"a", "b"}
     assert preferring(FIRST, SECOND) == {"b"}
 
 
 def test__restricted_member__is_not_preferred() -> None:
-    assert find_hosts_calling_only_local_members({}, [member(1, host="a", share=0.1), FAR], now=0) == {"b"}
+    assert find_local_hosts({}, [member(1, host="a", share=0.1), FAR], now=0) == {"b"}
 
 
 def test__spill__lasts_longer_each_time_that_it_ends_too_early() -> None:
-    spills: dict[str, CrossHostSpilloverPeriod] = {}
+    spills: dict[str, Spillover] = {}
     now, lengths = 0, []
     for calm_s in (0, 0, 0, 0, 0, 0, int(MAX_SPILLOVER_S) + 1):
         now = began = now + calm_s
-        spills = update_cross_host_spillover_periods(spills, MEMBERS, {FAR.location}, now=now)
-        while "b" not in find_hosts_calling_only_local_members(spills, MEMBERS, now=now):
+        spills = update_spillovers(spills, MEMBERS, {FAR.location}, now=now)
+        while "b" not in find_local_hosts(spills, MEMBERS, now=now):
             now += 1
-            spills = update_cross_host_spillover_periods(spills, MEMBERS, (), now=now)
+            spills = update_spillovers(spills, MEMBERS, (), now=now)
         lengths.append(now - began)
     assert lengths == [2, 4, 8, 16, 30, 30, 2]
 
