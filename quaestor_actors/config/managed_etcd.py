@@ -71,7 +71,7 @@ class EtcdAgent:
     listen_address: str
     """It equals `host_name` if the command line is not generated."""
     ports: tuple[int, ...]
-    """For clients."""
+    """The ports for clients."""
     peer_port: int
     data_directory: str
     """Empty if quaestor does not choose one."""

@@ -57,10 +57,10 @@ EVENT_LOG_FILE_NAME = "notifier.events"
 _POLL_INTERVAL_S = 5.0
 """For the sources that send no updates: other hosts, balancers, disks, refused configuration files and the clock."""
 _PENDING_INTERVAL_S = 1.0
-"""While a condition waits to be reported."""
+"""Polls are this frequent while a condition waits to be reported."""
 _CERTIFICATE_INTERVAL_S = 3600.0
 _RENEWAL_INTERVAL_S = 60.0
-"""While a certificate has to be renewed."""
+"""Checks are this frequent while a certificate has to be renewed."""
 FINAL_SEND_TIMEOUT_S = 10.0
 """How long the notifier keeps sending alerts after a failure has stopped the cluster."""
 

@@ -63,7 +63,7 @@ class MetricsActor(ProcessActor):
         """All current HTTP clients wait for it. Only the server's thread uses it."""
         self._request_number = 0
         self._replies: dict[type, Any] = {}
-        """To the last request, by their type."""
+        """The replies to the last request, by their type."""
         self._meter = UsageMeter()
         self._peers_directory = find_peers_directory(os.environ)
         self._group_client: GroupMetricsClient | None = None

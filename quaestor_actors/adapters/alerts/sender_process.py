@@ -28,7 +28,7 @@ from quaestor_actors.util import bounded, records, system_calls
 from quaestor_actors.util.secret_file import RELOADED_SECRET_FILE_RULES, describe_read_error, read_secret_file
 
 DELIVERY_ATTEMPT_TIMEOUT_S = 30.0
-"""Then the sending process and all that it has started are killed."""
+"""After this time, the sending process and all that it has started are killed."""
 _MAX_PROBLEM_LENGTH = 300
 
 

@@ -28,7 +28,7 @@ REPORT_INTERVAL_S = 1
 """gRPC's C core does not report more often."""
 
 MIN_DELAY_BETWEEN_REPORTS_S = 0.25
-"""So a client that ignores the interval cannot occupy the loop."""
+"""With this delay, a client that ignores the interval cannot occupy the loop."""
 
 MAX_REPORT_ENTRIES = 10_000
 """So many services are read from one report, and so many localities of all its services together."""

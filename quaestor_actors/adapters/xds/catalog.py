@@ -56,7 +56,7 @@ class ServiceCache:
         self._resources: dict[
             str, tuple[XdsService, dict[tuple[ResourceKind, ClientDialect, str | None], _Resource]]
         ] = {}
-        """For each service, with the state from which they were built."""
+        """The resources of each service, with the state from which they were built."""
 
     def remove(self, name: str) -> None:
         del self.by_name[name]

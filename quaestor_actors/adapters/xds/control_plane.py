@@ -47,7 +47,7 @@ from quaestor_actors.core.xds.user_agents import detect_dialect
 from quaestor_actors.core.xds.weights import MemberWeights
 
 WEIGHT_UPDATE_INTERVAL_S = 2.0
-"""While there are clients. Each update also asks the balancer to keep the loads fresh, which lasts for 3 s."""
+"""Updates run while there are clients. Each also asks the balancer to keep the loads fresh, which lasts for 3 s."""
 
 UNREGISTERED_SERVICE_RETENTION_S = 3600.0
 """So long, clients that subscribe to a service keep it, without members, after its last one has left.

@@ -32,7 +32,7 @@ from quaestor_actors.core.xds.localities import Locality, ServiceTls, XdsPolicy
 from quaestor_actors.core.xds.names import CA_SECRET_NAME, CERTIFICATE_PROVIDER_NAME
 
 _CONNECT_TIMEOUT_S = 1
-"""After it, Envoy tries another member."""
+"""After this time, Envoy tries another member."""
 
 _FIRST_RETRY_DELAY_S = 0.05
 _MAX_RETRY_DELAY_S = 1.0

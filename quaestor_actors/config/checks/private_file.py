@@ -18,12 +18,12 @@ class FileNeed(Enum):
     """Which failures to read a secret file still allow the rest of the cluster to start."""
 
     ALWAYS = auto()
-    """None does: without the file, a part of the cluster would be unprotected, or would refuse every client."""
+    """Without the file, a part of the cluster would be unprotected, or would refuse every client."""
     MAY_NOT_ANSWER = auto()
     MAY_BE_MISSING = auto()
-    """Also its file system may not answer."""
+    """The file may be missing, or its file system may not answer."""
     MAY_BE_UNREACHABLE = auto()
-    """Also a directory may deny access, or the path may be no regular file, as before a volume is mounted."""
+    """Besides that, a directory may deny access, or the path may be no regular file, as before a volume is mounted."""
 
 
 def read_private_file(

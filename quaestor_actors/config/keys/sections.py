@@ -143,7 +143,7 @@ def read_section(
 
 
 def _stays_text(key: str, node: yaml.Node) -> bool:
-    """Every value does, except a `umask` without a leading zero.
+    """Every value reaches the validation as text, except a `umask` without a leading zero.
 
     That one is a number, because `18` may be the octal `022` that another program has converted to decimal.
     """

@@ -29,7 +29,7 @@ BOOLEAN_WORDS: Final = {
     **dict.fromkeys(("true", "yes", "on", "y"), True),
     **dict.fromkeys(("false", "no", "off", "n"), False),
 }
-"""Those of YAML 1.1."""
+"""The words of YAML 1.1, in lower case."""
 
 # The lengths are limited, so that every number is quick to convert and can be printed.
 _INTEGER: Final = re.compile(r"[-+]?[0-9]{1,300}", re.ASCII)

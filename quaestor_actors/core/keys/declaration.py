@@ -16,7 +16,7 @@ class ChangeEffect(Enum):
 
     KEEP = auto()
     REPLACE = auto()
-    """They were started with its value."""
+    """The members or actors were started with the key's value."""
     REFUSE = auto()
 
 
@@ -53,7 +53,7 @@ class ConfigKey(Generic[ValueT_co]):
     """
 
     default: ValueT_co
-    """A required key has one too. Its absence is reported by the validation, which knows the place in the file."""
+    """A required key has a default too. The validation reports its absence, because it knows the place in the file."""
     meaning: str
     """The key's description in Markdown, for the configuration reference and for editors.
 

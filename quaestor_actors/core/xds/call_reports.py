@@ -15,10 +15,10 @@ from quaestor_actors.core.location import Location
 from quaestor_actors.core.xds.localities import XdsService, index_by_locality
 
 MAX_CALLS_PER_REPORT = 1_000_000
-"""To one member. A larger count is not plausible, and is ignored."""
+"""More calls to one member are not plausible, and are ignored."""
 
 MAX_TRACKED_LOCALITIES = 10_000
-"""For one client."""
+"""The limit is for each client."""
 
 
 class LocalityCalls(NamedTuple):

@@ -30,7 +30,7 @@ also sets their precision.
 """
 
 _MAX_WEIGHT_RATIO = 1_000
-"""Of the largest weight to the smallest. The sum over all members must fit into 32 bits."""
+"""It limits the largest weight against the smallest. The sum over all members must fit into 32 bits."""
 
 ORCA_LOCALITY_NAME = "measured"
 """The locality whose members the clients weigh by ORCA reports."""

@@ -11,7 +11,7 @@ from quaestor_actors.core.xds.localities import XdsEndpoint
 from quaestor_actors.util.data_classes import dataclass
 
 BALANCER_HOST_ID = ""
-"""It stands for the machine on which the balancer runs."""
+"""The identifier of the machine on which the balancer runs."""
 
 MIN_SPILLOVER_S = 2.0
 MAX_SPILLOVER_S = 30.0

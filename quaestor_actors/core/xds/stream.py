@@ -19,7 +19,7 @@ from quaestor_actors.core.xds.clients import Rejection
 from quaestor_actors.util.data_classes import dataclass
 
 MAX_SUBSCRIBED_NAMES = 10_000
-"""Of one kind of resource, for one client."""
+"""The limit is for each client and each kind of resource."""
 
 WILDCARD = "*"
 """With this name, a client subscribes to all resources."""
