@@ -30,7 +30,6 @@ from quaestor_actors.actors.messages.user_actor import (
 from quaestor_actors.core.hosts.finding import ActorAvailability, ActorUnavailableReason
 from quaestor_actors.errors import (
     ActorFailedError,
-    AskError,
     HostLostError,
     NoAnswerError,
     NoSuchActorError,
@@ -62,7 +61,7 @@ LOOK_S = LOOKUP_S
 LOOK_PATIENCE_S = LOOKUP_TIMEOUT_S
 SLICE_S = CHECK_S
 
-_ERROR_CLASS_BY_ACTOR_PROBLEM = {
+_ERRORS = {
     ActorUnavailableReason.UNKNOWN: NoSuchActorError,
     ActorUnavailableReason.LOST: HostLostError,
     ActorUnavailableReason.AWAY: NoAnswerError,
@@ -95,7 +94,7 @@ class RemoteCluster:
             NotRunningError: the cluster has stopped, or does not answer.
             OperationError: the cookie cannot be read.
         """
-        self._runtime_directory = directory
+        self._directory = directory
         record = require_system_record(directory)
         interface = settings.NetworkInterface(address=record.address)
         if record.host:
@@ -105,13 +104,11 @@ class RemoteCluster:
         self._connection = ActorSystemConnection(attach_to_actor_system(record.admin_port))
 
     def __enter__(self) -> Self:
-        """Return this connection."""
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Close the connection."""
         self.close()
 
     def close(self) -> None:
@@ -133,7 +130,7 @@ class RemoteCluster:
             ActorFailedError: the actor crashed on the message, could not read it, was given up, or has done its work.
             MessageError: the message cannot be pickled or is too large, or the answer cannot be read.
         """
-        return unpack_message(self._find_actor_and_send(name, pack_message(message), timeout_s, is_told=False).payload)
+        return unpack_message(self._deliver(name, pack_message(message), timeout_s, is_told=False).payload)
 
     def tell(self, name: str, message: object, *, timeout_s: float = TIMEOUT_S) -> None:
         """Send a message to an actor that need not answer it, and return when the actor has begun to handle it.
@@ -150,14 +147,14 @@ class RemoteCluster:
             ActorFailedError: the actor could not read the message, was given up, or has done its work.
             MessageError: the message cannot be pickled, or is too large.
         """
-        self._find_actor_and_send(name, pack_message(message), timeout_s, is_told=True)
+        self._deliver(name, pack_message(message), timeout_s, is_told=True)
 
-    def _find_actor_and_send(self, name: str, payload: bytes, timeout_s: float, *, is_told: bool) -> ActorAnswer:
+    def _deliver(self, name: str, payload: bytes, timeout_s: float, *, is_told: bool) -> ActorAnswer:
         deadline = time.monotonic() + timeout_s
         while True:
             found = self._find_actor(name, deadline, timeout_s)
-            envelope = ActorEnvelope(to=found.name, payload=payload, request_id=_generate_request_id(), is_told=is_told)
-            answer = self._send_and_await_answer(name, found, envelope, deadline, timeout_s)
+            envelope = ActorEnvelope(to=found.name, payload=payload, request_id=_make_id(), is_told=is_told)
+            answer = self._send(name, found, envelope, deadline, timeout_s)
             if answer is not None:
                 return answer
 
@@ -165,43 +162,40 @@ class RemoteCluster:
 
     def _find_actor(self, name: str, deadline: float, timeout_s: float) -> FindActorReply:
         """Look up an actor repeatedly until it is running, and return the reply with its address."""
-        last_error = f"its cluster {self._runtime_directory.name!r} does not answer"
+        last_error = f"its cluster {self._directory.name!r} does not answer"
         while (now := time.monotonic()) < deadline:
-            located = self._look_up_actor_once(name, min(deadline, now + LOOKUP_TIMEOUT_S))
+            located = self._look_up(name, min(deadline, now + LOOKUP_TIMEOUT_S))
             if located is not None and located.address is not None:
                 return located
             if located is not None:
-                _raise_if_actor_will_not_return(name, located.standing)
+                _raise_if_gone(name, located.standing)
                 last_error = located.standing.reason
             self._connection.receive(max(0.0, min(RETRY_S, deadline - time.monotonic())))
         raise NoAnswerError(name, f"not found within {timeout_s:g} s: {last_error}")
 
-    def _look_up_actor_once(self, name: str, until: float) -> FindActorReply | None:
-        request_id = self._begin_actor_lookup(name)
+    def _look_up(self, name: str, until: float) -> FindActorReply | None:
+        request_id = self._begin_lookup(name)
         while request_id is not None and (left := until - time.monotonic()) > 0:
             message = self._connection.receive(left)
             if isinstance(message, FindActorReply) and message.request_id == request_id:
                 return message
         return None
 
-    def _begin_actor_lookup(self, name: str) -> str | None:
-        """Send the root actor a request for an actor's address, and return the request's id.
-
-        Return None if there is no root at the moment.
-        """
+    def _begin_lookup(self, name: str) -> str | None:
+        """Ask the root for an actor's address. Return the request's id, or None if there is no root at the moment."""
         try:
             # The root may have been replaced since the last lookup.
-            record = require_system_record(self._runtime_directory)
+            record = require_system_record(self._directory)
         except NotRunningError:
             return None
-        request_id = _generate_request_id()
+        request_id = _make_id()
         root = self._connection.parse_address(record.root_address)
         self._connection.send_without_waiting(root, FindActor(request_id=request_id, name=name))
         return request_id
 
     # Asking the actor
 
-    def _send_and_await_answer(
+    def _send(
         self, name: str, found: FindActorReply, envelope: ActorEnvelope, deadline: float, timeout_s: float
     ) -> ActorAnswer | None:
         """Send a message to an actor and return its answer, or None if the actor ended before getting it."""
@@ -216,31 +210,26 @@ class RemoteCluster:
                 case ActorMessageRefused(request_id=envelope.request_id, reason=reason):
                     raise ActorFailedError(name, reason)
                 case FindActorReply(request_id=request_id) as located if request_id == lookup_id:
-                    _raise_if_actor_replaced_or_gone(name, found, located)
+                    _check_same_actor(name, found, located)
             if is_address_gone():
                 return None
             if now >= lookup_at:
-                lookup_id, lookup_at = self._begin_actor_lookup(found.name), now + LOOKUP_S
+                lookup_id, lookup_at = self._begin_lookup(found.name), now + LOOKUP_S
         raise NoAnswerError(name, f"no answer within {timeout_s:g} s")
 
 
-def _raise_if_actor_will_not_return(name: str, status: ActorAvailability) -> None:
+def _raise_if_gone(name: str, status: ActorAvailability) -> None:
     if status.trouble is not None and status.trouble is not ActorUnavailableReason.AWAY:
-        raise _build_ask_error(name, status)
+        raise _ERRORS[status.trouble](name, status.reason)
 
 
-def _raise_if_actor_replaced_or_gone(name: str, original: FindActorReply, current: FindActorReply) -> None:
+def _check_same_actor(name: str, original: FindActorReply, current: FindActorReply) -> None:
     """Raise an error if the actor that was asked has been replaced, or will not come back."""
     if current.incarnation > original.incarnation:
         raise NoAnswerError(name, "it was replaced while it was asked")
     if current.address is None:
-        _raise_if_actor_will_not_return(name, current.standing)
+        _raise_if_gone(name, current.standing)
 
 
-def _build_ask_error(name: str, status: ActorAvailability) -> AskError:
-    assert status.trouble is not None  # noqa: S101 - checked by the callers
-    return _ERROR_CLASS_BY_ACTOR_PROBLEM[status.trouble](name, status.reason)
-
-
-def _generate_request_id() -> str:
+def _make_id() -> str:
     return os.urandom(16).hex()

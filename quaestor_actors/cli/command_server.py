@@ -33,16 +33,11 @@ IDLE_TIMEOUT_S = 10.0
 
 It takes memory, and the launcher forks another one quickly.
 """
-CLIENT_REQUEST_TIMEOUT_S = 1.0
-"""The seconds to wait for a client's request after it has connected.
-
-A client sends it at once.
-"""
-_DESCRIPTORS_SENT_BY_CLIENT = 4
-"""The number of descriptors that a client sends: standard input, output and error, and its current directory."""
-_HARMLESS_PYTHON_VARIABLES = frozenset(
-    {b"PYTHONDONTWRITEBYTECODE", b"PYTHONHASHSEED", b"PYTHONSTARTUP", b"PYTHONUNBUFFERED"}
-)
+REQUEST_TIMEOUT_S = 1.0
+"""A client sends its request as soon as it has connected."""
+_DESCRIPTOR_COUNT = 4
+"""A client sends standard input, output and error, and its current directory."""
+_HARMLESS_VARIABLES = frozenset({b"PYTHONDONTWRITEBYTECODE", b"PYTHONHASHSEED", b"PYTHONSTARTUP", b"PYTHONUNBUFFERED"})
 """The `PYTHON*` environment variables that do not affect how a command runs."""
 
 
@@ -67,10 +62,8 @@ class CommandRunner(Protocol):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DelegatedCommandRequest:
-    """A client's request that the launcher run a command for it, with the client's umask and environment."""
-
-    python_runtime_fingerprint: tuple[str, ...]
+class _Request:
+    fingerprint: tuple[str, ...]
     umask: int
     argv: tuple[str, ...]
     environment: Mapping[bytes, bytes]
@@ -78,11 +71,9 @@ class DelegatedCommandRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _CommandProcess:
-    """The process of a running command, and the connection to its client."""
-
     pid: int
     pidfd: int
-    client_socket: socket.socket
+    client: socket.socket
 
 
 def serve_delegated_commands(
@@ -95,27 +86,20 @@ def serve_delegated_commands(
 ) -> None:
     """Run the CLI commands that clients delegate to the launcher, until none has come for a while.
 
-    The launcher calls this in a process that it has just forked.
-
-    Args:
-        listener: the socket through which further commands come.
-        first_client: the connection through which the first command has come.
-        code: the code that the launcher has loaded.
-        runner: the commands.
-        cluster: the name of the launcher's cluster.
+    The launcher calls this in a process that it has just forked. `code` is what the launcher has loaded.
     """
     # This must come before the environment is changed: the title is written into the same memory.
     setproctitle.setproctitle(f"quaestor: {cluster}: commands")
     launcher_pidfd = system_calls.pidfd_open(os.getppid())
-    _drop_state_inherited_from_launcher(kept_fds={listener.fileno(), first_client.fileno(), launcher_pidfd})
+    _leave_launcher(kept_fds={listener.fileno(), first_client.fileno(), launcher_pidfd})
     _CommandServer(listener, launcher_pidfd, code, runner).run(first_client)
 
 
-def _drop_state_inherited_from_launcher(kept_fds: set[int]) -> None:
+def _leave_launcher(kept_fds: set[int]) -> None:
     """Drop the launcher's session, descriptors, signal handlers and logging, which a command must not inherit."""
     os.setsid()
     os.chdir("/")
-    _close_descriptors_except(kept_fds)
+    _close_all_but(kept_fds)
     null = os.open(os.devnull, os.O_RDWR)
     for stream in range(3):
         os.dup2(null, stream)
@@ -129,7 +113,7 @@ def _drop_state_inherited_from_launcher(kept_fds: set[int]) -> None:
     sys.excepthook = sys.__excepthook__
 
 
-def _close_descriptors_except(kept_fds: set[int]) -> None:
+def _close_all_but(kept_fds: set[int]) -> None:
     begin = 3
     for descriptor in sorted(kept_fds):
         os.closerange(begin, descriptor)
@@ -145,87 +129,86 @@ class _CommandServer:
     ) -> None:
         self._listener = listener
         self._launcher_pidfd = launcher_pidfd
-        self._loaded_code_snapshot = code
-        self._command_runner = runner
-        self._running_commands: list[_CommandProcess] = []
-        self._descriptor_poller = select.poll()
-        self._descriptor_poller.register(listener, select.POLLIN)
-        self._descriptor_poller.register(launcher_pidfd, select.POLLIN)
+        self._code = code
+        self._runner = runner
+        self._running: list[_CommandProcess] = []
+        self._poller = select.poll()
+        self._poller.register(listener, select.POLLIN)
+        self._poller.register(launcher_pidfd, select.POLLIN)
 
     def run(self, first_client: socket.socket) -> None:
         """Serve commands until the idle timeout, or until the launcher and the last command have ended."""
         self._fork_command(first_client)
         is_prepared, has_launcher = False, True
-        while has_launcher or self._running_commands:
-            if not self._running_commands and not is_prepared:
+        while has_launcher or self._running:
+            if not self._running and not is_prepared:
                 # The first command has imported only what it needs itself.
                 is_prepared = True
                 self._import_commands()
-            events = dict(self._descriptor_poller.poll(None if self._running_commands else 1000 * IDLE_TIMEOUT_S))
+            events = dict(self._poller.poll(None if self._running else 1000 * IDLE_TIMEOUT_S))
             if not events:
                 return
             if self._launcher_pidfd in events:
                 has_launcher = False
-                self._descriptor_poller.unregister(self._launcher_pidfd)
-                self._descriptor_poller.unregister(self._listener)
+                self._poller.unregister(self._launcher_pidfd)
+                self._poller.unregister(self._listener)
                 self._listener.close()
             elif self._listener.fileno() in events:
                 with contextlib.suppress(OSError):
                     self._fork_command(self._listener.accept()[0])
-            for each in tuple(self._running_commands):
+            for each in tuple(self._running):
                 self._reap_if_finished(each, events)
 
     def _import_commands(self) -> None:
         for command in handover.HANDOVER_COMMANDS:
-            self._command_runner.import_command(command)
-        if self._loaded_code_snapshot.is_current():
-            self._loaded_code_snapshot = LoadedCodeSnapshot()
+            self._runner.import_command(command)
+        if self._code.is_current():
+            self._code = LoadedCodeSnapshot()
 
     def _fork_command(self, client: socket.socket) -> None:
-        """Fork the process of a command."""
         if not is_peer_this_user(client):
             client.close()
             return
         pid = os.fork()
         if pid == 0:
-            _run_client_command_and_exit(client, self._loaded_code_snapshot, self._command_runner)
-        command = _CommandProcess(pid=pid, pidfd=system_calls.pidfd_open(pid), client_socket=client)
-        self._running_commands.append(command)
-        self._descriptor_poller.register(command.pidfd, select.POLLIN)
+            _serve_and_exit(client, self._code, self._runner)
+        command = _CommandProcess(pid=pid, pidfd=system_calls.pidfd_open(pid), client=client)
+        self._running.append(command)
+        self._poller.register(command.pidfd, select.POLLIN)
         # Nothing is read here. The end of the client is reported without being asked for.
-        self._descriptor_poller.register(client, 0)
+        self._poller.register(client, 0)
 
     def _reap_if_finished(self, command: _CommandProcess, events: Mapping[int, int]) -> None:
-        if command.client_socket.fileno() in events:
+        if command.client.fileno() in events:
             os.kill(command.pid, signal.SIGKILL)
         elif command.pidfd not in events:
             return
         _, status = os.waitpid(command.pid, 0)
-        self._descriptor_poller.unregister(command.pidfd)
-        self._descriptor_poller.unregister(command.client_socket)
+        self._poller.unregister(command.pidfd)
+        self._poller.unregister(command.client)
         os.close(command.pidfd)
         with contextlib.suppress(OSError):
-            command.client_socket.send(str(os.waitstatus_to_exitcode(status)).encode())
-        command.client_socket.close()
-        self._running_commands.remove(command)
+            command.client.send(str(os.waitstatus_to_exitcode(status)).encode())
+        command.client.close()
+        self._running.remove(command)
 
 
-def _run_client_command_and_exit(client: socket.socket, code: LoadedCodeSnapshot, runner: CommandRunner) -> NoReturn:
+def _serve_and_exit(client: socket.socket, code: LoadedCodeSnapshot, runner: CommandRunner) -> NoReturn:
     """Run the command of a client in this process, which was forked for it."""
     exit_code = int(ExitCode.FAILED)
     try:
-        _close_descriptors_except({client.fileno()})
-        client.settimeout(CLIENT_REQUEST_TIMEOUT_S)
+        _close_all_but({client.fileno()})
+        client.settimeout(REQUEST_TIMEOUT_S)
         request = _parse_request(client.recv(handover.MAX_REQUEST_BYTES))
         if _has_same_runtime(request) and code.is_current():
-            _apply_client_environment(request)
+            _take_environment(request)
             client.send(b"%s %d" % (handover.LAUNCHER_READY_MESSAGE, os.getpid()))
             client.settimeout(None)
             confirmation, descriptors, _, _ = socket.recv_fds(
-                client, len(handover.CLIENT_CONFIRM_MESSAGE), _DESCRIPTORS_SENT_BY_CLIENT
+                client, len(handover.CLIENT_CONFIRM_MESSAGE), _DESCRIPTOR_COUNT
             )
             if confirmation == handover.CLIENT_CONFIRM_MESSAGE:
-                _install_client_descriptors(descriptors)
+                _take_descriptors(descriptors)
                 exit_code = _run_command(runner, request.argv[1:])
     except KeyboardInterrupt:
         exit_code = ExitCode.INTERRUPTED
@@ -234,34 +217,29 @@ def _run_client_command_and_exit(client: socket.socket, code: LoadedCodeSnapshot
         os._exit(exit_code)
 
 
-def _parse_request(data: bytes) -> DelegatedCommandRequest:
-    """Return the request that a client has sent.
-
-    Raises:
-        ValueError: the data is not a valid request.
-    """
-    fingerprint_length = len(handover.compute_runtime_fingerprint())
+def _parse_request(data: bytes) -> _Request:
+    length = len(handover.compute_runtime_fingerprint())
     fields = data.split(b"\0")
-    umask, count = (int(each) for each in fields[fingerprint_length : fingerprint_length + 2])
-    words, environment = fields[fingerprint_length + 2 :][:count], fields[fingerprint_length + 2 :][count:]
-    return DelegatedCommandRequest(
-        python_runtime_fingerprint=tuple(os.fsdecode(each) for each in fields[:fingerprint_length]),
+    umask, count = (int(each) for each in fields[length : length + 2])
+    words, environment = fields[length + 2 :][:count], fields[length + 2 :][count:]
+    return _Request(
+        fingerprint=tuple(os.fsdecode(each) for each in fields[:length]),
         umask=umask,
         argv=tuple(os.fsdecode(each) for each in words),
         environment={name: value for name, _, value in (each.partition(b"=") for each in environment)},
     )
 
 
-def _has_same_runtime(request: DelegatedCommandRequest) -> bool:
+def _has_same_runtime(request: _Request) -> bool:
     """Return whether the client runs the same Python, code and settings as this process.
 
     Only then does the command have the same outcome as in the client's own process.
     """
-    is_same_python = _select_python_variables(request.environment) == _select_python_variables(os.environb)
-    return is_same_python and request.python_runtime_fingerprint == handover.compute_runtime_fingerprint()
+    is_same_python = _select_variables(request.environment) == _select_variables(os.environb)
+    return is_same_python and request.fingerprint == handover.compute_runtime_fingerprint()
 
 
-def _select_python_variables(environment: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
+def _select_variables(environment: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
     """Return the environment variables that change how Python runs.
 
     `PYTHON_...` variables are left out, because container images use them to describe Python.
@@ -269,11 +247,11 @@ def _select_python_variables(environment: Mapping[bytes, bytes]) -> dict[bytes, 
     return {
         name: value
         for name, value in environment.items()
-        if name.startswith(b"PYTHON") and not name.startswith(b"PYTHON_") and name not in _HARMLESS_PYTHON_VARIABLES
+        if name.startswith(b"PYTHON") and not name.startswith(b"PYTHON_") and name not in _HARMLESS_VARIABLES
     }
 
 
-def _apply_client_environment(request: DelegatedCommandRequest) -> None:
+def _take_environment(request: _Request) -> None:
     os.umask(request.umask)
     os.environ.clear()
     for name, value in request.environment.items():
@@ -285,7 +263,7 @@ def _apply_client_environment(request: DelegatedCommandRequest) -> None:
     setproctitle.setproctitle(" ".join(("quaestor", *request.argv[1:])))
 
 
-def _install_client_descriptors(descriptors: Sequence[int]) -> None:
+def _take_descriptors(descriptors: Sequence[int]) -> None:
     *streams, directory = descriptors
     for target, descriptor in enumerate(streams):
         os.dup2(descriptor, target)

@@ -27,7 +27,7 @@ HOSTS_SUBCOMMANDS = frozenset({"admit", "drain", "undrain", "rebalance", "remove
 """The subcommands of `hosts`. They run in their own process, because they take long, and may outlive the launcher."""
 COMMAND_ALIASES = frozenset({"describe", "ls", "ps", "tail"})
 """The aliases, such as `ps`, of the commands that can be delegated to a launcher."""
-_FOLLOW_OR_WATCH_OPTION_INITIALS = "fFwW"
+_ENDLESS_INITIALS = "fFwW"
 """The initials of `--follow` and `--watch`, the options that make a command run until Ctrl+C."""
 
 HANDOVER_VARIABLE, HANDOVER_DISABLED_VALUE = "QUAESTOR_HANDOVER", "off"
@@ -37,17 +37,14 @@ Each command then runs in its own process, and a launcher accepts none.
 """
 SOCKET_NAME = "commands.sock"
 
-MIN_LAUNCHER_READY_TIMEOUT_S = 0.1
-"""The minimum seconds to wait for a launcher to be ready to run a delegated command.
-
-A launcher normally needs 5 ms.
-"""
-_STARTUP_TIME_TO_TIMEOUT_FACTOR = 2.0
+MIN_WAIT_S = 0.1
+"""For a launcher to be ready to run a command. It normally needs 5 ms."""
+_WAIT_FACTOR = 2.0
 """The factor from this process's own start-up time to the time that it waits for a launcher.
 
-A slow start shows that the machine is busy, so the wait is longer, up to `MAX_LAUNCHER_READY_TIMEOUT_S`.
+A slow start shows that the machine is busy, so the wait is longer, up to `MAX_WAIT_S`.
 """
-MAX_LAUNCHER_READY_TIMEOUT_S = 1.0
+MAX_WAIT_S = 1.0
 LAUNCHER_READY_MESSAGE = b"ready"
 """The launcher's reply that it is ready to run the command, followed by the pid that will run it."""
 CLIENT_CONFIRM_MESSAGE = b"go"
@@ -70,7 +67,7 @@ def can_run_in_launcher(arguments: list[str]) -> bool:
         or os.environ.get(HANDOVER_VARIABLE) == HANDOVER_DISABLED_VALUE
     ):
         return False
-    if any(_may_be_follow_or_watch_option(each) for each in arguments[1:]):
+    if any(_may_be_endless(each) for each in arguments[1:]):
         return False
     if arguments[0] == "hosts" and not HOSTS_SUBCOMMANDS.isdisjoint(arguments):
         return False
@@ -82,11 +79,11 @@ def can_run_in_launcher(arguments: list[str]) -> bool:
     return sys.getfilesystemencoding() == "utf-8" and not is_debugged
 
 
-def _may_be_follow_or_watch_option(argument: str) -> bool:
+def _may_be_endless(argument: str) -> bool:
     """Return whether an argument may be --follow or --watch, alone or among other short options (`-fn5`)."""
     if argument.startswith("--"):
-        return argument[2:3] in _FOLLOW_OR_WATCH_OPTION_INITIALS
-    return argument.startswith("-") and any(char in argument for char in _FOLLOW_OR_WATCH_OPTION_INITIALS)
+        return argument[2:3] in _ENDLESS_INITIALS
+    return argument.startswith("-") and any(char in argument for char in _ENDLESS_INITIALS)
 
 
 def hand_over(arguments: list[str]) -> int | None:
@@ -104,15 +101,13 @@ def hand_over(arguments: list[str]) -> int | None:
         import signal
 
         answer, _, pid = connection.recv(64).partition(b" ")
-        _forward_signals_to_command_process(
-            system_calls.pidfd_open(int(pid if answer == LAUNCHER_READY_MESSAGE else b""))
-        )
+        _forward_signals(system_calls.pidfd_open(int(pid if answer == LAUNCHER_READY_MESSAGE else b"")))
     except (OSError, ValueError):
         connection.close()
         return None
     connection.settimeout(None)
     try:
-        _send_confirmation_and_descriptors(connection)
+        _confirm(connection)
         exit_code = int(connection.recv(64))
     except (OSError, ValueError):
         os.write(2, b"quaestor: the process that ran this command was killed, and its outcome is not known\n")
@@ -125,16 +120,10 @@ def hand_over(arguments: list[str]) -> int | None:
     return exit_code
 
 
-def _forward_signals_to_command_process(command_pidfd: int) -> None:
+def _forward_signals(command_pidfd: int) -> None:
     """Forward Ctrl+C and Ctrl+Z to the process that runs the command.
 
-    If any other signal ends this process, the command ends too.
-
-    Args:
-        command_pidfd: the pidfd of that process.
-
-    Raises:
-        ValueError: this is not the main thread.
+    If any other signal ends this process, the command ends too. Outside the main thread, this raises `ValueError`.
     """
     import signal
 
@@ -145,22 +134,22 @@ def _forward_signals_to_command_process(command_pidfd: int) -> None:
             # It has ended, and its exit code is on the way.
             return
 
-    def suspend_self_and_command_process(number: int, _frame: object) -> None:
+    def suspend(number: int, _frame: object) -> None:
         """Suspend both the command's process and this one, until the user resumes this one."""
         forward_signal(signal.SIGSTOP, None)
         signal.signal(number, signal.SIG_DFL)
         os.kill(os.getpid(), number)
-        signal.signal(number, suspend_self_and_command_process)
+        signal.signal(number, suspend)
         forward_signal(signal.SIGCONT, None)
 
-    for number, handler in ((signal.SIGINT, forward_signal), (signal.SIGTSTP, suspend_self_and_command_process)):
+    for number, handler in ((signal.SIGINT, forward_signal), (signal.SIGTSTP, suspend)):
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, handler)
 
 
 def _connect_to_launcher() -> _socket.socket | None:
     """Return a connection to a launcher of this user, or None if none answers at once."""
-    for place in _list_base_directories():
+    for place in _list_bases():
         try:
             clusters = sorted(os.listdir(place))  # noqa: PTH208 - pathlib takes milliseconds
         except OSError:
@@ -173,7 +162,7 @@ def _connect_to_launcher() -> _socket.socket | None:
                 continue
             connection = _socket.socket(_socket.AF_UNIX, _socket.SOCK_SEQPACKET | _socket.SOCK_CLOEXEC)
             try:
-                connection.settimeout(_compute_launcher_ready_timeout_s())
+                connection.settimeout(_choose_wait_s())
                 connection.connect(f"/proc/self/fd/{directory}/{SOCKET_NAME}")
             except OSError:
                 connection.close()
@@ -186,16 +175,13 @@ def _connect_to_launcher() -> _socket.socket | None:
     return None
 
 
-def _compute_launcher_ready_timeout_s() -> float:
+def _choose_wait_s() -> float:
     stat = read_stat("self")
     started_within_s = time.clock_gettime(time.CLOCK_BOOTTIME) - stat.start_ticks / TICKS_PER_S if stat else 0.0
-    return min(
-        max(MIN_LAUNCHER_READY_TIMEOUT_S, _STARTUP_TIME_TO_TIMEOUT_FACTOR * started_within_s),
-        MAX_LAUNCHER_READY_TIMEOUT_S,
-    )
+    return min(max(MIN_WAIT_S, _WAIT_FACTOR * started_within_s), MAX_WAIT_S)
 
 
-def _list_base_directories() -> tuple[str, ...]:
+def _list_bases() -> tuple[str, ...]:
     """Return the directories that may hold the runtime directories, and so the sockets, of this user's launchers.
 
     Any of these launchers can run the command, even one of another cluster: the command finds its cluster by itself.
@@ -210,13 +196,11 @@ def _list_base_directories() -> tuple[str, ...]:
 
 
 def read_peer_uid(connection: _socket.socket) -> int:
-    """Return the user id of the process at the other end of a Unix socket."""
     credentials = connection.getsockopt(_socket.SOL_SOCKET, _socket.SO_PEERCRED, 12)
     return int.from_bytes(credentials[4:8], sys.byteorder)
 
 
 def _send_request(connection: _socket.socket, arguments: list[str]) -> None:
-    """Send the launcher the command's arguments, and this process's environment, umask and fingerprint."""
     umask = os.umask(0o077)
     os.umask(umask)
     environment = [name + b"=" + value for name, value in os.environb.items()]
@@ -228,7 +212,7 @@ def _send_request(connection: _socket.socket, arguments: list[str]) -> None:
     connection.send(request)
 
 
-def _send_confirmation_and_descriptors(connection: _socket.socket) -> None:
+def _confirm(connection: _socket.socket) -> None:
     """Tell the launcher to start the command, and pass it this process's standard streams and current directory.
 
     The descriptors are sent only now that the launcher has answered. Unread in the socket of a suspended launcher, they
@@ -251,11 +235,11 @@ def compute_runtime_fingerprint() -> tuple[str, str, str]:
     user = (os.getresuid(), () if os.geteuid() == 0 else (os.getresgid(), sorted(os.getgroups())))
     # A process in a container, or a service with a /tmp of its own, has other directories under the same names.
     places = ("/", "/proc", "/tmp", "/run", "/proc/self/ns/net", "/proc/self/ns/user")  # noqa: S108 - only examined
-    seen = [_read_file_identity(path) for path in places]
+    seen = [_identify(path) for path in places]
     return f"{__file__} {sys.prefix} {sys.version}", f"{run} {user}", f"{seen}"
 
 
-def _read_file_identity(path: str) -> tuple[int, int] | None:
+def _identify(path: str) -> tuple[int, int] | None:
     try:
         found = os.stat(path)  # noqa: PTH116 - pathlib takes milliseconds
     except OSError:

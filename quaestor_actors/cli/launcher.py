@@ -52,14 +52,12 @@ def run_launcher(
         narrator=narrator,
         on_ready=ready,
         source=source,
-        command_socket=_create_command_socket(environ, spec.name, load_runner),
+        command_socket=_make_socket(environ, spec.name, load_runner),
     )
     return launcher_loop.run()
 
 
-def _create_command_socket(
-    environ: Mapping[str, str], cluster: str, load_runner: Callable[[], CommandRunner]
-) -> CommandSocket:
+def _make_socket(environ: Mapping[str, str], cluster: str, load_runner: Callable[[], CommandRunner]) -> CommandSocket:
     """Create the socket on which the launcher accepts CLI commands from `cli.handover`."""
     if environ.get(handover.HANDOVER_VARIABLE) == handover.HANDOVER_DISABLED_VALUE:
         return CommandSocket()

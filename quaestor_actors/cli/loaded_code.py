@@ -7,38 +7,29 @@ from __future__ import annotations
 
 import os
 import sys
-from types import ModuleType
 
 
 class LoadedCodeSnapshot:
-    """A snapshot of the files from which this process has loaded its code."""
-
     def __init__(self) -> None:
         """Record the files of all loaded packages, except for those that came with Python."""
         stdlib_prefix = f"{os.path.dirname(os.__file__)}{os.sep}"  # noqa: PTH120 - compared as text
-        files = {_get_module_file(module) for module in tuple(sys.modules.values())}
-        self._module_file_paths = tuple(file for file in files if file and _is_package_file(file, stdlib_prefix))
-        self._file_change_times_hash = self._hash_file_change_times()
+        files = {getattr(module, "__file__", None) or "" for module in tuple(sys.modules.values())}
+        self._files = tuple(file for file in files if file and _is_package_file(file, stdlib_prefix))
+        self._hash = self._hash_times()
 
     def is_current(self) -> bool:
         """Return whether all loaded source files are unchanged on disk.
 
         For code in an archive this cannot be known, and the result is False.
         """
-        return (
-            self._file_change_times_hash is not None and self._hash_file_change_times() == self._file_change_times_hash
-        )
+        return self._hash is not None and self._hash_times() == self._hash
 
-    def _hash_file_change_times(self) -> int | None:
+    def _hash_times(self) -> int | None:
         try:
             # No program can set the time of a file's last change.
-            return hash(tuple(os.stat(file).st_ctime_ns for file in self._module_file_paths))  # noqa: PTH116 - there are hundreds
+            return hash(tuple(os.stat(file).st_ctime_ns for file in self._files))  # noqa: PTH116 - there are hundreds
         except OSError:
             return None
-
-
-def _get_module_file(module: ModuleType) -> str:
-    return getattr(module, "__file__", None) or ""
 
 
 def _is_package_file(file: str, stdlib_prefix: str) -> bool:

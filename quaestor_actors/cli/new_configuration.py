@@ -22,11 +22,7 @@ force_option = click.option("--force", is_flag=True, help="Replace an existing c
 
 
 def choose_new_config_path(directory: Path, *, force: bool) -> Path:
-    """Return the absolute path of the new configuration file.
-
-    Raises:
-        ConflictError: the directory has a configuration, and `force` is not set.
-    """
+    """Return the absolute path of the new file. Without `force`, an existing configuration is a `ConflictError`."""
     # Only these commands need the package of the configuration, and only when they run.
     from quaestor_actors.config import CLUSTER_FILE
     from quaestor_actors.config.locate import LEGACY_COMBINED_FILE, find_files_in_any_spelling, select_config_file

@@ -136,11 +136,9 @@ OTHER_TOOLS_COMMANDS_BY_HINT = {
 }
 """The command names of other tools, keyed by the hint that names the `quaestor` equivalent."""
 
-_HINTS_BY_OTHER_TOOLS_COMMAND = {
-    word: instead for instead, words in OTHER_TOOLS_COMMANDS_BY_HINT.items() for word in words.split()
-}
+_COMMAND_HINTS = {word: instead for instead, words in OTHER_TOOLS_COMMANDS_BY_HINT.items() for word in words.split()}
 
-_OTHER_TOOLS_OPTIONS_BY_OWN_OPTION = {
+_FOREIGN_OPTIONS = {
     "--lines": "--tail --number --num --limit --count --last",
     "--count": "--number --num --replicas --processes --instances --scale",
     "-c": "--config --configuration --conf --config-file --file --directory --dir -f",
@@ -159,7 +157,7 @@ _OTHER_TOOLS_OPTIONS_BY_OWN_OPTION = {
 }
 """The option names of other tools, keyed by the equivalent `quaestor` option."""
 
-_IGNORED_PS_AND_LS_ARGUMENTS = frozenset({"aux", "ax", "-a", "-A", "-e", "-ef", "-l", "-la", "-al", "--all"})
+_SHOW_ALL_ARGUMENTS = frozenset({"aux", "ax", "-a", "-A", "-e", "-ef", "-l", "-la", "-al", "--all"})
 """The "show all" arguments of `ps` and `ls`, which `quaestor ps` and `quaestor ls` ignore."""
 
 _EXTRA_ARGUMENT_HINTS = {
@@ -183,7 +181,7 @@ _UNKNOWN_OPTION_HINTS = {
 }
 """The hint to print when a command is given an option that resembles none of its own, by command."""
 
-_SUGGESTIONS_BY_WORD_AFTER_CLUSTER = {
+_AFTER_CLUSTER = {
     "start": "cluster",
     "run": "cluster",
     "up": "cluster",
@@ -196,40 +194,30 @@ Users of docker and kubectl type `cluster stop`, for example, and mean `down`. A
 command needs no entry.
 """
 
-_CLICK_NUMBER_ERROR_PATTERN = re.compile(r"valid (?:float|integer)(?: range)?")
-"""The pattern of click's names for a number in its error messages."""
+_NUMBER_NAME = re.compile(r"valid (?:float|integer)(?: range)?")
+"""What click calls a number in its error messages."""
 
 
 def suggest_command(word: str, commands: Iterable[str]) -> str:
-    """Return a hint that says what to type instead of an unknown command.
-
-    Args:
-        word: the unknown word, in lower case.
-        commands: all words that are commands.
-    """
-    if word in _HINTS_BY_OTHER_TOOLS_COMMAND:
-        return _HINTS_BY_OTHER_TOOLS_COMMAND[word]
+    """Return a hint that says what to type instead of an unknown word, which is in lower case."""
+    if word in _COMMAND_HINTS:
+        return _COMMAND_HINTS[word]
     if re.fullmatch(r"[^/]+/\d+(@.+)?", word):
         return "a command comes first, such as `quaestor explain MEMBER`"
     known = set(commands)
-    typos = _generate_one_typo_variants(word)
+    typos = _list_typos(word)
     near = sorted(known & typos, key=lambda command: (command in _MUTATING_COMMANDS, command))
     if not near and len(word) >= _MIN_LENGTH_FOR_TWO_TYPOS:
-        near = sorted(command for command in known - _MUTATING_COMMANDS if typos & _generate_one_typo_variants(command))
+        near = sorted(command for command in known - _MUTATING_COMMANDS if typos & _list_typos(command))
     if near:
         return f"did you mean {' or '.join(f'`quaestor {command}`' for command in near)}?"
     return "`quaestor help` lists all of them"
 
 
 def translate_arguments(word: str, arguments: list[str]) -> list[str]:
-    """Translate the arguments of another tool's command, such as `ps aux`, to those of its equivalent here.
-
-    Args:
-        word: the other tool's command, such as `ps`.
-        arguments: its arguments. One such as `aux` asks for everything, which the command here shows anyway.
-    """
+    """Translate the arguments of another tool's command, such as `ps aux`, to those of its equivalent here."""
     if word in {"ps", "ls"}:
-        return [each for each in arguments if each not in _IGNORED_PS_AND_LS_ARGUMENTS]
+        return [each for each in arguments if each not in _SHOW_ALL_ARGUMENTS]
     if word == "tail":
         return ["-f" if each == "-F" else re.sub(r"^-(\d+)$", r"-n\1", each) for each in arguments]
     return arguments
@@ -238,18 +226,16 @@ def translate_arguments(word: str, arguments: list[str]) -> list[str]:
 def suggest_option(option: str, known: Collection[str]) -> str:
     """Return a "did you mean" hint for an unknown option, or an empty string if no option is similar.
 
-    Args:
-        option: the unknown option, such as `--tail`.
-        known: the options of the command, and `all` if it takes selectors.
+    `known` has the options of the command, and `all` if it takes selectors.
     """
     same = [
         ours
-        for ours, theirs in _OTHER_TOOLS_OPTIONS_BY_OWN_OPTION.items()
+        for ours, theirs in _FOREIGN_OPTIONS.items()
         if ours.partition(" ")[0] in known and option in theirs.split()
     ]
     near = same
     if not same and option.startswith("--"):
-        typos = _generate_one_typo_variants(option)
+        typos = _list_typos(option)
         near = sorted(each for each in known if each in typos or each.startswith(option))
     return f"did you mean {' or '.join(f'`{each}`' for each in near)}?" if near else ""
 
@@ -276,25 +262,24 @@ def with_hint(error: click.UsageError) -> click.UsageError:
         found = "`all` names every member" if error.param is not None and error.param.name == "selectors" else ""
     elif "unexpected extra argument" in error.message:
         what = error.message
-        found = _suggest_for_extra_arguments(error.ctx, what.partition("(")[2].rstrip(")").split())
+        found = _suggest_for_extra(error.ctx, what.partition("(")[2].rstrip(")").split())
     elif isinstance(error, click.BadParameter):
-        what, found = _CLICK_NUMBER_ERROR_PATTERN.sub("valid number", error.format_message()), ""
+        what, found = _NUMBER_NAME.sub("valid number", error.format_message()), ""
     else:
         return error
     return click.UsageError(f"{what}: {found}" if found else what, error.ctx)
 
 
-def _suggest_for_extra_arguments(context: click.Context, words: Sequence[str]) -> str:
-    """Return a hint for a command that got unexpected arguments, or an empty string if there is none."""
+def _suggest_for_extra(context: click.Context, words: Sequence[str]) -> str:
     command, root = str(context.info_name), context.find_root()
     if command == "cluster" and isinstance(root.command, click.Group):
-        meant = _SUGGESTIONS_BY_WORD_AFTER_CLUSTER.get(words[0], words[0])
-        if meant in _SUGGESTIONS_BY_WORD_AFTER_CLUSTER.values() or meant in root.command.list_commands(root):
+        meant = _AFTER_CLUSTER.get(words[0], words[0])
+        if meant in _AFTER_CLUSTER.values() or meant in root.command.list_commands(root):
             return f"did you mean `quaestor {meant}`?"
     return _EXTRA_ARGUMENT_HINTS.get(command, "")
 
 
-def _generate_one_typo_variants(word: str) -> set[str]:
+def _list_typos(word: str) -> set[str]:
     """Return all words that differ from a word by one character: a swapped, missing, additional or wrong one."""
     parts = [(word[:at], word[at:]) for at in range(len(word) + 1)]
     alphabet = f"{string.ascii_lowercase}-"
