@@ -25,27 +25,20 @@ from quaestor_actors.core.states import (
     StoreConnectionState,
 )
 
-DEAD_MEMBER_HANDOUT_GRACE_S = 2.0
-"""The seconds for which the balancer may still hand out a dead member.
-
-Milliseconds are usual, but machines get busy.
-"""
-BALANCER_RECHECKS_LOCATION_AFTER_S = 1.0
-"""The seconds that a balancer waits for a report from a location that it has handed out, before it checks it.
-
-The chaos checks add this to the time for which a hung member may still be handed out.
-"""
-MAX_DISCOVERY_OUTAGE_S = 5.0
-"""The most seconds that clients may go without a discovery answer, unless a fault affects the balancer."""
+DEAD_GRACE_S = 2.0
+"""How long the balancer may still hand out a dead member. Milliseconds are usual, but machines get busy."""
+RECHECK_AFTER_S = 1.0
+"""How long a balancer waits for a report from a location that it has handed out, before it checks it."""
+MAX_OUTAGE_S = 5.0
+"""How long clients may go without an answer, unless a fault affects the balancer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DiscoveryAnswer:
-    """The balancer's answer to one discovery request of the chaos client."""
+    """The balancer's answer to one discovery request. The times are monotonic."""
 
     asked_at: float
     answered_at: float
-    """The monotonic time at which the answer arrived, on the same clock as `asked_at`."""
     service: str
     ports: frozenset[int]
 
@@ -59,64 +52,49 @@ class StaleAnswerChecker:
     """
 
     def __init__(self, *, response_timeout_s: float) -> None:
-        """Create a checker that has seen no answers and no process snapshots.
-
-        Args:
-            response_timeout_s: the balancer omits a location that does not answer it within this time.
-        """
-        self._hung_member_handout_grace_s = (
-            DEAD_MEMBER_HANDOUT_GRACE_S + BALANCER_RECHECKS_LOCATION_AFTER_S + response_timeout_s
-        )
-        self._ports_of_running_members: frozenset[int] = frozenset()
-        self._dead_since_by_port: dict[int, float] = {}
-        self._hung_since_by_port: dict[int, float] = {}
-        self._unchecked_answers: deque[DiscoveryAnswer] = deque()
-        self.answers_must_be_correct_since = -math.inf
-        """The time from which the balancer's answers must be correct again after a fault.
-
-        For a member that died before this time, the grace period starts at this time instead of at its death.
-        """
+        """The balancer omits a location that does not answer it within `response_timeout_s`."""
+        self._hung_grace_s = DEAD_GRACE_S + RECHECK_AFTER_S + response_timeout_s
+        self._running: frozenset[int] = frozenset()
+        self._dead_since: dict[int, float] = {}
+        self._hung_since: dict[int, float] = {}
+        self._unchecked: deque[DiscoveryAnswer] = deque()
+        self.checked_since = -math.inf
+        """The time from which the answers must be correct again after a fault. No grace period starts earlier."""
 
     def add_answer(self, answer: DiscoveryAnswer) -> None:
-        """Queue a balancer's answer, to be checked against the next process snapshot."""
-        for port in (
-            answer.ports
-            - self._ports_of_running_members
-            - self._dead_since_by_port.keys()
-            - self._hung_since_by_port.keys()
-        ):
+        for port in answer.ports - self._running - self._dead_since.keys() - self._hung_since.keys():
             # In no snapshot yet: a new member's port, or one without a process.
-            self._dead_since_by_port[port] = answer.asked_at
-        self._unchecked_answers.append(answer)
+            self._dead_since[port] = answer.asked_at
+        self._unchecked.append(answer)
 
-    def check_answers_against_processes(self, snapshot: ProcessSnapshot) -> list[str]:
+    def check(self, snapshot: ProcessSnapshot) -> list[str]:
         """Record a process snapshot, check the answers from before it, and return the violations."""
         members = [each for each in snapshot.processes if each.port is not None]
         running = frozenset(each.port for each in members if each.port and not each.is_stopped)
         hung = frozenset(each.port for each in members if each.port) - running
-        for port in self._ports_of_running_members - running - hung:
-            self._dead_since_by_port.setdefault(port, snapshot.taken_at)
+        for port in self._running - running - hung:
+            self._dead_since.setdefault(port, snapshot.taken_at)
         for port in hung:
-            self._hung_since_by_port.setdefault(port, snapshot.taken_at)
-            self._dead_since_by_port.pop(port, None)
-        for port in self._hung_since_by_port.keys() - hung - running:
-            self._dead_since_by_port.setdefault(port, snapshot.taken_at)
-        self._hung_since_by_port = {port: at for port, at in self._hung_since_by_port.items() if port in hung}
-        self._dead_since_by_port = {port: at for port, at in self._dead_since_by_port.items() if port not in running}
-        self._ports_of_running_members = running
+            self._hung_since.setdefault(port, snapshot.taken_at)
+            self._dead_since.pop(port, None)
+        for port in self._hung_since.keys() - hung - running:
+            self._dead_since.setdefault(port, snapshot.taken_at)
+        self._hung_since = {port: at for port, at in self._hung_since.items() if port in hung}
+        self._dead_since = {port: at for port, at in self._dead_since.items() if port not in running}
+        self._running = running
         violations: list[str] = []
-        while self._unchecked_answers and self._unchecked_answers[0].answered_at < snapshot.taken_at:
-            violations.extend(self._check_answer(self._unchecked_answers.popleft()))
+        while self._unchecked and self._unchecked[0].answered_at < snapshot.taken_at:
+            violations.extend(self._check_answer(self._unchecked.popleft()))
         return violations
 
     def _check_answer(self, answer: DiscoveryAnswer) -> list[str]:
         violations = []
         for how, since_by_port, limit_s in (
-            ("dead", self._dead_since_by_port, DEAD_MEMBER_HANDOUT_GRACE_S),
-            ("hung", self._hung_since_by_port, self._hung_member_handout_grace_s),
+            ("dead", self._dead_since, DEAD_GRACE_S),
+            ("hung", self._hung_since, self._hung_grace_s),
         ):
             for port in answer.ports & since_by_port.keys():
-                age_s = answer.asked_at - max(since_by_port[port], self.answers_must_be_correct_since)
+                age_s = answer.asked_at - max(since_by_port[port], self.checked_since)
                 if age_s > limit_s:
                     violations.append(
                         f"an answer for {answer.service} names port {port}, which had been {how} for {age_s:.1f} s "
@@ -125,15 +103,13 @@ class StaleAnswerChecker:
         return violations
 
 
-def describe_duplicate_members(before: ProcessSnapshot, now: ProcessSnapshot) -> list[str]:
-    """Return a violation message for each member that has several processes in two consecutive snapshots.
+def describe_duplicates(before: ProcessSnapshot, now: ProcessSnapshot) -> list[str]:
+    """Describe each member that has several processes in two consecutive snapshots.
 
     Two snapshots are required so that an old process that is just exiting does not count.
     """
-    found = before.find_duplicate_members()
-    lasting = {
-        name: claimants & found.get(name, frozenset()) for name, claimants in now.find_duplicate_members().items()
-    }
+    found = before.find_duplicates()
+    lasting = {name: claimants & found.get(name, frozenset()) for name, claimants in now.find_duplicates().items()}
     return [
         f"{name} has {len(claimants)} live processes: pids {', '.join(str(pid) for pid, _ in sorted(claimants))}"
         for name, claimants in lasting.items()
@@ -141,48 +117,43 @@ def describe_duplicate_members(before: ProcessSnapshot, now: ProcessSnapshot) ->
     ]
 
 
-def list_discoverable_services(spec: ClusterSpec) -> list[str]:
+def list_services(spec: ClusterSpec) -> list[str]:
     """Return the services that clients can ask for."""
-    return sorted(
-        {service for agent in _list_agents_except_balancer(spec) for service in _list_registered_services(agent)}
-    )
+    return sorted({service for agent in _list_agents(spec) for service in _registered_as(agent)})
 
 
-def _list_agents_except_balancer(spec: ClusterSpec) -> list[AgentSpec]:
+def _list_agents(spec: ClusterSpec) -> list[AgentSpec]:
     return [agent for agent in spec.agents if not agent.is_builtin_balancer]
 
 
-def _list_registered_services(agent: AgentSpec) -> tuple[str, ...]:
+def _registered_as(agent: AgentSpec) -> tuple[str, ...]:
     return () if agent.exclude_from_registry else agent.service_names
 
 
-def explain_unhealthy_cluster(
+def explain_unhealthy(
     spec: ClusterSpec, tree: TreeView | None, snapshot: ProcessSnapshot, answers: Mapping[str, frozenset[int]] | None
 ) -> str | None:
-    """Return why a cluster is not healthy, or None if it is healthy.
+    """Return why a cluster is not healthy, or None if it is.
 
-    Args:
-        spec: the specification of the cluster.
-        tree: the cluster's own answer, from before the snapshot; None: it does not answer.
-        snapshot: its processes.
-        answers: the latest answer for each service; None: there is no client.
+    `tree` is the cluster's own answer, from before the snapshot. `answers` has the latest ports of each service, and
+    is None if there is no client.
     """
     if tree is None:
         return "the cluster does not answer"
     return (
-        _explain_unhealthy_members(spec, tree, snapshot)
-        or _explain_unhealthy_processes(tree, snapshot)
-        or _explain_unhealthy_registry(tree)
-        or (_explain_wrong_discovery_answers(spec, tree, answers) if answers is not None else None)
+        _check_members(spec, tree, snapshot)
+        or _check_processes(tree, snapshot)
+        or _check_registry(tree)
+        or (_check_answers(spec, tree, answers) if answers is not None else None)
     )
 
 
-def _explain_unhealthy_members(spec: ClusterSpec, tree: TreeView, snapshot: ProcessSnapshot) -> str | None:
+def _check_members(spec: ClusterSpec, tree: TreeView, snapshot: ProcessSnapshot) -> str | None:
     # An agent that has done its work has no members.
     done = {each.agent for each in tree.agents if each.phase == AgentPhase.DONE}
     expected = {
         name: agent
-        for agent in _list_agents_except_balancer(spec)
+        for agent in _list_agents(spec)
         if agent.agent_type not in done
         for name in list_member_names(agent.agent_type, agent.process_count)
     }
@@ -202,35 +173,33 @@ def _explain_unhealthy_members(spec: ClusterSpec, tree: TreeView, snapshot: Proc
     return None
 
 
-def _explain_unhealthy_processes(tree: TreeView, snapshot: ProcessSnapshot) -> str | None:
+def _check_processes(tree: TreeView, snapshot: ProcessSnapshot) -> str | None:
     counted = Counter(each.name for each in snapshot.processes if each.role is not None)
     if many := [name for name, count in counted.items() if count > 1]:
         return f"{many[0]} runs {counted[many[0]]} times"
     if stopped := [each for each in snapshot.processes if each.is_stopped]:
         return f"{stopped[0]} is stopped"
     for role in (FaultTargetRole.LAUNCHER, FaultTargetRole.ACTOR_SYSTEM):
-        if not snapshot.filter_by_role(role):
+        if not snapshot.with_role(role):
             return f"the {role} does not run"
     # Until a new launcher has adopted the actors, the parent is init or another subreaper.
-    (launcher,), (system,) = (
-        snapshot.filter_by_role(FaultTargetRole.LAUNCHER),
-        snapshot.filter_by_role(FaultTargetRole.ACTOR_SYSTEM),
-    )
+    (launcher,) = snapshot.with_role(FaultTargetRole.LAUNCHER)
+    (system,) = snapshot.with_role(FaultTargetRole.ACTOR_SYSTEM)
     if system.parent_pid != launcher.pid:
         return f"{system} belongs to pid {system.parent_pid}, not to {launcher}"
-    return next((why for actor in tree.actors if (why := _explain_unhealthy_actor(actor, snapshot))), None)
+    return next((why for actor in tree.actors if (why := _check_actor(actor, snapshot))), None)
 
 
-def _explain_unhealthy_actor(actor: ActorView, snapshot: ProcessSnapshot) -> str | None:
+def _check_actor(actor: ActorView, snapshot: ProcessSnapshot) -> str | None:
     if actor.state != ActorState.RUNNING:
         return f"{actor.name} is {actor.state.replace('_', ' ')}: {actor.reason}"
-    seen = snapshot.find_actor_process(actor.name)
+    seen = snapshot.find_actor(actor.name)
     if seen is None or seen.pid != actor.pid:
         return f"{actor.name} should be pid {actor.pid}, but is {seen or 'not running'}"
     return None
 
 
-def _explain_unhealthy_registry(tree: TreeView) -> str | None:
+def _check_registry(tree: TreeView) -> str | None:
     registry = tree.registry
     if registry is None:
         return "the status lacks the registry"
@@ -239,15 +208,9 @@ def _explain_unhealthy_registry(tree: TreeView) -> str | None:
     return None
 
 
-def _explain_wrong_discovery_answers(
-    spec: ClusterSpec, tree: TreeView, answers: Mapping[str, frozenset[int]]
-) -> str | None:
-    for service in list_discoverable_services(spec):
-        agents = {
-            agent.agent_type
-            for agent in _list_agents_except_balancer(spec)
-            if service in _list_registered_services(agent)
-        }
+def _check_answers(spec: ClusterSpec, tree: TreeView, answers: Mapping[str, frozenset[int]]) -> str | None:
+    for service in list_services(spec):
+        agents = {agent.agent_type for agent in _list_agents(spec) if service in _registered_as(agent)}
         members = (each for each in tree.members if each.agent in agents)
         wanted = frozenset(each.port for each in members if each.port)
         if answers.get(service) != wanted:

@@ -7,24 +7,19 @@ import struct
 import time
 from pathlib import Path
 
-_OFFSET_FORMAT = struct.Struct("d")
+_OFFSET = struct.Struct("d")
 
 
 class AdjustableClock:
-    """The test cluster's wall clock, which can be shifted from the machine's clock.
-
-    The cluster's processes map a file that holds the offset.
-    """
+    """A file that holds the clock's offset, which the cluster's processes map."""
 
     def __init__(self, path: Path) -> None:
-        """Create the file that holds the clock's offset, with an offset of zero."""
         self.path = path
-        path.write_bytes(_OFFSET_FORMAT.pack(0.0))
+        path.write_bytes(_OFFSET.pack(0.0))
 
     def set_offset(self, seconds: float) -> None:
-        """Set the clock's offset from the machine's time in seconds, which may be negative."""
         with self.path.open("r+b") as file:
-            file.write(_OFFSET_FORMAT.pack(seconds))
+            file.write(_OFFSET.pack(seconds))
 
 
 def install_wall_clock(path: str) -> None:
@@ -33,10 +28,10 @@ def install_wall_clock(path: str) -> None:
     Call it before any other import: many modules keep a reference to `time.time`.
     """
     with Path(path).open("rb") as file:
-        ahead = mmap.mmap(file.fileno(), _OFFSET_FORMAT.size, access=mmap.ACCESS_READ)
+        ahead = mmap.mmap(file.fileno(), _OFFSET.size, access=mmap.ACCESS_READ)
     machine_time = time.time
 
     def read_shifted_time() -> float:
-        return machine_time() + float(_OFFSET_FORMAT.unpack_from(ahead)[0])
+        return machine_time() + float(_OFFSET.unpack_from(ahead)[0])
 
     vars(time)["time"] = read_shifted_time

@@ -1,7 +1,4 @@
-"""Sets up, runs and removes the test cluster into which `quaestor chaos` injects faults.
-
-It creates the cluster's directories, starts its launcher, and finds and signals its processes.
-"""
+"""Sets up, runs and removes the test cluster into which `quaestor chaos` injects faults."""
 
 from __future__ import annotations
 
@@ -23,40 +20,29 @@ from quaestor_actors.adapters.machine import systemd
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.chaos.clock import AdjustableClock
-from quaestor_actors.chaos.configuration import EARLY_CHILD_EXITS_FILE_NAME, ConfigurationCopy, copy_configuration
-from quaestor_actors.chaos.disk import DISK_FILLER_FILE_NAME, FillableDisk, make_disk
+from quaestor_actors.chaos.configuration import ENDED_JOBS_FILE, ConfigurationCopy, copy_configuration
+from quaestor_actors.chaos.disk import FILLER_FILE, FillableDisk, make_disk
 from quaestor_actors.chaos.plan import FaultNotPossibleError, FaultTargetRole
-from quaestor_actors.chaos.processes import (
-    ClusterProcessMatchCriteria,
-    ObservedProcess,
-    ProcessSnapshot,
-    scan_processes,
-)
+from quaestor_actors.chaos.processes import ObservedProcess, ProcessSnapshot, scan_processes
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import OperationError, QuaestorError
 from quaestor_actors.util import system_calls
 
-_FAKE_CLOCK_LAUNCHER_SCRIPT = (
+_LAUNCH_SCRIPT = (
     "import sys; from quaestor_actors.chaos.clock import install_wall_clock; install_wall_clock(sys.argv.pop(1)); "
     "from quaestor_actors.cli.main import main; main()"
 )
-_UNINHERITED_ENV_VARIABLES = frozenset({COOKIE_VARIABLE, "QUAESTOR_LOGFILE_SUFFIX", *systemd.NOTIFY_VARIABLES})
-"""The environment variables that the test cluster does not inherit.
-
-It has its own cookie, and no service manager.
-"""
-CLUSTER_STOP_TIMEOUT_S = 60.0
+_NOT_INHERITED = frozenset({COOKIE_VARIABLE, "QUAESTOR_LOGFILE_SUFFIX", *systemd.NOTIFY_VARIABLES})
+"""The test cluster has its own cookie, and no service manager."""
+_STOP_TIMEOUT_S = 60.0
 _SUSPEND_TIMEOUT_S = 2.0
-_MAX_KILL_ALL_PROCESSES_ATTEMPTS = 50
-_KILL_RETRY_DELAY_S = 0.1
+_KILL_ATTEMPTS = 50
+_KILL_DELAY_S = 0.1
 
 
 class ChaosCluster:
-    """A throwaway cluster in a temporary directory, used as the target of fault injection.
-
-    It signals only its own processes.
-    """
+    """A throwaway cluster in a temporary directory. It signals only its own processes."""
 
     def __init__(
         self,
@@ -71,8 +57,7 @@ class ChaosCluster:
         Args:
             original: the directory whose configuration is copied; None: the sample's.
             environ: the environment of this process.
-            fetch_tree: returns the tree of a running cluster by its runtime directory; without an answer a
-                QuaestorError.
+            fetch_tree: returns the tree of the cluster in a runtime directory, or raises a QuaestorError.
             make_disk: makes the disk for state and logs in a directory. The default mounts a file system that only this
                 process sees, so it needs a process of its own.
 
@@ -80,7 +65,7 @@ class ChaosCluster:
             ConfigError: the configuration cannot be used.
             OperationError: it registers in an etcd that does not belong to it.
         """
-        self._fetch_supervision_tree = fetch_tree
+        self._fetch_tree = fetch_tree
         self.directory = Path(tempfile.mkdtemp(prefix="quaestor-chaos-")).resolve()
         self.name = f"chaos-{uuid.uuid4().hex[:8]}"
         configuration = self.directory / "conf"
@@ -96,41 +81,33 @@ class ChaosCluster:
             raise
         self.clock = AdjustableClock(self.directory / "clock")
         self.runtime_root = self.disk.path / "run"
-        self._environment = {key: value for key, value in environ.items() if key not in _UNINHERITED_ENV_VARIABLES} | {
+        self._environment = {key: value for key, value in environ.items() if key not in _NOT_INHERITED} | {
             "QUAESTOR_RUNTIME_DIR": str(self.runtime_root),
             "QUAESTOR_LOG_DIR": str(self.disk.path / "log"),
             "QUAESTOR_SECRETS_DIR": str(self.directory / "secrets"),
         }
-        self._identity = ClusterProcessMatchCriteria(cluster=self.name, runtime_directory=self.runtime_root)
         self._launcher: subprocess.Popen[bytes] | None = None
 
     def __enter__(self) -> Self:
-        """Return the cluster. Leaving the context kills all its processes."""
         return self
 
     def __exit__(self, *_: object) -> None:
-        """End all processes, and remove the directory unless `save_logs_and_state` was called."""
+        """End all processes, and remove the directory unless `save_evidence` was called."""
         self.kill_all()
         self.disk.remove()
-        if not self.saved_state_directory.exists():
+        if not self._evidence.exists():
             shutil.rmtree(self.directory)
 
     # The launcher
 
-    @property
-    def launcher_output_path(self) -> Path:
-        """The path of the file with the output of all launchers."""
-        return self.directory / "launcher.out"
-
     def launch(self) -> None:
-        """Start the test cluster's launcher process."""
-        with self.launcher_output_path.open("ab") as output:
+        with (self.directory / "launcher.out").open("ab") as output:
             self._launcher = subprocess.Popen(
                 [
                     sys.executable,
                     "-P",
                     "-c",
-                    _FAKE_CLOCK_LAUNCHER_SCRIPT,
+                    _LAUNCH_SCRIPT,
                     str(self.clock.path),
                     "cluster",
                     "-c",
@@ -144,32 +121,20 @@ class ChaosCluster:
                 start_new_session=True,
             )
 
-    @property
-    def launcher_pid(self) -> int | None:
-        """The pid of the most recently started launcher, or None if none was started."""
-        return None if self._launcher is None else self._launcher.pid
-
     def poll_exit_code(self) -> int | None:
-        """Return the launcher's exit code, or None while it runs.
-
-        The code is a negative signal number if the launcher was killed.
-        """
+        """Return the launcher's exit code, the negative signal number if it was killed, or None while it runs."""
         return None if self._launcher is None else self._launcher.poll()
-
-    def wait_for_exit(self, timeout_s: float = CLUSTER_STOP_TIMEOUT_S) -> int | None:
-        """Wait for the launcher to exit, and return its exit code or None on timeout."""
-        if self._launcher is None:
-            return None
-        try:
-            return self._launcher.wait(timeout_s)
-        except subprocess.TimeoutExpired:
-            return None
 
     def stop(self) -> int | None:
         """Stop the cluster gracefully, and return the launcher's exit code or None on timeout."""
-        if self._launcher is not None and self._launcher.poll() is None:
+        if self._launcher is None:
+            return None
+        if self._launcher.poll() is None:
             self._launcher.send_signal(signal.SIGTERM)
-        return self.wait_for_exit()
+        try:
+            return self._launcher.wait(_STOP_TIMEOUT_S)
+        except subprocess.TimeoutExpired:
+            return None
 
     def kill_all(self) -> None:
         """Kill all processes of the test cluster, starting with the launcher so that it restarts none."""
@@ -177,51 +142,45 @@ class ChaosCluster:
         if self._launcher is not None and self._launcher.poll() is None:
             self._launcher.kill()
             self._launcher.wait()
-        for _ in range(_MAX_KILL_ALL_PROCESSES_ATTEMPTS):
+        for _ in range(_KILL_ATTEMPTS):
             left = self.scan_processes().processes
             if not left:
                 return
             for each in left:
                 self.signal(each, signal.SIGKILL)
-            time.sleep(_KILL_RETRY_DELAY_S)
+            time.sleep(_KILL_DELAY_S)
         raise OperationError(f"cannot end {', '.join(map(str, left))}")
 
     # The evidence after a failed run
 
     @property
-    def saved_state_directory(self) -> Path:
-        """The directory in which logs and state are saved after a failed chaos run."""
+    def _evidence(self) -> Path:
         return self.directory / "evidence"
 
-    def save_logs_and_state(self) -> Path:
+    def save_evidence(self) -> Path:
         """Save the logs and state for debugging, and return the cluster's directory, which contains them."""
-        shutil.copytree(self.disk.path, self.saved_state_directory, ignore=_select_files_to_omit_from_copy)
+        shutil.copytree(self.disk.path, self._evidence, ignore=_not_evidence)
         return self.directory
 
     # The state of the cluster
 
     def scan_processes(self) -> ProcessSnapshot:
-        """Return all processes of the cluster."""
-        return scan_processes(self._identity, self.launcher_pid)
+        return scan_processes(self.name, self.runtime_root, None if self._launcher is None else self._launcher.pid)
 
     def find_process(self, role: FaultTargetRole, index: int) -> ObservedProcess:
-        """Return the process at `index` among the running processes that have the given role.
-
-        Raises:
-            FaultNotPossibleError: no process has this role now.
-        """
+        """Return the running process at `index` among those with the role, or raise FaultNotPossibleError."""
         snapshot = self.scan_processes()
-        found = snapshot.filter_by_role(role)
+        found = snapshot.with_role(role)
         if role is FaultTargetRole.REGISTRY and not found:
             # Without etcd, it runs beside the supervisors.
-            found = snapshot.filter_by_role(FaultTargetRole.AGENT)
+            found = snapshot.with_role(FaultTargetRole.AGENT)
         if not found:
             raise FaultNotPossibleError(f"no {role} runs now")
         return found[index % len(found)]
 
-    def read_early_child_exit_reports(self) -> list[str]:
+    def read_ended_jobs(self) -> list[str]:
         """Return the test member's reports of child processes that ended before the member itself."""
-        file = self.config_copy.directory / EARLY_CHILD_EXITS_FILE_NAME
+        file = self.config_copy.directory / ENDED_JOBS_FILE
         return file.read_text(encoding="utf-8").splitlines() if file.exists() else []
 
     def fetch_status(self) -> TreeView | None:
@@ -230,7 +189,7 @@ class ChaosCluster:
         if not runtime_directory.is_cluster_running(directory):
             return None
         try:
-            return self._fetch_supervision_tree(directory)
+            return self._fetch_tree(directory)
         except QuaestorError:
             return None
 
@@ -253,10 +212,7 @@ class ChaosCluster:
         return True
 
     def suspend(self, target: ObservedProcess) -> bool:
-        """Suspend a process with SIGSTOP, and return whether it has stopped.
-
-        SIGCONT resumes it.
-        """
+        """Send SIGSTOP to a process, and return whether it has stopped."""
         if not self.signal(target, signal.SIGSTOP):
             return False
         give_up_at = time.monotonic() + _SUSPEND_TIMEOUT_S
@@ -265,18 +221,18 @@ class ChaosCluster:
                 return True
         return False
 
-    def request_config_reload(self) -> None:
+    def reload(self) -> None:
         """Tell the launcher to read the configuration again."""
         if self._launcher is not None:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(self._launcher.pid, signal.SIGHUP)
 
 
-def _select_files_to_omit_from_copy(directory: str, names: list[str]) -> set[str]:
-    """Return the files to skip when logs and state are saved: the cookie, the disk filler and sockets."""
+def _not_evidence(directory: str, names: list[str]) -> set[str]:
+    """Return the files that are not saved: the cookie, the disk's filler and sockets."""
     paths = {name: Path(directory) / name for name in names}
     return {
         name
         for name, path in paths.items()
-        if name in {"cookie", DISK_FILLER_FILE_NAME} or not (path.is_dir() or path.is_file()) or path.is_symlink()
+        if name in {"cookie", FILLER_FILE} or not (path.is_dir() or path.is_file()) or path.is_symlink()
     }

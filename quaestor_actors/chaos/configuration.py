@@ -1,6 +1,4 @@
-"""Copies the user's configuration for the chaos test cluster, with free ports and short deadlines.
-
-The copy has its own directories.
+"""Copies the user's configuration for the test cluster, with free ports, short deadlines and its own directories.
 
 The copy is made by editing YAML nodes, so that all other keys stay as they are.
 """
@@ -33,38 +31,29 @@ from quaestor_actors.errors import ConfigError, OperationError
 from quaestor_actors.util import ports
 from quaestor_actors.util.etcd_program import find_any_etcd
 
-EARLY_CHILD_EXITS_FILE_NAME = "ended-jobs"
-"""The name of the file in which the test member from `chaos/jobs.py` reports a child process that has ended.
-
-Its children must live as long as the member, so each line in the file is a failure.
-"""
+ENDED_JOBS_FILE = "ended-jobs"
+"""Here the member of `chaos/jobs.py` reports a child that has ended before it. Each line is a failure."""
 _LOWEST_PORT, _HIGHEST_PORT = 10_000, 29_999
-"""The lowest and the highest port that the test cluster may use.
+"""The range lies below the kernel's ephemeral ports, so that the kernel does not assign one of them meanwhile."""
 
-The range lies below the kernel's ephemeral ports, so that the kernel does not assign one of them meanwhile.
-"""
-
-_CLUSTER_CONFIG_OVERRIDES = {
+_CLUSTER_VALUES = {
     "heartBeatIntervalSeconds": "1",
     "memberResponseTimeOutSeconds": "2",
     "memberMaxShutdownTimeSeconds": "5",
     "logLevel": "info",
 }
-_OMITTED_CLUSTER_KEYS = frozenset({"notify", "api", "metrics"})
+_OMITTED_KEYS = frozenset({"notify", "api", "metrics"})
 """With these keys, the test cluster would alert the real receivers, and take the ports of the real cluster."""
-_AGENT_CONFIG_OVERRIDES = {
+_AGENT_VALUES = {
     "backoffInitialSeconds": "0.1",
     "backoffMaxSeconds": "1",
     "drainSeconds": "2",
     "startupWaitSeconds": "20",
     "clusterShutdownAction": "Kill",
 }
-"""The configuration values that the chaos run sets on every agent of the test cluster.
+"""The short delays make each step quick. With `clusterShutdownAction: Kill`, no member outlives the run."""
 
-The short delays make each chaos step quick. `clusterShutdownAction: Kill` ensures that no member outlives the run.
-"""
-
-_PATH_VALUED_KEYS = frozenset(
+_PATH_KEYS = frozenset(
     {
         "workingdirectory",
         "certificate",
@@ -75,16 +64,13 @@ _PATH_VALUED_KEYS = frozenset(
         "storepasswordfile",
     }
 )
-_ETCD_AGENT_YAML = """
+_ETCD_AGENT = """
 agentType: KeyValueStore
 ports: [0]
 commandLineArguments: "--unsafe-no-fsync --heartbeat-interval 50 --election-timeout 500 --log-level warn"
 """
-"""The YAML of the etcd agent that is added to the sample test cluster.
-
-This etcd elects a leader quickly and skips fsync, so its data would not survive a power failure.
-"""
-_JOBS_AGENT_YAML = """
+"""This etcd elects a leader quickly and skips fsync, so its data would not survive a power failure."""
+_JOBS_AGENT = """
 agentType: Jobs
 executablePath: {python}
 commandLineArguments: "-m quaestor_actors.chaos.jobs {ended_jobs}"
@@ -97,24 +83,21 @@ class ConfigurationCopy:
     """A copy of the user's configuration that can run at the same time as the original."""
 
     original_directory: Path
-    """The directory of the user's original configuration."""
     directory: Path
     cluster_spec: ClusterSpec
-    intact_config_file_text: str
-    """The text of the copied cluster configuration file, before any fault changes it."""
+    intact_text: str
+    """The text of the copied cluster file, before any fault changes it."""
 
     @property
     def path(self) -> Path:
-        """The path of the cluster's configuration file."""
         return self.directory / CLUSTER_FILE
 
-    def build_valid_variant(self) -> str:
-        """Return the configuration text with a valid change that affects no member."""
-        return self.intact_config_file_text.replace("logLevel: info", "logLevel: warning", 1)
+    def valid_variant(self) -> str:
+        """Return the text with a change that affects no member."""
+        return self.intact_text.replace("logLevel: info", "logLevel: warning", 1)
 
-    def build_invalid_variant(self) -> str:
-        """Return the configuration with a misspelled key."""
-        return self.intact_config_file_text.replace("logLevel: info", "logLevle: info", 1)
+    def invalid_variant(self) -> str:
+        return self.intact_text.replace("logLevel: info", "logLevle: info", 1)
 
 
 def copy_configuration(
@@ -122,11 +105,7 @@ def copy_configuration(
 ) -> ConfigurationCopy:
     """Write a copy of a configuration into an empty directory, under another name and on free ports.
 
-    Args:
-        original: the directory of the original; None: the sample, with etcd if that is installed.
-        directory: for the copy, and for etcd's data.
-        name: the name of the new cluster.
-        environ: the environment of this process.
+    Without an `original`, the sample is copied, with etcd if that is installed.
 
     Raises:
         ConfigError: the original cannot be used.
@@ -135,32 +114,29 @@ def copy_configuration(
     found = find_config_directory(original, CLUSTER_FILE, cwd=Path.cwd())
     loaded = load_cluster(found, environ=environ)
     spec = loaded.spec
-    _reject_config_with_external_etcd(spec, found)
+    _refuse_foreign_etcd(spec, found)
     has_etcd = any(agent.agent_type == KEY_VALUE_STORE for agent in spec.agents)
     program = find_any_etcd(search_path=environ.get("PATH", os.defpath)) if is_etcd_client_installed() else None
     adds_etcd = original is None and not has_etcd and program is not None
-    editor = _ConfigurationEditor(spec, found, directory)
-    root = _inline_included_agents(
-        _read_expanded_yaml(select_main_config_file(found, CLUSTER_FILE), environ), loaded.included_files, environ
+    editor = _Editor(spec, found, directory)
+    root = _inline_agents(
+        _read_yaml(select_main_config_file(found, CLUSTER_FILE), environ), loaded.included_files, environ
     )
-    extra_agents = [_ETCD_AGENT_YAML] if adds_etcd else []
+    extra_agents = [_ETCD_AGENT] if adds_etcd else []
     if original is None:
-        extra_agents.append(
-            _JOBS_AGENT_YAML.format(python=sys.executable, ended_jobs=directory / EARLY_CHILD_EXITS_FILE_NAME)
-        )
-    cluster_file = editor.rewrite_cluster_file(root, name, extra_agents=extra_agents)
+        extra_agents.append(_JOBS_AGENT.format(python=sys.executable, ended_jobs=directory / ENDED_JOBS_FILE))
+    cluster_file = editor.rewrite_cluster(root, name, extra_agents=extra_agents)
     (directory / CLUSTER_FILE).write_text(cluster_file, encoding="utf-8")
     if (balancer_file := select_config_file(found, LOAD_BALANCER_FILE)).exists():
-        text = editor.rewrite_balancer_file(_read_expanded_yaml(balancer_file, environ))
+        text = editor.rewrite_balancer(_read_yaml(balancer_file, environ))
         (directory / LOAD_BALANCER_FILE).write_text(text, encoding="utf-8")
     copied = load_cluster(directory, environ=environ).spec
     return ConfigurationCopy(
-        original_directory=found, directory=directory, cluster_spec=copied, intact_config_file_text=cluster_file
+        original_directory=found, directory=directory, cluster_spec=copied, intact_text=cluster_file
     )
 
 
-def _reject_config_with_external_etcd(spec: ClusterSpec, found: Path) -> None:
-    """Reject a configuration that uses an external etcd, into which the chaos run must not write."""
+def _refuse_foreign_etcd(spec: ClusterSpec, found: Path) -> None:
     etcd = (agent for agent in spec.agents if agent.agent_type == KEY_VALUE_STORE and agent.process_count)
     own = {port for agent in etcd for port in agent.ports}
     endpoints = [endpoint for store in spec.stores for endpoint in store.endpoints]
@@ -171,94 +147,90 @@ def _reject_config_with_external_etcd(spec: ClusterSpec, found: Path) -> None:
         )
 
 
-class _ConfigurationEditor:
-    """The editor that adapts the cluster's and the balancer's YAML files for a chaos run."""
-
+class _Editor:
     def __init__(self, spec: ClusterSpec, original: Path, directory: Path) -> None:
-        self._agents_by_type = {agent.agent_type: agent for agent in spec.agents}
+        self._agents = {agent.agent_type: agent for agent in spec.agents}
         self._balancer_port = spec.balancer.port if spec.balancer else None
-        self._original_directory = original
-        self._copy_directory = directory
+        self._original = original
+        self._directory = directory
         used = {port for agent in spec.agents for port in agent.ports} | {self._balancer_port}
-        self._unused_ports = (port for port in _iter_free_ports() if port not in used)
-        self._new_ports_by_old: dict[int, int] = {}
+        self._unused_ports = (port for port in _free_ports() if port not in used)
+        self._new_ports: dict[int, int] = {}
 
-    def rewrite_cluster_file(self, root: yaml.MappingNode, name: str, *, extra_agents: Iterable[str]) -> str:
-        """Return the cluster's configuration text adapted for the chaos run, with `extra_agents` added."""
-        config = _ensure_yaml_mapping(root, "clusterConfig")
-        for key, value in {"name": name, **_CLUSTER_CONFIG_OVERRIDES}.items():
-            _set_yaml_value(config, key, value)
-        config.value = [pair for pair in config.value if pair[0].value.casefold() not in _OMITTED_CLUSTER_KEYS]
-        self._make_paths_absolute(config)
+    def rewrite_cluster(self, root: yaml.MappingNode, name: str, *, extra_agents: Iterable[str]) -> str:
+        config = _ensure_mapping(root, "clusterConfig")
+        for key, value in {"name": name, **_CLUSTER_VALUES}.items():
+            _set_value(config, key, value)
+        config.value = [pair for pair in config.value if pair[0].value.casefold() not in _OMITTED_KEYS]
+        self._anchor_paths(config)
         for section in (find_value(root, "loadBalancerConfig"), find_value(root, "serverConfig")):
             if isinstance(section, yaml.MappingNode):
-                self._edit_balancer_section(section)
+                self._edit_balancer(section)
         if isinstance(defaults := find_value(root, "agentDefaults"), yaml.MappingNode):
-            self._make_paths_absolute(defaults)
+            self._anchor_paths(defaults)
         agents = find_value(root, "agents")
         if isinstance(agents, yaml.CollectionNode):
             # A copy of a job would do the real one's work a second time.
-            jobs = [agent for _, agent in _list_agent_nodes(agents) if find_value(agent, "schedule") is not None]
+            jobs = [agent for _, agent in _list_agents(agents) if find_value(agent, "schedule") is not None]
             is_list = isinstance(agents, yaml.SequenceNode)
             agents.value = [each for each in agents.value if (each if is_list else each[1]) not in jobs]
         if isinstance(agents, yaml.SequenceNode):
             agents.value += [yaml.compose(text, Loader=LimitedYamlLoader) for text in extra_agents]
-        for agent_type, agent in _list_agent_nodes(agents):
-            self._edit_agent_section(agent, agent_type)
-        return _serialize_yaml(root)
+        for agent_type, agent in _list_agents(agents):
+            self._edit_agent(agent, agent_type)
+        return _serialize(root)
 
-    def rewrite_balancer_file(self, root: yaml.MappingNode) -> str:
-        """Return the balancer's configuration text adapted for the chaos run."""
-        self._edit_balancer_section(_ensure_yaml_mapping(root, "loadBalancerConfig"))
-        for _, agent in _list_agent_nodes(find_value(root, "agents")):
+    def rewrite_balancer(self, root: yaml.MappingNode) -> str:
+        self._edit_balancer(_ensure_mapping(root, "loadBalancerConfig"))
+        for _, agent in _list_agents(find_value(root, "agents")):
             self._remap_ports(agent)
-            self._make_paths_absolute(agent)
-        return _serialize_yaml(root)
+            self._anchor_paths(agent)
+        return _serialize(root)
 
-    def _edit_balancer_section(self, config: yaml.MappingNode) -> None:
-        self._make_paths_absolute(config)
+    def _edit_balancer(self, config: yaml.MappingNode) -> None:
+        self._anchor_paths(config)
         if self._balancer_port is not None:
-            _set_yaml_value(config, "port", str(self._remap_port(self._balancer_port)))
+            _set_value(config, "port", str(self._remap_port(self._balancer_port)))
         for section in (find_value(config, "xds"), find_value(config, "dns"), *find_gateways(config)):
             if isinstance(section, yaml.MappingNode):
-                _set_yaml_value(section, "port", str(next(self._unused_ports)))
+                _set_value(section, "port", str(next(self._unused_ports)))
 
-    def _edit_agent_section(self, agent: yaml.MappingNode, agent_type: str) -> None:
-        spec = self._agents_by_type.get(agent_type, AgentSpec(agent_type=agent_type))
-        self._make_paths_absolute(agent)
+    def _edit_agent(self, agent: yaml.MappingNode, agent_type: str) -> None:
+        spec = self._agents.get(agent_type, AgentSpec(agent_type=agent_type))
+        self._anchor_paths(agent)
         if spec.is_builtin_balancer:
             if find_value(agent, "ports") is None and self._balancer_port is not None:
-                _set_yaml_value(agent, "ports", f"[{self._balancer_port}]")
+                _set_value(agent, "ports", f"[{self._balancer_port}]")
             self._remap_ports(agent)
             return
         if (agent_type != KEY_VALUE_STORE or find_value(agent, "executablePath")) and spec.executable is not None:
-            _set_yaml_value(agent, "executablePath", spec.executable)
-        for key, value in _AGENT_CONFIG_OVERRIDES.items():
-            _set_yaml_value(agent, key, value)
+            _set_value(agent, "executablePath", spec.executable)
+        for key, value in _AGENT_VALUES.items():
+            _set_value(agent, key, value)
         if agent_type == KEY_VALUE_STORE:
             if find_value(agent, "ports") is None:
-                _set_yaml_value(agent, "ports", "[2379]")
-            _set_yaml_value(agent, "dataDirectory", str(self._copy_directory / "etcd-data"))
+                _set_value(agent, "ports", "[2379]")
+            _set_value(agent, "dataDirectory", str(self._directory / "etcd-data"))
             if find_value(agent, "executablePath") is None:
-                _set_yaml_value(agent, "peerPort", str(next(self._unused_ports)))
+                _set_value(agent, "peerPort", str(next(self._unused_ports)))
         self._remap_ports(agent)
 
     def _remap_ports(self, agent: yaml.MappingNode) -> None:
         given = find_value(agent, "ports")
         if given is not None and not is_null(given):
             ports = ", ".join(str(self._remap_port(int(each.value))) for each in expand_port_ranges(given).value)
-            _set_yaml_value(agent, "ports", f"[{ports}]")
+            _set_value(agent, "ports", f"[{ports}]")
 
     def _remap_port(self, port: int) -> int:
-        if port not in self._new_ports_by_old:
-            self._new_ports_by_old[port] = next(self._unused_ports)
-        return self._new_ports_by_old[port]
+        if port not in self._new_ports:
+            self._new_ports[port] = next(self._unused_ports)
+        return self._new_ports[port]
 
-    def _make_paths_absolute(self, section: yaml.MappingNode) -> None:
+    def _anchor_paths(self, section: yaml.MappingNode) -> None:
         """Make the relative paths in a YAML section absolute, based on the original directory."""
         for key, value in section.value:
-            if key.value.casefold() in _PATH_VALUED_KEYS and isinstance(value, yaml.ScalarNode) and value.value:
-                value.value = str(self._original_directory.resolve() / value.value)
+            if key.value.casefold() in _PATH_KEYS and isinstance(value, yaml.ScalarNode) and value.value:
+                value.value = str(self._original.resolve() / value.value)
         given = find_value(section, "envFile")
         if given is not None and isinstance(files := to_env_file_list_node(given), yaml.SequenceNode):
             items = [
@@ -267,15 +239,12 @@ class _ConfigurationEditor:
                 else {"path": each.value}
                 for each in files.value
             ]
-            absolute = [{**each, "path": str(self._original_directory.resolve() / each["path"])} for each in items]
-            _set_yaml_value(section, "envFile", json.dumps(absolute))
+            absolute = [{**each, "path": str(self._original.resolve() / each["path"])} for each in items]
+            _set_value(section, "envFile", json.dumps(absolute))
 
 
-def _iter_free_ports() -> Iterator[int]:
-    """Yield ports that are free on the loopback interface.
-
-    The search starts at a random port, so that simultaneous runs get different ones.
-    """
+def _free_ports() -> Iterator[int]:
+    """Yield free loopback ports from a random one on, so that simultaneous runs get different ones."""
     span = _HIGHEST_PORT - _LOWEST_PORT + 1
     start = random.randrange(span)  # noqa: S311 - no secret
     for number in range(span):
@@ -284,41 +253,33 @@ def _iter_free_ports() -> Iterator[int]:
             yield port
 
 
-class _QuotePreservingDumper(yaml.SafeDumper):
-    """A YAML dumper that quotes only the strings that were quoted in the input.
-
-    It works only for documents that `LimitedYamlLoader` has read.
-    """
+class _Dumper(yaml.SafeDumper):
+    """Quotes only the strings that were quoted in the input, which `LimitedYamlLoader` must have read."""
 
     resolve = LimitedYamlLoader.resolve
 
 
-def _serialize_yaml(root: yaml.MappingNode) -> str:
-    return str(yaml.serialize(root, Dumper=_QuotePreservingDumper, allow_unicode=True))
+def _serialize(root: yaml.MappingNode) -> str:
+    return str(yaml.serialize(root, Dumper=_Dumper, allow_unicode=True))
 
 
-def _inline_included_agents(
-    root: yaml.MappingNode, included: tuple[Path, ...], environ: Mapping[str, str]
-) -> yaml.MappingNode:
+def _inline_agents(root: yaml.MappingNode, included: tuple[Path, ...], environ: Mapping[str, str]) -> yaml.MappingNode:
     """Merge the agents of the included files into a YAML document, and remove its `include` key."""
     root.value = [pair for pair in root.value if pair[0].value.casefold() != "include"]
     documents = (read_document(file, ConfigReport(file=str(file))) for file in included)
     others = [expand_variables(each, environ.get, ConfigReport(file="")) for each in documents if each is not None]
     if others or find_value(root, "agents") is None:
         files = (each for each in (root, *others) if isinstance(each, yaml.MappingNode))
-        agents = [pair for each in files for pair in _list_agent_nodes(find_value(each, "agents"))]
+        agents = [pair for each in files for pair in _list_agents(find_value(each, "agents"))]
         for agent_type, agent in agents:
-            _set_yaml_value(agent, "agentType", json.dumps(agent_type))
-        _set_yaml_value(root, "agents", "[]")
+            _set_value(agent, "agentType", json.dumps(agent_type))
+        _set_value(root, "agents", "[]")
         root.value[-1][1].value = [agent for _, agent in agents]
     return root
 
 
-def _read_expanded_yaml(file: Path, environ: Mapping[str, str]) -> yaml.MappingNode:
-    """Read a YAML file with its environment variables expanded.
-
-    `load_cluster` has already checked the file.
-    """
+def _read_yaml(file: Path, environ: Mapping[str, str]) -> yaml.MappingNode:
+    """Read a file that `load_cluster` has checked, with its environment variables expanded."""
     report = ConfigReport(file=str(file))
     root = read_document(file, report)
     root = None if root is None else expand_variables(root, environ.get, report)
@@ -327,13 +288,13 @@ def _read_expanded_yaml(file: Path, environ: Mapping[str, str]) -> yaml.MappingN
     return root
 
 
-def _set_yaml_value(mapping: yaml.MappingNode, name: str, text: str) -> None:
+def _set_value(mapping: yaml.MappingNode, name: str, text: str) -> None:
     value = yaml.compose(text, Loader=LimitedYamlLoader)
     kept = [(key, old) for key, old in mapping.value if key.value.casefold() != name.casefold()]
     mapping.value = [*kept, (yaml.ScalarNode(UNQUOTED_SCALAR_TAG, name), value)]
 
 
-def _ensure_yaml_mapping(root: yaml.MappingNode, name: str) -> yaml.MappingNode:
+def _ensure_mapping(root: yaml.MappingNode, name: str) -> yaml.MappingNode:
     found = find_value(root, name)
     if not isinstance(found, yaml.MappingNode):
         found = yaml.MappingNode("tag:yaml.org,2002:map", [])
@@ -342,7 +303,7 @@ def _ensure_yaml_mapping(root: yaml.MappingNode, name: str) -> yaml.MappingNode:
     return found
 
 
-def _list_agent_nodes(node: yaml.Node | None) -> list[tuple[str, yaml.MappingNode]]:
+def _list_agents(node: yaml.Node | None) -> list[tuple[str, yaml.MappingNode]]:
     """Return the name and YAML node of each agent in the `agents` section.
 
     The section is a list or, in the older form, a mapping by name.

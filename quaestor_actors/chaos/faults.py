@@ -27,106 +27,83 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.util import ports
 from quaestor_actors.util.atomic_file import write_atomically
 
-_ROLES_NEEDED_FOR_DISCOVERY = frozenset(
+_DISCOVERY_ROLES = frozenset(
     {FaultTargetRole.LAUNCHER, FaultTargetRole.ACTOR_SYSTEM, FaultTargetRole.ROOT, FaultTargetRole.BALANCER}
 )
-"""The roles of the processes whose hang or exit may interrupt the balancer's answers to clients.
+"""A hang or exit of these may interrupt the answers to clients: the balancer, and those whose exit ends it."""
 
-These are the balancer itself, and the processes whose exit also ends the balancer.
-"""
+_SIGNALS = {FaultKind.KILL: signal.SIGKILL, FaultKind.TERMINATE: signal.SIGTERM}
 
-_SIGNAL_BY_FAULT = {FaultKind.KILL: signal.SIGKILL, FaultKind.TERMINATE: signal.SIGTERM}
-
-_FAULT_INJECTION_RETRY_TIMEOUT_S = 5.0
-_PORT_BIND_RETRY_INTERVAL_S = 0.01
+_RETRY_TIMEOUT_S = 5.0
+_BIND_INTERVAL_S = 0.01
 _CLOCK_OFFSETS_S = (-86_400.0, -3_600.0, -2.0, 2.0, 3_600.0, 86_400.0)
-"""The offsets, in seconds, from which the clock fault chooses."""
 
 _CONNECT_TIMEOUT_S = 1.0
-_GARBAGE_CONNECTIONS_PER_SECOND = 100
-"""The number of connections per second, over all ports together, through which the garbage fault sends data.
-
-A higher rate would test only how much CPU time the cluster has.
-"""
-_GARBAGE_SENDS_PER_PORT_LOOKUP = 30
-_SLOW_CONNECTIONS_PER_OTHER_PORT = 20
-_SLOW_CONNECTIONS_TO_FLOODED_PORT = 100
-"""The number of slow connections that the slow-peers fault opens to one randomly chosen port.
-
-This is more connections than an actor keeps open, so it forces an actor to close its oldest ones.
-"""
-_SLOW_CONNECTION_BYTE_INTERVAL_S = 1.0
+_GARBAGE_PER_SECOND = 100
+"""Connections, over all ports together. A higher rate would test only how much CPU time the cluster has."""
+_SENDS_PER_SCAN = 30
+_SLOW_PER_PORT = 20
+_SLOW_IN_FLOOD = 100
+"""One random port gets more connections than an actor keeps open, which forces an actor to close its oldest ones."""
+_SLOW_INTERVAL_S = 1.0
 _HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ExpectedClusterReaction:
+class Reaction:
     """A reaction that the cluster must show while the fault lasts."""
 
     description: str
-    """The description of the expected reaction, for the report."""
     is_met: Callable[[TreeView], bool]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InjectedFault:
-    """A fault that is now active in the test cluster: its description, its duration and how to undo it."""
+    """A fault that is active in the test cluster."""
 
     description: str
-    """The description of the fault for the report, including the target's pid."""
     duration_s: float = 0.0
-    undo_fault: Callable[[], None] | None = None
-    """The function that undoes the fault. It is also called if the run is interrupted."""
-    expected_reaction: ExpectedClusterReaction | None = None
-    may_disrupt_balancer_answers: bool = False
+    undo: Callable[[], None] | None = None
+    """It is also called if the run is interrupted."""
+    reaction: Reaction | None = None
+    disrupts: bool = False
     """Whether the balancer may give no answers or outdated ones until the fault is undone."""
-    must_not_restart_members: bool = False
+    spares_members: bool = False
     """Whether every member must survive the fault without a restart."""
 
 
 def inject_fault(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Inject a planned fault into the test cluster, and return the record that is needed to undo it.
-
-    Raises:
-        FaultNotPossibleError: this machine does not allow it, or its target is missing now.
-    """
-    return _INJECTOR_BY_FAULT[action.fault](cluster, action)
+    """Raise FaultNotPossibleError if this machine does not allow the fault, or its target is missing now."""
+    return _INJECTORS[action.fault](cluster, action)
 
 
 # Faults of single processes.
 
 
-def end_process(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Kill or terminate a process."""
-    target = _find_target_process(cluster, action)
-    _send_signal(cluster, target, _SIGNAL_BY_FAULT[action.fault])
-    return InjectedFault(
-        description=f"{action.fault} {target}", may_disrupt_balancer_answers=target.role in _ROLES_NEEDED_FOR_DISCOVERY
-    )
+def _end_process(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
+    target = _find_target(cluster, action)
+    _send_signal(cluster, target, _SIGNALS[action.fault])
+    return InjectedFault(description=f"{action.fault} {target}", disrupts=target.role in _DISCOVERY_ROLES)
 
 
-def hang_process(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Suspend a process with SIGSTOP until the fault is undone."""
-    target = _find_target_process(cluster, action)
+def _hang(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
+    target = _find_target(cluster, action)
     _send_signal(cluster, target, signal.SIGSTOP)
 
-    def resume_process() -> None:
+    def resume() -> None:
         cluster.signal(target, signal.SIGCONT)
 
     return InjectedFault(
         description=f"hang {target} for {action.duration_s:g} s",
         duration_s=action.duration_s,
-        undo_fault=resume_process,
-        may_disrupt_balancer_answers=target.role in _ROLES_NEEDED_FOR_DISCOVERY,
+        undo=resume,
+        disrupts=target.role in _DISCOVERY_ROLES,
     )
 
 
-def limit_file_descriptors(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Lower a process's file descriptor limit to the number that it has open.
-
-    Processes that it starts inherit the limit.
-    """
-    target = _find_target_process(cluster, action)
+def _limit_descriptors(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
+    """Lower a process's limit to the number that it has open. Processes that it starts inherit the limit."""
+    target = _find_target(cluster, action)
     try:
         used = len(os.listdir(f"/proc/{target.pid}/fd"))  # noqa: PTH208 - names are enough
         soft, hard = resource.prlimit(target.pid, resource.RLIMIT_NOFILE)
@@ -134,7 +111,7 @@ def limit_file_descriptors(cluster: ChaosCluster, action: PlannedFault) -> Injec
     except (FileNotFoundError, ProcessLookupError) as error:
         raise FaultNotPossibleError(f"{target} has just ended") from error
 
-    def restore_descriptor_limits() -> None:
+    def restore() -> None:
         for each in cluster.scan_processes().processes:
             try:
                 now, _ = resource.prlimit(each.pid, resource.RLIMIT_NOFILE)
@@ -146,18 +123,18 @@ def limit_file_descriptors(cluster: ChaosCluster, action: PlannedFault) -> Injec
     return InjectedFault(
         description=f"no descriptors beyond {used} for {target} for {action.duration_s:g} s",
         duration_s=action.duration_s,
-        undo_fault=restore_descriptor_limits,
-        may_disrupt_balancer_answers=target.role in _ROLES_NEEDED_FOR_DISCOVERY,
+        undo=restore,
+        disrupts=target.role in _DISCOVERY_ROLES,
     )
 
 
-def _find_target_process(cluster: ChaosCluster, action: PlannedFault) -> ObservedProcess:
+def _find_target(cluster: ChaosCluster, action: PlannedFault) -> ObservedProcess:
     if action.target_role is None:
         raise FaultNotPossibleError("it names no process")
     return cluster.find_process(action.target_role, action.target_or_variant_index)
 
 
-def _run_in_background(work: Callable[[threading.Event], None]) -> Callable[[], None]:
+def _in_background(work: Callable[[threading.Event], None]) -> Callable[[], None]:
     """Run `work` on a thread. Return a function that sets the event that `work` gets, and waits for its end."""
     stop_event = threading.Event()
     thread = threading.Thread(target=work, args=(stop_event,))
@@ -178,27 +155,24 @@ def _send_signal(cluster: ChaosCluster, target: ObservedProcess, number: signal.
 # Faults of the disk, the clock, the runtime directory and the ports.
 
 
-def fill_disk(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
+def _fill_disk(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     """Fill the disk that holds state and logs, and kill a process whose replacement needs space there."""
-    victim = None if action.target_role is None else _find_target_process(cluster, action)
+    victim = None if action.target_role is None else _find_target(cluster, action)
     how = cluster.disk.fill()
     if victim is not None:
         cluster.signal(victim, signal.SIGKILL)
     return InjectedFault(
         description=f"{how} for {action.duration_s:g} s" + (f", and kill {victim}" if victim else ""),
         duration_s=action.duration_s,
-        undo_fault=cluster.disk.free,
+        undo=cluster.disk.free,
         # A worker that cannot write its output may fail.
-        may_disrupt_balancer_answers=True,
+        disrupts=True,
     )
 
 
-def shift_wall_clock(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Shift the test cluster's wall clock, and kill a member.
-
-    This tests that the member's restart does not depend on the wall clock.
-    """
-    victim = None if action.target_role is None else _find_target_process(cluster, action)
+def _shift_clock(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
+    """Shift the wall clock, and kill a member, whose restart must not depend on that clock."""
+    victim = None if action.target_role is None else _find_target(cluster, action)
     ahead_s = random.Random(action.seed).choice(_CLOCK_OFFSETS_S)  # noqa: S311 - to be repeated
     cluster.clock.set_offset(ahead_s)
     if victim is not None:
@@ -209,32 +183,29 @@ def shift_wall_clock(cluster: ChaosCluster, action: PlannedFault) -> InjectedFau
         )
         + (f", and kill {victim}" if victim else ""),
         duration_s=action.duration_s,
-        undo_fault=lambda: cluster.clock.set_offset(0.0),
+        undo=lambda: cluster.clock.set_offset(0.0),
     )
 
 
-def remove_runtime_directory(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Remove the test cluster's runtime directory, or the parent that holds those of all clusters.
-
-    This simulates the end of a login session, at which the system removes that directory.
-    """
+def _remove_directory(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
+    """Remove the runtime directory or its parent, as the system does at the end of a login session."""
     directory = cluster.runtime_root if action.target_or_variant_index % 2 else cluster.runtime_root / cluster.name
-    give_up_at = time.monotonic() + _FAULT_INJECTION_RETRY_TIMEOUT_S
+    give_up_at = time.monotonic() + _RETRY_TIMEOUT_S
     while directory.exists() and time.monotonic() < give_up_at:
         # A process may be writing there.
         shutil.rmtree(directory, ignore_errors=True)
     return InjectedFault(
-        description=f"remove {directory.relative_to(cluster.runtime_root.parent)}", must_not_restart_members=True
+        description=f"remove {directory.relative_to(cluster.runtime_root.parent)}", spares_members=True
     )
 
 
-def steal_port(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
+def _steal_port(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     """Kill a member and occupy its port, so that the restarted member cannot listen on it.
 
     The member's supervisor is suspended until the port is taken. Otherwise it would restart the member first.
     """
     member = cluster.find_process(FaultTargetRole.MEMBER, action.target_or_variant_index)
-    supervisor = cluster.scan_processes().find_actor_process(f"agent/{MemberName.parse(member.name).agent}")
+    supervisor = cluster.scan_processes().find_actor(f"agent/{MemberName.parse(member.name).agent}")
     if member.port is None or supervisor is None:
         raise FaultNotPossibleError(f"{member} has no port, or no supervisor now")
     if not any(member.port in agent.ports for agent in cluster.config_copy.cluster_spec.agents):
@@ -242,46 +213,41 @@ def steal_port(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     if not cluster.suspend(supervisor):
         cluster.signal(supervisor, signal.SIGCONT)
         raise FaultNotPossibleError(f"{supervisor} cannot be stopped")
-    foreign_socket = socket.socket()
+    thief = socket.socket()
     try:
         cluster.signal(member, signal.SIGKILL)
-        foreign_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        _bind_when_free(foreign_socket, member.port)
-        foreign_socket.listen()
+        thief.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        _bind_when_free(thief, member.port)
+        thief.listen()
     except OSError as error:
-        foreign_socket.close()
+        thief.close()
         holder = ports.holder_of(member.port)
         raise FaultNotPossibleError(f"port {member.port} of {member}: {error.strerror}, {holder}") from error
     finally:
         cluster.signal(supervisor, signal.SIGCONT)
     named = f"port {member.port} is taken by pid {os.getpid()} "
 
-    def reports_port_conflict(tree: TreeView) -> bool:
+    def names_thief(tree: TreeView) -> bool:
         return any(each.member == member.name and named in each.reason for each in tree.members)
 
     return InjectedFault(
         description=f"kill {member}, and take its port {member.port} for at least {action.duration_s:g} s",
         duration_s=action.duration_s,
-        undo_fault=foreign_socket.close,
-        expected_reaction=ExpectedClusterReaction(
-            description=f"{member.name} to give the reason {named!r}", is_met=reports_port_conflict
-        ),
+        undo=thief.close,
+        reaction=Reaction(description=f"{member.name} to give the reason {named!r}", is_met=names_thief),
     )
 
 
-def _bind_when_free(foreign_socket: socket.socket, port: int) -> None:
-    """Bind a socket to a port, and retry while the port is still in use.
-
-    A process that was just killed keeps its port until its last thread has ended.
-    """
-    give_up_at = time.monotonic() + _FAULT_INJECTION_RETRY_TIMEOUT_S
+def _bind_when_free(thief: socket.socket, port: int) -> None:
+    """A process that was just killed keeps its port until its last thread has ended."""
+    give_up_at = time.monotonic() + _RETRY_TIMEOUT_S
     while True:
         try:
-            foreign_socket.bind(("127.0.0.1", port))
+            thief.bind(("127.0.0.1", port))
         except OSError as error:
             if error.errno != errno.EADDRINUSE or time.monotonic() > give_up_at:
                 raise
-            time.sleep(_PORT_BIND_RETRY_INTERVAL_S)
+            time.sleep(_BIND_INTERVAL_S)
         else:
             return
 
@@ -289,118 +255,108 @@ def _bind_when_free(foreign_socket: socket.socket, port: int) -> None:
 # Faults of the configuration.
 
 
-def replace_configuration(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
+def _swap_config(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     """Switch the configuration file between a test variant and the intact text, while the launcher reloads it."""
     rng = random.Random(action.seed)  # noqa: S311 - to be repeated
-    path, good = cluster.config_copy.path, cluster.config_copy.intact_config_file_text
-    text = _build_config_variant_text(cluster.config_copy, action.config_variant, rng)
+    path, good = cluster.config_copy.path, cluster.config_copy.intact_text
+    text = _build_variant(cluster.config_copy, action.config_variant, rng)
 
-    def swap_test_and_intact_config(stop_event: threading.Event) -> None:
+    def swap(stop_event: threading.Event) -> None:
         until = time.monotonic() + action.duration_s
         while not stop_event.wait(rng.uniform(0.01, 0.3)) and time.monotonic() < until:
             if action.config_variant is ConfigVariant.HALF:
                 # In place, as some editors do: the launcher may read any part.
                 path.write_text(text, encoding="utf-8")
             else:
-                write_atomically(cluster.config_copy.path, text)
-            cluster.request_config_reload()
+                write_atomically(path, text)
+            cluster.reload()
             stop_event.wait(rng.uniform(0.0, 0.2))
-            write_atomically(cluster.config_copy.path, good)
+            write_atomically(path, good)
             if rng.random() < 0.5:  # noqa: PLR2004 - half of the time
-                cluster.request_config_reload()
+                cluster.reload()
 
-    stop_swapping = _run_in_background(swap_test_and_intact_config)
+    stop_swapping = _in_background(swap)
 
-    def restore_configuration() -> None:
+    def restore() -> None:
         stop_swapping()
-        write_atomically(cluster.config_copy.path, good)
-        cluster.request_config_reload()
+        write_atomically(path, good)
+        cluster.reload()
 
     is_harmless = action.config_variant is not ConfigVariant.HALF
     return InjectedFault(
         description=f"the configuration is {action.config_variant}, again and again for {action.duration_s:g} s",
         duration_s=action.duration_s,
-        undo_fault=restore_configuration,
+        undo=restore,
         # Half of a configuration may be valid, with fewer agents.
-        may_disrupt_balancer_answers=not is_harmless,
-        must_not_restart_members=is_harmless,
+        disrupts=not is_harmless,
+        spares_members=is_harmless,
     )
 
 
-def _build_config_variant_text(copy: ConfigurationCopy, variant: ConfigVariant, rng: random.Random) -> str:
+def _build_variant(copy: ConfigurationCopy, variant: ConfigVariant, rng: random.Random) -> str:
     match variant:
         case ConfigVariant.VALID:
-            return copy.build_valid_variant()
+            return copy.valid_variant()
         case ConfigVariant.INVALID:
-            return copy.build_invalid_variant()
+            return copy.invalid_variant()
         case ConfigVariant.HALF:
-            return copy.intact_config_file_text[: rng.randrange(len(copy.intact_config_file_text))]
+            return copy.intact_text[: rng.randrange(len(copy.intact_text))]
 
 
 # Hostile clients on every port.
 
 
-def send_garbage(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Send malformed data to every port on which the test cluster listens."""
-    found = list_listening_ports(cluster)
+def _send_garbage(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
+    found = _list_ports(cluster)
     return InjectedFault(
         description=f"garbage on {len(found)} ports for {action.duration_s:g} s",
         duration_s=action.duration_s,
-        undo_fault=_run_in_background(partial(_send_garbage_streams, cluster, action)),
+        undo=_in_background(partial(_keep_sending, cluster, action)),
     )
 
 
-def open_slow_connections(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Open many slow client connections to every port of the test cluster.
-
-    Half of the connections send nothing, and the other half send one byte per second.
-    """
-    found = list_listening_ports(cluster)
+def _connect_slowly(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
+    """Open many connections to every port. Half of them send nothing, and the others one byte per second."""
+    found = _list_ports(cluster)
     rng = random.Random(action.seed)  # noqa: S311 - to be repeated
     favourite = rng.choice(found) if found else None
-    counts = {
-        port: _SLOW_CONNECTIONS_TO_FLOODED_PORT if port == favourite else _SLOW_CONNECTIONS_PER_OTHER_PORT
-        for port in found
-    }
-    connections = [
-        each for port, count in counts.items() for _ in range(count) if (each := _connect_to_local_port(port))
-    ]
-    stop_sending = _run_in_background(partial(_send_bytes_slowly, connections, rng))
+    counts = {port: _SLOW_IN_FLOOD if port == favourite else _SLOW_PER_PORT for port in found}
+    connections = [each for port, count in counts.items() for _ in range(count) if (each := _connect(port))]
+    stop_sending = _in_background(partial(_trickle, connections, rng))
 
-    def close_slow_connections() -> None:
+    def close() -> None:
         stop_sending()
         for each in connections:
             each.close()
 
     what = f"{len(connections)} slow connections to {len(found)} ports for {action.duration_s:g} s"
-    return InjectedFault(description=what, duration_s=action.duration_s, undo_fault=close_slow_connections)
+    return InjectedFault(description=what, duration_s=action.duration_s, undo=close)
 
 
-def list_listening_ports(cluster: ChaosCluster) -> list[int]:
-    """Return every port on which a process of the cluster listens."""
+def _list_ports(cluster: ChaosCluster) -> list[int]:
     pids = {each.pid for each in cluster.scan_processes().processes}
     connections = psutil.net_connections("tcp")
     ours = (each for each in connections if each.status == psutil.CONN_LISTEN and each.pid in pids)
     return sorted({each.laddr.port for each in ours if each.laddr})
 
 
-def _send_garbage_streams(cluster: ChaosCluster, action: PlannedFault, stop_event: threading.Event) -> None:
+def _keep_sending(cluster: ChaosCluster, action: PlannedFault, stop_event: threading.Event) -> None:
     rng = random.Random(action.seed)  # noqa: S311 - to be repeated
     until = time.monotonic() + action.duration_s
-    streams = _generate_malformed_payloads(rng)
+    streams = _make_garbage(rng)
     while time.monotonic() < until:
         # Scan again: another program may soon have a port that the cluster has given back.
-        open_ports = list_listening_ports(cluster)
-        for _ in range(_GARBAGE_SENDS_PER_PORT_LOOKUP):
-            if open_ports and (connection := _connect_to_local_port(rng.choice(open_ports))) is not None:
+        open_ports = _list_ports(cluster)
+        for _ in range(_SENDS_PER_SCAN):
+            if open_ports and (connection := _connect(rng.choice(open_ports))) is not None:
                 # The server should close the connection in the middle of a stream.
                 with connection, contextlib.suppress(OSError):
                     connection.sendall(next(streams))
-            if stop_event.wait(1 / _GARBAGE_CONNECTIONS_PER_SECOND):
+            if stop_event.wait(1 / _GARBAGE_PER_SECOND):
                 return
 
 
-def _generate_malformed_payloads(rng: random.Random) -> Iterator[bytes]:
+def _make_garbage(rng: random.Random) -> Iterator[bytes]:
     while True:
         some = rng.randbytes(rng.randrange(1, 2000))
         yield some
@@ -417,15 +373,15 @@ def _generate_malformed_payloads(rng: random.Random) -> Iterator[bytes]:
         yield b"GET / HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999\r\n\r\n" + some
 
 
-def _send_bytes_slowly(connections: list[socket.socket], rng: random.Random, stop_event: threading.Event) -> None:
+def _trickle(connections: list[socket.socket], rng: random.Random, stop_event: threading.Event) -> None:
     sending = connections[::2]
-    while not stop_event.wait(_SLOW_CONNECTION_BYTE_INTERVAL_S):
+    while not stop_event.wait(_SLOW_INTERVAL_S):
         for each in sending:
             with contextlib.suppress(OSError):
                 each.send(rng.choice((b"1", b"P", b"\x00")))
 
 
-def _connect_to_local_port(port: int) -> socket.socket | None:
+def _connect(port: int) -> socket.socket | None:
     try:
         return socket.create_connection(("127.0.0.1", port), timeout=_CONNECT_TIMEOUT_S)
     except OSError:
@@ -433,16 +389,16 @@ def _connect_to_local_port(port: int) -> socket.socket | None:
         return None
 
 
-_INJECTOR_BY_FAULT: dict[FaultKind, Callable[[ChaosCluster, PlannedFault], InjectedFault]] = {
-    FaultKind.KILL: end_process,
-    FaultKind.TERMINATE: end_process,
-    FaultKind.HANG: hang_process,
-    FaultKind.NO_DESCRIPTORS: limit_file_descriptors,
-    FaultKind.FULL_DISK: fill_disk,
-    FaultKind.STOLEN_PORT: steal_port,
-    FaultKind.CONFIG: replace_configuration,
-    FaultKind.CLOCK: shift_wall_clock,
-    FaultKind.NO_DIRECTORY: remove_runtime_directory,
-    FaultKind.GARBAGE: send_garbage,
-    FaultKind.SLOW_PEERS: open_slow_connections,
+_INJECTORS: dict[FaultKind, Callable[[ChaosCluster, PlannedFault], InjectedFault]] = {
+    FaultKind.KILL: _end_process,
+    FaultKind.TERMINATE: _end_process,
+    FaultKind.HANG: _hang,
+    FaultKind.NO_DESCRIPTORS: _limit_descriptors,
+    FaultKind.FULL_DISK: _fill_disk,
+    FaultKind.STOLEN_PORT: _steal_port,
+    FaultKind.CONFIG: _swap_config,
+    FaultKind.CLOCK: _shift_clock,
+    FaultKind.NO_DIRECTORY: _remove_directory,
+    FaultKind.GARBAGE: _send_garbage,
+    FaultKind.SLOW_PEERS: _connect_slowly,
 }

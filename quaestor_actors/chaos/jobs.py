@@ -15,12 +15,11 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine.parent_process import die_with_parent
 
-TEST_MEMBER_CHILD_COUNT = 2
+_CHILDREN = 2
 
 
 def main(file: str) -> None:
-    """Start the child processes, wait until one of them ends, and report that in `file`."""
-    for _ in range(TEST_MEMBER_CHILD_COUNT):
+    for _ in range(_CHILDREN):
         subprocess.Popen(
             ["/bin/sleep", "infinity"],
             start_new_session=True,

@@ -8,15 +8,13 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 
-from quaestor_actors.chaos.sampling import MIN_SAMPLES_FOR_TREND, UsageSample, UsageTrend
+from quaestor_actors.chaos.sampling import MIN_SAMPLES, UsageSample, UsageTrend
 
-REPORT_SCHEMA_VERSION = 1
+_SCHEMA_VERSION = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChaosStepReport:
-    """The faults and the recovery time of one step of a chaos run."""
-
     number: int
     at_s: float
     """The seconds from the start of the run to this step."""
@@ -27,13 +25,9 @@ class ChaosStepReport:
     skipped: tuple[str, ...]
     """The descriptions of the faults that could not be injected, with the reasons."""
     recovery_s: float | None
-    """The seconds from the end of the last fault until the cluster was healthy again.
-
-    It is None if the cluster never recovered, or if no fault was injected.
-    """
+    """From the end of the last fault until the cluster was healthy. None if it never was, or no fault was injected."""
 
     def __str__(self) -> str:
-        """Return the line that describes this step in the run's timeline."""
         faults = [*self.done, *(f"skipped: {why}" for why in self.skipped)]
         after = f"; recovered after {self.recovery_s:.1f} s" if self.recovery_s is not None else ""
         return f"#{self.number}  {' + '.join(faults)}{after}"
@@ -41,8 +35,6 @@ class ChaosStepReport:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChaosRunReport:
-    """The final report of a chaos run, with its steps, failed checks and resource trends."""
-
     seed: int
     command: str
     """The command line with which the user can repeat this chaos run, with the same faults."""
@@ -59,22 +51,20 @@ class ChaosRunReport:
 
     @property
     def has_passed(self) -> bool:
-        """Whether the cluster passed all checks."""
         return not self.broken
 
     def to_text(self) -> str:
-        """Return the report as human-readable text."""
         parts = [
             f"seed {self.seed}: {len(self.steps)} steps in {self.seconds:.0f} s"
             + (", interrupted" if self.interrupted else ""),
-            _format_fault_table(self.steps),
-            _format_trend_table(self.trends),
+            _fault_table(self.steps),
+            _trend_table(self.trends),
             f"clients asked {self.asked} times, and got {self.answered} answers",
-            self._format_conclusion(),
+            self._conclude(),
         ]
         return "\n\n".join(part for part in parts if part)
 
-    def _format_conclusion(self) -> str:
+    def _conclude(self) -> str:
         if self.has_passed:
             return "HELD"
         lines = ["BROKEN", *(f"  {each}" for each in self.broken), f"repeat it with: {self.command}"]
@@ -83,19 +73,17 @@ class ChaosRunReport:
         return "\n".join(lines)
 
     def to_json(self) -> str:
-        """Return the report as JSON."""
-        document = {"version": REPORT_SCHEMA_VERSION, "held": self.has_passed, **asdict(self)}
+        document = {"version": _SCHEMA_VERSION, "held": self.has_passed, **asdict(self)}
         return json.dumps(document, indent=2)
 
 
 def align_columns(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
-    """Format rows as lines with left-aligned columns and no trailing spaces."""
     lines = [header, *rows]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     return ["  ".join(map(str.ljust, line, widths)).rstrip() for line in lines]
 
 
-def _format_fault_table(steps: Sequence[ChaosStepReport]) -> str:
+def _fault_table(steps: Sequence[ChaosStepReport]) -> str:
     times: dict[str, list[float]] = defaultdict(list)
     counts: dict[str, int] = defaultdict(int)
     for step in steps:
@@ -115,16 +103,16 @@ def _format_fault_table(steps: Sequence[ChaosStepReport]) -> str:
     return "\n".join(align_columns(("FAULT", "COUNT", "RECOVERY", "LONGEST"), rows)) if rows else ""
 
 
-def _format_trend_table(trends: Sequence[UsageTrend]) -> str:
+def _trend_table(trends: Sequence[UsageTrend]) -> str:
     if not trends:
         return ""
     rows = [
         (
             each.who,
-            _format_first_last_highest(each, lambda sample: str(sample.descriptors)),
-            _format_first_last_highest(each, lambda sample: f"{sample.memory_mb:.0f}"),
+            _format_trend(each, lambda sample: str(sample.descriptors)),
+            _format_trend(each, lambda sample: f"{sample.memory_mb:.0f}"),
             str(each.samples),
-            (each.growth and "GROWS") or ("flat" if each.samples >= MIN_SAMPLES_FOR_TREND else "too few samples"),
+            (each.growth and "GROWS") or ("flat" if each.samples >= MIN_SAMPLES else "too few samples"),
         )
         for each in trends
     ]
@@ -132,5 +120,5 @@ def _format_trend_table(trends: Sequence[UsageTrend]) -> str:
     return "\n".join(("first/last/highest of each kind of process", *align_columns(head, rows)))
 
 
-def _format_first_last_highest(trend: UsageTrend, show: Callable[[UsageSample], str]) -> str:
+def _format_trend(trend: UsageTrend, show: Callable[[UsageSample], str]) -> str:
     return "/".join(show(each) for each in (trend.first, trend.last, trend.highest))

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import click
 
-from quaestor_actors.chaos.plan import ALL_FAULTS, FaultKind, generate_chaos_steps
+from quaestor_actors.chaos.plan import ALL_FAULTS, FaultKind, plan_steps
 from quaestor_actors.chaos.report import ChaosRunReport
 from quaestor_actors.cli.options import config_directory_option
 from quaestor_actors.errors import OperationError
@@ -85,11 +85,11 @@ def chaos(
         _print_progress(f"a copy of {cluster.config_copy.original_directory} runs in {cluster.directory}")
         outcome = run_chaos_plan(
             cluster,
-            islice(generate_chaos_steps(seed, faults, first=first), count),
+            islice(plan_steps(seed, faults, first=first), count),
             seconds=minutes * 60,
             print_line=_print_progress,
         )
-        evidence = str(cluster.save_logs_and_state()) if outcome.failed_checks else None
+        evidence = str(cluster.save_evidence()) if outcome.failed_checks else None
     verdict = ChaosRunReport(
         seed=seed,
         command=command,

@@ -13,19 +13,14 @@ from quaestor_actors.core.peers.keys import GroupDataKey
 from quaestor_actors.core.store import MAX_OPERATIONS, Delete, Operation, Put
 
 MAX_BATCH_BYTES: Final = 250_000
-"""The maximum size in bytes of one batch of writes to etcd.
-
-etcd accepts 1.5 MB, but a batch must be small enough to reach its disks within a second.
-"""
-ETCD_ENTRY_OVERHEAD_BYTES: Final = 64
-"""The approximate bytes that etcd stores for a change besides its key and its value."""
-ETCD_PAGE_OVERHEAD_FACTOR: Final = 1.25
-"""The overhead factor of etcd's database, whose pages are not full."""
+"""etcd accepts 1.5 MB, but a batch must be small enough to reach its disks within a second."""
+_ENTRY_OVERHEAD_BYTES: Final = 64
+"""Roughly what etcd stores for a change besides its key and its value."""
+_PAGE_OVERHEAD: Final = 1.25
+"""The pages of etcd's database are not full."""
 
 
-def iter_value_changes(
-    backup: Backup, current: Mapping[GroupDataKey, str]
-) -> Iterator[tuple[GroupDataKey, str | None]]:
+def _iter_changes(backup: Backup, current: Mapping[GroupDataKey, str]) -> Iterator[tuple[GroupDataKey, str | None]]:
     """Yield the name and the new value of each group value that a restore changes.
 
     Deletions come first, with None as the value. Groups that are not in the backup keep their values.
@@ -40,26 +35,25 @@ def count_changes(backup: Backup, current: Mapping[GroupDataKey, str]) -> dict[t
     The result is by group name and state name. States without changes are left out.
     """
     counts: defaultdict[tuple[str, str], Counter[str]] = defaultdict(Counter)
-    for name, value in iter_value_changes(backup, current):
+    for name, value in _iter_changes(backup, current):
         counts[name.group, name.state]["delete" if value is None else "replace" if name in current else "add"] += 1
     return dict(counts)
 
 
 def list_restore_operations(backup: Backup, current: Mapping[GroupDataKey, str]) -> Iterator[Operation]:
-    """Yield the etcd operations that restore the group values of a backup."""
-    for name, value in iter_value_changes(backup, current):
+    for name, value in _iter_changes(backup, current):
         yield Delete(key=name.etcd_key) if value is None else Put(key=name.etcd_key, value=value)
 
 
-def describe_space_shortage(backup: Backup, current: Mapping[GroupDataKey, str], space: DatabaseSpace) -> str:
+def describe_shortage(backup: Backup, current: Mapping[GroupDataKey, str], space: DatabaseSpace) -> str:
     """Return why etcd has too little space for a restore, or "" if it is estimated to fit.
 
     Deletions free no space: previous values take space until the history is compacted.
     """
     sizes = (
-        len(name.etcd_key.encode()) + len((value or "").encode()) for name, value in iter_value_changes(backup, current)
+        len(name.etcd_key.encode()) + len((value or "").encode()) for name, value in _iter_changes(backup, current)
     )
-    needed = int(sum(size + ETCD_ENTRY_OVERHEAD_BYTES for size in sizes) * ETCD_PAGE_OVERHEAD_FACTOR)
+    needed = int(sum(size + _ENTRY_OVERHEAD_BYTES for size in sizes) * _PAGE_OVERHEAD)
     if not space.quota_bytes or space.used_bytes + needed <= space.quota_bytes:
         return ""
     return (
@@ -85,15 +79,13 @@ def split_into_batches(operations: Iterable[Operation]) -> Iterator[list[Operati
     yield batch
 
 
-def choose_job_histories_to_restore(
-    saved_records: Mapping[JobHistoryKey, JobHistory], jobs: Iterable[JobHistoryKey]
+def choose_histories(
+    saved: Mapping[JobHistoryKey, JobHistory], jobs: Iterable[JobHistoryKey]
 ) -> dict[JobHistoryKey, JobHistory]:
     """Return the saved history to restore for each job whose agent is in the backup.
 
     A job gets the history that was saved for its own host. If the backup has none for that host, the job gets that of
     another host. A paused history is preferred then, because a pause is easier to undo than a run.
     """
-    by_agent = {
-        name.agent: record for name, record in sorted(saved_records.items(), key=lambda each: bool(each[1].paused))
-    }
-    return {job: saved_records.get(job, by_agent[job.agent]) for job in jobs if job.agent in by_agent}
+    by_agent = {name.agent: record for name, record in sorted(saved.items(), key=lambda each: bool(each[1].paused))}
+    return {job: saved.get(job, by_agent[job.agent]) for job in jobs if job.agent in by_agent}

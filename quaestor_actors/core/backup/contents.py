@@ -13,8 +13,6 @@ from quaestor_actors.util.records import NOT_STORED, Key
 
 
 class JobHistoryKey(NamedTuple):
-    """The agent and host that identify a job's history in a backup."""
-
     agent: str
     host: str = ""
     """The job's host, or "" if the job floats or its cluster has only one host."""
@@ -25,7 +23,7 @@ class JobHistoryKey(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backup:
-    """The contents of a backup: the values of groups, and a cluster's job and one-off step records."""
+    """The values of groups, and a cluster's records of jobs and one-off steps."""
 
     taken_at: float
     """When the backup was taken, in seconds since the epoch."""
@@ -52,7 +50,6 @@ class Backup:
 
 
 def select_group(backup: Backup, group: str) -> Backup:
-    """Return the part of a backup that belongs to one group."""
     if backup.only_group == group:
         return backup
     values = {name: value for name, value in backup.values.items() if name.group == group}
@@ -73,8 +70,8 @@ def describe_backup_overwrite_risk(previous: Backup, new: Backup) -> str:
 
     The text is the rest of a sentence about the file.
     """
-    if (scope := _describe_what_is_backed_up(previous)) != _describe_what_is_backed_up(new):
-        return f"has a backup of {scope}, and the new one is of {_describe_what_is_backed_up(new)}"
+    if (scope := _describe_scope(previous)) != _describe_scope(new):
+        return f"has a backup of {scope}, and the new one is of {_describe_scope(new)}"
     if previous.highest_revision and not (previous.source_id and previous.source_id == new.source_id):
         return "has a backup that may come from another or an earlier etcd, so overwriting it may lose data"
     if previous.highest_revision > new.highest_revision:
@@ -85,7 +82,7 @@ def describe_backup_overwrite_risk(previous: Backup, new: Backup) -> str:
     return ""
 
 
-def _describe_what_is_backed_up(backup: Backup) -> str:
+def _describe_scope(backup: Backup) -> str:
     if backup.cluster:
         return f"the cluster {backup.cluster!r}"
     return f"the group {backup.only_group!r}" if backup.only_group else "all groups"

@@ -48,19 +48,12 @@ def plan_leadership_takeover(
     """Yield the next etcd writes that make the restore command the leader of all groups.
 
     The restore leads when there are no more operations, and `find_leaders_to_replace` finds no leader.
-
-    Args:
-        groups: as the store has them now.
-        restored_groups: the groups of the backup. Nobody may begin to lead them either.
-        lease: the lease of the restore.
-        by: the name of the user who restores.
+    Nobody may begin to lead the `restored_groups` of the backup either. `by` names the user who restores.
     """
     leaders = find_leaders_to_replace(groups, lease)
     for name in sorted({*restored_groups, *leaders}):
-        group, own = (
-            groups.get(name, GroupState()),
-            keys.build_candidate_key(name, lease, BACKUP_RESTORE_CANDIDATE_NAME),
-        )
+        group = groups.get(name, GroupState())
+        own = keys.build_candidate_key(name, lease, BACKUP_RESTORE_CANDIDATE_NAME)
         if own not in group.candidates:
             yield Put(key=own, value=BACKUP_RESTORE_CANDIDATE_NAME, lease=lease)
         request = HandOverRequest(token=group.token, next_leader=BACKUP_RESTORE_CANDIDATE_NAME, requester=by)
@@ -69,10 +62,7 @@ def plan_leadership_takeover(
 
 
 def build_operations_to_resign_as_leader(group: str, lease: int) -> list[Operation]:
-    """Return the etcd operations that end the restore's leadership of a group.
-
-    They let the next member lead, and tell it why.
-    """
+    """Return the operations that end the restore's leadership of a group, and tell the next leader why."""
     why = Put(
         key=keys.build_end_reason_key(group),
         value=encode_end_reason(BACKUP_RESTORE_CANDIDATE_NAME, "the backup is restored"),

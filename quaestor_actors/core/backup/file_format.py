@@ -1,6 +1,4 @@
-"""The backup file format: JSON lines, with a header first and a SHA-256 checksum last.
-
-The checksum covers all lines before it.
+"""The backup file format: JSON lines, with a header first and last a SHA-256 checksum of all lines before it.
 
 Readers ignore unknown fields. A new kind of line needs a new version.
 """
@@ -30,40 +28,31 @@ _encode_json = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encod
 
 
 class UnusableBackupError(ValueError):
-    """A backup file cannot be used. The message says why."""
+    """The file is damaged, cut off, or of a later version. The message says which."""
 
 
 def format_backup(backup: Backup) -> Iterator[bytes]:
-    """Yield the lines of the file that stores a backup."""
     checksum = sha256()
-    for document in _iter_json_lines(backup):
+    for document in _iter_lines(backup):
         line = f"{_encode_json(document)}\n".encode(errors="backslashreplace")
         checksum.update(line)
         yield line
-    yield _format_checksum_line(checksum.hexdigest())
+    yield _checksum_line(checksum.hexdigest())
 
 
 def parse_header(line: bytes) -> Backup:
-    """Parse the first line of a backup file into a `Backup` that has only its metadata.
-
-    Raises:
-        UnusableBackupError: it is damaged, or of a later version.
-    """
+    """Return a `Backup` that has only the metadata of a file's first line, or raise UnusableBackupError."""
     try:
         document = json.loads(line)
-        if (version := _read_field(document, "version", int)) == FORMAT_VERSION:
+        if (version := _field(document, "version", int)) == FORMAT_VERSION:
             return records.decode(Backup, document)
     except records.DAMAGED as error:
-        raise _build_damage_error(line, 1) from error
+        raise _damage_error(line, 1) from error
     raise UnusableBackupError(f"has format {version}, and this version of quaestor reads format {FORMAT_VERSION}")
 
 
 def parse_backup(lines: Iterable[bytes]) -> Backup:
-    """Return the backup in the lines of a file.
-
-    Raises:
-        UnusableBackupError: it is damaged, cut off, or of a later version.
-    """
+    """Return the backup in the lines of a file, or raise UnusableBackupError."""
     rest = iter(lines)
     first = next(rest, b"")
     header, checksum = parse_header(first), sha256(first)
@@ -76,25 +65,25 @@ def parse_backup(lines: Iterable[bytes]) -> Backup:
             if "sha256" in document:
                 break
             if "job" in document:
-                job = JobHistoryKey(_read_field(document, "job", str), _read_field(document, "host", str))
-                jobs[job] = parse_job_record(_read_field(document, "record", str))
+                job = JobHistoryKey(_field(document, "job", str), _field(document, "host", str))
+                jobs[job] = parse_job_record(_field(document, "record", str))
             elif "step" in document:
-                steps[_read_field(document, "step", str)] = _read_field(document, "record", str)
+                steps[_field(document, "step", str)] = _field(document, "record", str)
             else:
-                group, state = intern(_read_field(document, "group", str)), intern(_read_field(document, "state", str))
-                name = GroupDataKey(group, state, _read_field(document, "key", str))
-                values[name] = _read_field(document, "value", str)
+                group, state = intern(_field(document, "group", str)), intern(_field(document, "state", str))
+                name = GroupDataKey(group, state, _field(document, "key", str))
+                values[name] = _field(document, "value", str)
         except records.DAMAGED as error:
-            raise _build_damage_error(line, number) from error
+            raise _damage_error(line, number) from error
         checksum.update(line)
     else:
         raise UnusableBackupError("is cut off: its checksum is missing")
-    if line != _format_checksum_line(checksum.hexdigest()) or next(rest, None) is not None:
+    if line != _checksum_line(checksum.hexdigest()) or next(rest, None) is not None:
         raise UnusableBackupError("is damaged: it does not match its checksum")
     return replace(header, values=values, job_histories=jobs, steps=steps)
 
 
-def _iter_json_lines(backup: Backup) -> Iterator[Mapping[str, object]]:
+def _iter_lines(backup: Backup) -> Iterator[Mapping[str, object]]:
     yield {"format": FORMAT_NAME, "version": FORMAT_VERSION, **records.encode(backup)}
     for (group, state, key), value in backup.values.items():
         yield {"group": group, "state": state, "key": key, "value": value}
@@ -104,16 +93,16 @@ def _iter_json_lines(backup: Backup) -> Iterator[Mapping[str, object]]:
         yield {"step": agent, "record": text}
 
 
-def _format_checksum_line(checksum: str) -> bytes:
+def _checksum_line(checksum: str) -> bytes:
     return f"{_encode_json({'sha256': checksum})}\n".encode()
 
 
-def _read_field(document: Mapping[str, object], name: str, kind: type[T]) -> T:
+def _field(document: Mapping[str, object], name: str, kind: type[T]) -> T:
     if not isinstance(found := document[name], kind):
         raise TypeError(f"{name} is no {kind.__name__}")
     return found
 
 
-def _build_damage_error(line: bytes, number: int) -> UnusableBackupError:
+def _damage_error(line: bytes, number: int) -> UnusableBackupError:
     what = "damaged" if line.endswith(b"\n") else "cut off"
     return UnusableBackupError(f"is {what} in line {number}")

@@ -28,7 +28,6 @@ class PortProbe(WireMessage):
     port: int
     purpose: str
     error: str = ""
-    """The reason why the attempt has failed, or empty."""
 
 
 def list_port_probes(spec: ClusterSpec) -> Iterator[PortProbe]:
@@ -54,10 +53,7 @@ def find_blocked_ports(probes: Mapping[str, Sequence[PortProbe]], *, joined: Col
 
     A host that is silent on all ports and sends nothing looks like one that is switched off, so it is not reported.
     A refused connection counts only if a program is known to listen on that port.
-
-    Args:
-        probes: the finished attempts, by the host that has made them.
-        joined: the hosts whose greetings arrive.
+    `probes` has the finished attempts by the host that made them, and `joined` the hosts whose greetings arrive.
     """
     made = [probe for each in probes.values() for probe in each]
     running = {*joined, *(probe.host for probe in made if probe.error in {"", REFUSED})}

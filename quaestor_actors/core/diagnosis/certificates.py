@@ -12,14 +12,11 @@ class CertificateFiles(NamedTuple):
 
     chain_file: str
     key_file: str
-    """The path of the private key file, which is the certificate's own file if that contains the key."""
+    """The certificate's own file, if that contains the key."""
 
 
 def list_certificates(spec: ClusterSpec) -> tuple[CertificateFiles, ...]:
-    """Return the certificate files that a cluster presents as a server or as a client.
-
-    They are those of the balancer, of the API, and of the cluster as a client of services and of etcd.
-    """
+    """Return those of the balancer, of the API, and of the cluster as a client of services and of etcd."""
     tls = [each.tls for each in spec.agents if each.tls.client_certificate] + [store.tls for store in spec.stores]
     pairs = {(each.client_certificate, each.client_private_key_file) for each in tls}
     pairs |= {(each.certificate, each.private_key_file) for each in (spec.balancer, spec.api) if each is not None}

@@ -9,14 +9,7 @@ def add_reached_cpu_limit(reason: str, *, used_s: float | None, limit_s: int | N
     """Return the reason of an exit, with the CPU time and its limit if that may be why the process was killed.
 
     The kernel ends a process at this limit with a SIGKILL that looks like any other.
-
-    Args:
-        reason: how the process ended.
-        used_s: the CPU time that the kernel has counted for the process, or None if it is unknown.
-        limit_s: `cpu` of its `rlimits`, or None if it has none.
     """
-    if reason != "killed by SIGKILL" or used_s is None or limit_s is None or limit_s == UNLIMITED:
-        return reason
-    if used_s < limit_s:
+    if reason != "killed by SIGKILL" or used_s is None or limit_s is None or limit_s == UNLIMITED or used_s < limit_s:
         return reason
     return f"{reason} after {used_s:.1f} s of CPU time, and its limit is {limit_s} s"

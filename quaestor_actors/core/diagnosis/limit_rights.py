@@ -1,7 +1,5 @@
 """Decides whether a launcher may set cgroup limits on its members, and what to grant if it may not.
 
-All functions are pure.
-
 The rules are those of the kernel's cgroup-v2 document and of systemd's CGROUP_DELEGATION: a program makes groups only
 below the one in which it was started, and where systemd runs, only if systemd has delegated that group.
 """
@@ -16,15 +14,13 @@ from quaestor_actors.core.member.limits import LAUNCHER_CGROUP_NAME, CgroupContr
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.util.data_classes import dataclass
 
-SYSTEMD_DELEGATE_SETTING = "Delegate=cpu memory"
-_MAX_NAMED_PROCESSES = 3
-_UNIFIED_HIERARCHY_REMEDY = "boot with the kernel options `systemd.unified_cgroup_hierarchy=1 cgroup_no_v1=all`"
+DELEGATE_SETTING = "Delegate=cpu memory"
+_MAX_NAMED = 3
+_BOOT_REMEDY = "boot with the kernel options `systemd.unified_cgroup_hierarchy=1 cgroup_no_v1=all`"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EnclosingSystemdUnit:
-    """The systemd service or scope that contains a cgroup."""
-
     name: str
     is_user_unit: bool
     """Whether the unit belongs to a user's own service manager, and not to the system's."""
@@ -46,15 +42,11 @@ class LauncherCgroupPermissions:
     """The directory of the cgroup below which the launcher creates cgroups, or None without cgroup v2."""
     uid: int = 0
     v1_controllers: frozenset[str] = frozenset()
-    """The controllers that are bound to cgroup v1."""
     missing_controllers: frozenset[str] = frozenset()
     available_controllers: frozenset[str] = frozenset()
-    """The controllers that the launcher's base cgroup has received from its parent."""
+    """The controllers that `home` has received from its parent."""
     is_root_cgroup: bool = False
-    """Whether the launcher's base cgroup is the machine's root cgroup.
-
-    The root may have processes besides its child cgroups.
-    """
+    """Whether `home` is the machine's root cgroup, which may have processes besides its child cgroups."""
     has_systemd: bool = False
     is_delegated: bool = False
     is_main_process: bool = False
@@ -62,13 +54,11 @@ class LauncherCgroupPermissions:
     is_read_only: bool = False
     is_writable: bool = False
     foreign_processes: tuple[str, ...] = ()
-    """Readable descriptions of the processes in the launcher's base cgroup that are not the cluster's."""
+    """Descriptions of the processes in `home` that are not the cluster's."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CgroupLimitProblem:
-    """The reason why a CPU or memory limit cannot be enforced, with its remedy."""
-
     cause: str
     remedy: str
 
@@ -76,15 +66,15 @@ class CgroupLimitProblem:
 def find_machine_cgroup_problem(
     rights: LauncherCgroupPermissions, controller: CgroupController
 ) -> CgroupLimitProblem | None:
-    """Return the problem that prevents a cgroup limit on this whole machine, or None if there is none."""
+    """Return the problem that prevents the limit on this whole machine, whoever starts the launcher."""
     if controller in rights.v1_controllers:
         return CgroupLimitProblem(
-            cause=f"the {controller} controller of this machine is bound to cgroup v1", remedy=_UNIFIED_HIERARCHY_REMEDY
+            cause=f"the {controller} controller of this machine is bound to cgroup v1", remedy=_BOOT_REMEDY
         )
     if rights.home is None:
         mount = "mount it as root: `mount -t cgroup2 none /sys/fs/cgroup`"
         return CgroupLimitProblem(
-            cause="cgroup v2 is not mounted", remedy=_UNIFIED_HIERARCHY_REMEDY if rights.has_systemd else mount
+            cause="cgroup v2 is not mounted", remedy=_BOOT_REMEDY if rights.has_systemd else mount
         )
     if controller in rights.missing_controllers:
         option = "CONFIG_MEMCG" if controller is CgroupController.MEMORY else "CONFIG_CFS_BANDWIDTH"
@@ -98,30 +88,28 @@ def find_machine_cgroup_problem(
 def find_why_limit_cannot_be_enforced(
     rights: LauncherCgroupPermissions, controller: CgroupController
 ) -> CgroupLimitProblem | None:
-    """Return the problem that keeps this launcher from enforcing a cgroup limit, or None if there is none."""
     found = find_machine_cgroup_problem(rights, controller)
     if found is not None or rights.home is None:
         return found
-    judge = _find_cgroup_problem_on_systemd_host if rights.has_systemd else _find_cgroup_problem_without_systemd
+    judge = _check_with_systemd if rights.has_systemd else _check_without_systemd
     return judge(rights, rights.home, controller)
 
 
-def _find_cgroup_problem_on_systemd_host(
+def _check_with_systemd(
     rights: LauncherCgroupPermissions, home: PurePath, controller: CgroupController
 ) -> CgroupLimitProblem | None:
     unit = find_systemd_unit_of_cgroup(home)
     if unit is not None and rights.is_main_process:
         systemctl = "systemctl --user" if unit.is_user_unit else "systemctl"
         remedy = (
-            f"its unit needs `{SYSTEMD_DELEGATE_SETTING}`, and no `ProtectControlGroups`: "
+            f"its unit needs `{DELEGATE_SETTING}`, and no `ProtectControlGroups`: "
             "write it again with `quaestor "
             f"install-service --force`, then run `{systemctl} daemon-reload` and `{systemctl} restart {unit.name}`"
         )
     else:
         scope = f"systemd-run{' --user' if rights.uid else ''} --scope -p Delegate=yes quaestor cluster ..."
         remedy = (
-            f"start the cluster with `{scope}`, or as a service of `quaestor install-service` "
-            f"(`{SYSTEMD_DELEGATE_SETTING}`)"
+            f"start the cluster with `{scope}`, or as a service of `quaestor install-service` (`{DELEGATE_SETTING}`)"
         )
     name = str(home) if unit is None else unit.name
     if not rights.is_delegated:
@@ -129,19 +117,19 @@ def _find_cgroup_problem_on_systemd_host(
     if rights.is_read_only or not rights.is_writable:
         return CgroupLimitProblem(cause=f"the cluster may not write to the control group {name}", remedy=remedy)
     if rights.foreign_processes:
-        return CgroupLimitProblem(cause=_describe_shared_cgroup(rights, name), remedy=remedy)
+        return CgroupLimitProblem(cause=_describe_sharing(rights, name), remedy=remedy)
     if controller in rights.available_controllers:
         return None
     if unit is not None and unit.is_user_unit:
         remedy = (
-            f"as root, add `{SYSTEMD_DELEGATE_SETTING}` below `[Service]` with `systemctl edit "
+            f"as root, add `{DELEGATE_SETTING}` below `[Service]` with `systemctl edit "
             f"user@{rights.uid}.service`, and restart "
             f"that unit; then {remedy}"
         )
     return CgroupLimitProblem(cause=f"systemd has not delegated the {controller} controller to {name}", remedy=remedy)
 
 
-def _find_cgroup_problem_without_systemd(
+def _check_without_systemd(
     rights: LauncherCgroupPermissions, home: PurePath, controller: CgroupController
 ) -> CgroupLimitProblem | None:
     if rights.is_read_only:
@@ -150,12 +138,12 @@ def _find_cgroup_problem_without_systemd(
     if not rights.is_writable:
         own = home / f"quaestor-{rights.uid}" if rights.is_root_cgroup else home
         # Only these: the group's other files are its own limits, which belong to its parent.
-        files = f"{_quote_path(own)} {_quote_path(own)}/cgroup.procs {_quote_path(own)}/cgroup.subtree_control"
+        files = f"{_quote(own)} {_quote(own)}/cgroup.procs {_quote(own)}/cgroup.subtree_control"
         remedy = f"as root, run `chown {rights.uid} {files}`, and start the cluster again"
         if rights.is_root_cgroup:
-            leaf = _quote_path(own / LAUNCHER_CGROUP_NAME)
+            leaf = _quote(own / LAUNCHER_CGROUP_NAME)
             remedy = (
-                f"as root, run `{_build_enable_controllers_command(home, *CgroupController)}; mkdir -p {leaf}; "
+                f"as root, run `{_enable_command(home, *CgroupController)}; mkdir -p {leaf}; "
                 f"chown {rights.uid} {files}; "
                 f"echo $$ > {leaf}/cgroup.procs`, and start the cluster from that shell, as its user"
             )
@@ -163,42 +151,36 @@ def _find_cgroup_problem_without_systemd(
     if controller not in rights.available_controllers:
         return CgroupLimitProblem(
             cause=f"the control group {home} has not got the {controller} controller",
-            remedy=f"as root, run `{_build_enable_controllers_command(home.parent, controller)}` (for a container, "
-            "on its host), "
+            remedy=f"as root, run `{_enable_command(home.parent, controller)}` (for a container, on its host), "
             "and start the cluster again",
         )
     if rights.foreign_processes:
-        leaf = _quote_path(home / LAUNCHER_CGROUP_NAME)
-        procs = f"{_quote_path(home)}/cgroup.procs"
+        leaf = _quote(home / LAUNCHER_CGROUP_NAME)
+        procs = f"{_quote(home)}/cgroup.procs"
         moving = f"mkdir -p {leaf}; while read p; do echo $p > {leaf}/cgroup.procs; done < {procs}"
         return CgroupLimitProblem(
-            cause=_describe_shared_cgroup(rights, str(home)), remedy=f"move all of them before the start: `{moving}`"
+            cause=_describe_sharing(rights, str(home)), remedy=f"move all of them before the start: `{moving}`"
         )
     return None
 
 
-def _describe_shared_cgroup(rights: LauncherCgroupPermissions, name: str) -> str:
-    named = ", ".join(rights.foreign_processes[:_MAX_NAMED_PROCESSES]) + (
-        ", ..." if len(rights.foreign_processes) > _MAX_NAMED_PROCESSES else ""
+def _describe_sharing(rights: LauncherCgroupPermissions, name: str) -> str:
+    named = ", ".join(rights.foreign_processes[:_MAX_NAMED]) + (
+        ", ..." if len(rights.foreign_processes) > _MAX_NAMED else ""
     )
     return f"the control group {name} also has processes that are not the cluster's ({named})"
 
 
-def _build_enable_controllers_command(group: PurePath, *controllers: CgroupController) -> str:
-    return f"echo {' '.join(f'+{each}' for each in controllers)} > {_quote_path(group)}/cgroup.subtree_control"
+def _enable_command(group: PurePath, *controllers: CgroupController) -> str:
+    return f"echo {' '.join(f'+{each}' for each in controllers)} > {_quote(group)}/cgroup.subtree_control"
 
 
-def _quote_path(path: PurePath) -> str:
+def _quote(path: PurePath) -> str:
     return shlex.quote(str(path))
 
 
 def find_descendant_pids(parents: Mapping[int, int], ancestors: Container[int]) -> set[int]:
-    """Return the pids in a cgroup that are among `ancestors` or descend from one of them.
-
-    Args:
-        parents: the parent of each process of the group.
-        ancestors: their pids.
-    """
+    """Return the pids that are among `ancestors` or descend from one of them. `parents` has each process's parent."""
     found = {pid for pid in parents if pid in ancestors}
     while more := {pid for pid, parent in parents.items() if parent in found} - found:
         found |= more
@@ -215,7 +197,6 @@ class UnenforcedLimit:
     remedy: str
 
     def __str__(self) -> str:
-        """Return the warning as one line."""
         return f"{self.where}: {self.problem}; {self.remedy}"
 
 
@@ -230,10 +211,7 @@ def list_configured_limits(spec: ClusterSpec) -> Iterator[tuple[AgentSpec, Cgrou
 
 
 def locate_limit_in_configuration(agent: AgentSpec, controller: CgroupController) -> str:
-    """Return where an agent's CPU or memory limit is set in the configuration.
-
-    If the configuration was built in Python and has no file, the text only names the key and the agent.
-    """
+    """Return where a limit is set in the configuration's file. Without a file, only the key and agent are named."""
     return dict(agent.limit_places).get(controller.config_key, f"{controller.config_key} of {agent.agent_type}")
 
 
@@ -242,11 +220,7 @@ def build_limit_warning(
 ) -> UnenforcedLimit:
     """Return the warning that an agent's CPU or memory limit cannot be enforced.
 
-    Args:
-        agent: has the limit.
-        controller: would enforce it.
-        found: the obstacle.
-        if_started_here: no launcher runs, and the obstacle is one of this shell; a service has another group.
+    With `if_started_here`, no launcher runs, and the obstacle is one of this shell; a service has another group.
     """
     effect = "would run without this limit if started from this shell" if if_started_here else "run without this limit"
     return UnenforcedLimit(

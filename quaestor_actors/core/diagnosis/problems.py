@@ -10,23 +10,17 @@ from enum import StrEnum
 from quaestor_actors.util.data_classes import dataclass
 
 MAX_CLOCK_SKEW_S = 2.0
-"""The maximum seconds by which this machine's clock may differ from etcd's without a warning.
+"""A larger difference from etcd's clock makes times in logs and leases misleading. etcd tells only whole seconds."""
 
-A larger difference makes times in logs and leases misleading. etcd reports its time only in whole seconds.
-"""
-
-BASE_FILE_DESCRIPTORS = 256
+_BASE_DESCRIPTORS = 256
 """How many descriptors an actor's process needs in addition to its connections."""
-FILE_DESCRIPTORS_PER_MEMBER = 5
-CERTIFICATE_RENEWAL_PERIOD = timedelta(days=30)
+_DESCRIPTORS_PER_MEMBER = 5
+_RENEWAL_PERIOD = timedelta(days=30)
 """The time before its expiry at which a certificate valid for a year or more should be renewed."""
-MAX_NAMED_PROCESSES = 20
-"""The maximum number of processes that a message names."""
+_MAX_NAMED = 20
 
 
 class Severity(StrEnum):
-    """How serious a finding is."""
-
     ERROR = "error"
     """Something does not work, or is not safe."""
     WARNING = "warning"
@@ -50,37 +44,24 @@ class Finding:
 
 
 def build_kill_command(pids: Iterable[int]) -> str:
-    """Return a `kill` command line with which an operator can end members and their children.
-
-    It ends their process groups.
-    """
+    """Return the command line with which an operator ends the process groups of members."""
     return " ".join(("kill", "--", *(f"-{pid}" for pid in sorted(pids))))
 
 
 def describe_leftover_members(members: Mapping[int, str], cluster: str) -> str:
-    """Return a message about members that keep running without their cluster.
-
-    Args:
-        members: their names by pid.
-        cluster: its name.
-    """
+    """Return a message about members, given by pid, that keep running without their cluster."""
     is_one = len(members) == 1
     them = "it" if is_one else "them"
     count = "1 member keeps running" if is_one else f"{len(members)} members keep running"
     named = (
-        ""
-        if len(members) > MAX_NAMED_PROCESSES
-        else ": " + ", ".join(f"{name} (pid {pid})" for pid, name in members.items())
+        "" if len(members) > _MAX_NAMED else ": " + ", ".join(f"{name} (pid {pid})" for pid, name in members.items())
     )
     end = shlex.join(("quaestor", "down", "--members", "--cluster", cluster))
     return f"{count}{named}; the next `quaestor cluster` adopts {them}, `{end}` stops {them}"
 
 
 def check_clock_skew(offset_s: float, *, uncertainty_s: float, where: str) -> Finding | None:
-    """Return a finding if this machine's clock differs too much from etcd's, else None.
-
-    `offset_s` is how far this machine's clock is ahead.
-    """
+    """`offset_s` is how far this machine's clock is ahead of etcd's."""
     apart_s = abs(offset_s) - uncertainty_s
     if apart_s <= MAX_CLOCK_SKEW_S:
         return None
@@ -95,11 +76,8 @@ def check_clock_skew(offset_s: float, *, uncertainty_s: float, where: str) -> Fi
 
 
 def check_descriptor_limit(limit: int, *, members: int, where: str) -> Finding | None:
-    """Return a finding if the limit of open files is too low for the number of members, else None.
-
-    Our processes raise their limit to the hard limit.
-    """
-    needed = BASE_FILE_DESCRIPTORS + FILE_DESCRIPTORS_PER_MEMBER * members
+    """`limit` is the hard limit of open files, to which our processes raise their own."""
+    needed = _BASE_DESCRIPTORS + _DESCRIPTORS_PER_MEMBER * members
     if limit >= needed:
         return None
     return Finding(
@@ -112,8 +90,7 @@ def check_descriptor_limit(limit: int, *, members: int, where: str) -> Finding |
 
 
 def check_certificate_expiry(begins: datetime, ends: datetime, *, now: datetime, file: str) -> Finding | None:
-    """Return a finding if a certificate has expired or will expire soon, else None."""
-    if now < ends - min((ends - begins) / 10, CERTIFICATE_RENEWAL_PERIOD):
+    if now < ends - min((ends - begins) / 10, _RENEWAL_PERIOD):
         return None
     is_over = ends <= now
     return Finding(

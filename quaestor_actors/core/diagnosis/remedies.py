@@ -350,31 +350,26 @@ _EXIT_REMEDIES = (
 )
 """The remedies for a process that has ended without a known error."""
 
-_JOB_PREFIX_PATTERN = re.compile(r"run \d+ failed[^:]*: ")
-_LATE_START_PATTERN = re.compile(r"(?:^|; )did not serve within ")
-_FAILED_CHECK_PATTERN = re.compile(r"(?:^|; )(?:did not serve within |unhealthy\b)")
-_EXIT_PATTERN = re.compile(r"; (?:exited with code|killed by) ")
+_JOB_PREFIX = re.compile(r"run \d+ failed[^:]*: ")
+_LATE_START = re.compile(r"(?:^|; )did not serve within ")
+_FAILED_CHECK = re.compile(r"(?:^|; )(?:did not serve within |unhealthy\b)")
+_EXIT = re.compile(r"; (?:exited with code|killed by) ")
 
 
 def suggest_remedy(reason: str, agent: str) -> str:
-    """Return the advice that an operator gets for the reason of a member's failure.
-
-    Args:
-        reason: the whole reason: the cause, then how the process ended, then what followed.
-        agent: the member's agent, for the names of its keys.
-    """
+    """Return the advice for a member's failure. `reason` has the cause, how the process ended, and what followed."""
     # The last output is quoted only if it names no error, so its words are no evidence.
     reason = reason.partition(" (last output: ")[0]
-    ending = _EXIT_PATTERN.search(reason)
+    ending = _EXIT.search(reason)
     # A process that the cluster has stopped for a failed check has an end, too.
-    is_program_error = ending is not None and _FAILED_CHECK_PATTERN.search(reason, 0, ending.end()) is None
+    is_program_error = ending is not None and _FAILED_CHECK.search(reason, 0, ending.end()) is None
     cause = reason[: ending.start()] if ending is not None and is_program_error else reason.partition("; ")[0]
     for pattern, text in _select_remedies(reason, cause, is_program_error=is_program_error):
         if found := re.search(pattern, cause, re.IGNORECASE):
             return text.format(agent=agent, **found.groupdict())
     if is_program_error:
         return f"correct the program or the settings of {agent}: its output has the whole error"
-    if found := _JOB_PREFIX_PATTERN.match(reason):
+    if found := _JOB_PREFIX.match(reason):
         return suggest_remedy(reason[found.end() :], agent)
     return f"look for the cause in the events and the output of {agent}"
 
@@ -387,23 +382,19 @@ def _select_remedies(reason: str, cause: str, *, is_program_error: bool) -> tupl
     if is_program_error or cause.startswith(("port ", "run ")):
         return (*_CLUSTER_REMEDIES, *_OUTPUT_REMEDIES)
     of_probe = (*(_CONNECTION_REMEDIES if "(connection to " in cause else ()), *_ANSWER_REMEDIES)
-    if _LATE_START_PATTERN.search(reason):
+    if _LATE_START.search(reason):
         return (*of_probe, *_LATE_START_REMEDIES)
     return (*of_probe, *_FAILED_CHECK_REMEDIES, *_CLUSTER_REMEDIES, *_OUTPUT_REMEDIES, *_EXIT_REMEDIES)
 
 
 def suggest_etcd_remedy(reason: str) -> str:
-    """Return advice for a registry that cannot use its etcd, or "" if none is known.
-
-    Args:
-        reason: why the registry cannot use etcd.
-    """
+    """Return advice for a registry that cannot use its etcd, or "" if none is known."""
     if "Connection refused" in reason:
         return "start that etcd, or correct its address"
     return "that etcd hangs or has no majority, or the network to it is down" if "no answer" in reason else ""
 
 
-def suggest_remedy_for_withholding(reason: str) -> str:
+def suggest_withheld_remedy(reason: str) -> str:
     """Return what to do about a member that serves, and that a balancer gives no calls."""
     if "no load report within" in reason:
         return "open its port to all balancers in the firewall; if it is open, remove its max_concurrent_streams"

@@ -39,7 +39,6 @@ def check_package_version(
 
 
 def check_etcd_version(version: str, *, where: str) -> Finding | None:
-    """Return a finding if this version of etcd has known bugs, else None."""
     numbers = known_bugs.parse_version(version)
     fixed_in = {what: end for what, spans in _ETCD_BUGS for first, end in spans if first <= numbers < end}
     if not numbers or not fixed_in:

@@ -96,9 +96,7 @@ def plan_restore(backup: Backup, target: RestoreTarget) -> RestorePlan:
         raise ConflictError(f"another host's configuration does not list {here}: restore the backup on one of {listed}")
     if running := sorted(stored.running_one_off_steps):
         raise ConflictError(f"the one-off step {', '.join(running)} runs: restore the backup when it has ended")
-    if (space := etcd.read_space()) and (
-        space_problem := changes.describe_space_shortage(backup, stored.values, space)
-    ):
+    if (space := etcd.read_space()) and (space_problem := changes.describe_shortage(backup, stored.values, space)):
         raise ConflictError(f"{space_problem}: {ETCD_FULL_REMEDY}; nothing was restored")
     # Each claim gets a new token, also that of a member which has ended, or whose host does not answer.
     jobs = {*stored.job_records, *(name.agent for name, each, _ in list_members(hosts) if each.job is not None)}
@@ -122,8 +120,8 @@ def _plan_cluster(backup: Backup, hosts: Mapping[str, HostView], etcd: BackupEtc
     floating = {JobHistoryKey(MemberName.parse(member).agent) for member in list_floating_members(hosts) - services}
     restored = {name.agent for name in (*on_hosts, *floating)}
     return RestorePlan(
-        job_histories=changes.choose_job_histories_to_restore(backup.job_histories, on_hosts),
-        floating_job_histories=changes.choose_job_histories_to_restore(backup.job_histories, sorted(floating)),
+        job_histories=changes.choose_histories(backup.job_histories, on_hosts),
+        floating_job_histories=changes.choose_histories(backup.job_histories, sorted(floating)),
         steps=tuple(backup.steps) if etcd is not None and etcd.cluster else (),
         to_restart={each.member: each.pid for _, each, floats in members if floats and each.pid and each.job is None},
         unknown_jobs=tuple(sorted({name.agent for name in backup.job_histories} - restored)),

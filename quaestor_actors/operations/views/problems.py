@@ -19,7 +19,7 @@ from quaestor_actors.actors.problems import (
 )
 from quaestor_actors.actors.services import ServiceView
 from quaestor_actors.core.balancing.service_health import Cause
-from quaestor_actors.core.diagnosis.remedies import suggest_remedy, suggest_remedy_for_withholding
+from quaestor_actors.core.diagnosis.remedies import suggest_remedy, suggest_withheld_remedy
 from quaestor_actors.core.hosts.selector import MAX_NAMED_MEMBERS, append_host_to_member_name, format_member_list
 from quaestor_actors.core.job.record import JobRunOutcome
 from quaestor_actors.core.member_name import MemberName
@@ -219,7 +219,7 @@ def _suggest_remedy(problem: Problem, agent: AgentView | None, host: str) -> str
     if problem.cause is not None:
         return _advise_service(problem.cause, problem.agent or "AGENT")
     if problem.kind is ProblemKind.WITHHELD:
-        return suggest_remedy_for_withholding(problem.reason)
+        return suggest_withheld_remedy(problem.reason)
     if problem.member is not None and problem.member.is_excused:
         return "unless you have rolled back, read its output; it has succeeded before, so nothing waits for it"
     if agent is not None and agent.dependencies_away and problem.kind is not ProblemKind.JOB_FAILED:

@@ -14,7 +14,7 @@ import re
 from pathlib import Path
 
 from quaestor_actors.core.changes.plan import with_members_killed_at_shutdown
-from quaestor_actors.core.diagnosis.limit_rights import SYSTEMD_DELEGATE_SETTING, list_configured_limits
+from quaestor_actors.core.diagnosis.limit_rights import DELEGATE_SETTING, list_configured_limits
 from quaestor_actors.core.spec import ClusterSpec, ShutdownAction
 from quaestor_actors.core.tree.readiness import (
     TREE_START_ALLOWANCE_S,
@@ -212,7 +212,7 @@ def _render_cgroups(service: SystemdService) -> UnitLines:
         return [] if service.is_user_service else ["ProtectControlGroups=yes"]
     return [
         "# Members with memoryLimitMegabytes or cpuLimit get control groups below that of the service.",
-        SYSTEMD_DELEGATE_SETTING,
+        DELEGATE_SETTING,
         "# The kernel lets systemd start the next launcher only in a group that gives no controllers to its children.",
         "# So members that keep running have no limits until the next launcher, which sets them again.",
         f"ExecStopPost=-/bin/sh -c '{DISABLE_CONTROLLERS}'",

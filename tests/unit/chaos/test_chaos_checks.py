@@ -9,21 +9,21 @@ import pytest
 
 from quaestor_actors.actors.messages.view import ActorView, AgentView, MemberView, RegistryView, TreeView
 from quaestor_actors.chaos.checks import (
-    BALANCER_RECHECKS_LOCATION_AFTER_S,
-    DEAD_MEMBER_HANDOUT_GRACE_S,
+    DEAD_GRACE_S,
+    RECHECK_AFTER_S,
     DiscoveryAnswer,
     StaleAnswerChecker,
-    describe_duplicate_members,
-    explain_unhealthy_cluster,
+    describe_duplicates,
+    explain_unhealthy,
 )
 from quaestor_actors.chaos.plan import FaultTargetRole
 from quaestor_actors.chaos.processes import ObservedProcess, ProcessSnapshot
 from quaestor_actors.chaos.report import ChaosRunReport, align_columns
 from quaestor_actors.chaos.sampling import (
     MAX_DESCRIPTOR_GROWTH,
-    MIN_SAMPLES_FOR_TREND,
+    MIN_SAMPLES,
     UsageSample,
-    compute_resource_usage_trend,
+    compute_trend,
 )
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
 
@@ -60,12 +60,12 @@ def answer(asked_at: float, *ports: int) -> DiscoveryAnswer:
 
 def judged(*story: ProcessSnapshot | DiscoveryAnswer, judged_since: float = -math.inf) -> list[str]:
     staleness = StaleAnswerChecker(response_timeout_s=TIMEOUT_S)
-    staleness.answers_must_be_correct_since = judged_since
+    staleness.checked_since = judged_since
     wrong: list[str] = []
     for each in story:
         match each:
             case ProcessSnapshot():
-                wrong += staleness.check_answers_against_processes(each)
+                wrong += staleness.check(each)
             case DiscoveryAnswer():
                 staleness.add_answer(each)
     return wrong
@@ -111,11 +111,11 @@ def test__answer__names_a_live_member__is_valid() -> None:
 
 
 def test__answer__names_a_dead_member_within_the_limit__is_valid() -> None:
-    assert judged(seen(0, WORKER), seen(1), answer(1 + DEAD_MEMBER_HANDOUT_GRACE_S, PORT), seen(9)) == []
+    assert judged(seen(0, WORKER), seen(1), answer(1 + DEAD_GRACE_S, PORT), seen(9)) == []
 
 
 def test__answer__names_a_dead_member_later__is_a_violation() -> None:
-    (wrong,) = judged(seen(0, WORKER), seen(1), answer(1.1 + DEAD_MEMBER_HANDOUT_GRACE_S, PORT), seen(9))
+    (wrong,) = judged(seen(0, WORKER), seen(1), answer(1.1 + DEAD_GRACE_S, PORT), seen(9))
     assert f"names port {PORT}, which had been dead for 2.1 s" in wrong
 
 
@@ -124,7 +124,7 @@ def test__answer__dead_member_is_back_in_the_next_snapshot__is_valid() -> None:
 
 
 def test__answer__names_a_hung_member__is_a_violation_after_the_balancers_timeout() -> None:
-    known_s = DEAD_MEMBER_HANDOUT_GRACE_S + BALANCER_RECHECKS_LOCATION_AFTER_S + TIMEOUT_S
+    known_s = DEAD_GRACE_S + RECHECK_AFTER_S + TIMEOUT_S
     assert judged(seen(0, WORKER), seen(1, HUNG), answer(1 + known_s, PORT), seen(99, HUNG)) == []
     assert judged(seen(0, WORKER), seen(1, HUNG), answer(1.1 + known_s, PORT), seen(99, HUNG)) != []
 
@@ -135,7 +135,7 @@ def test__answer__names_a_port_without_a_process_for_long__is_a_violation() -> N
             seen(0, WORKER),
             answer(1, 9),
             seen(1.5, WORKER),
-            answer(1.1 + DEAD_MEMBER_HANDOUT_GRACE_S, 9),
+            answer(1.1 + DEAD_GRACE_S, 9),
             seen(9, WORKER),
         )
         != []
@@ -151,25 +151,21 @@ def test__answer__after_a_fault_in_the_balancer__age_counts_from_its_end() -> No
 def test__supervisor_that_waited_for_the_system__is_found_in_a_process_of_its_own() -> None:
     alone = ObservedProcess(pid=5, start_ticks=1, parent_pid=1, role=FaultTargetRole.AGENT, name="agents/Worker")
     snapshot = seen(0, *OTHERS, alone)
-    assert snapshot.find_actor_process("agent/Worker") == alone
-    assert (
-        snapshot.find_actor_process("agent/Other")
-        == snapshot.find_actor_process("registry")
-        == snapshot.find_by_name("agents")
-    )
-    assert snapshot.find_actor_process("balancer") is None
+    assert snapshot.find_actor("agent/Worker") == alone
+    assert snapshot.find_actor("agent/Other") == snapshot.find_actor("registry") == snapshot.find_by_name("agents")
+    assert snapshot.find_actor("balancer") is None
 
 
 def test__two_processes_of_a_member__in_two_snapshots__are_a_violation() -> None:
     both = (WORKER, replace(WORKER, pid=11))
-    assert describe_duplicate_members(seen(0, *both), seen(1, *both)) == ["Worker/1 has 2 live processes: pids 10, 11"]
+    assert describe_duplicates(seen(0, *both), seen(1, *both)) == ["Worker/1 has 2 live processes: pids 10, 11"]
     # In one snapshot, one process may be ending and its successor beginning.
-    assert describe_duplicate_members(seen(0, *both), seen(1, WORKER)) == []
-    assert describe_duplicate_members(seen(0, *both), seen(1, WORKER, replace(WORKER, pid=12))) == []
+    assert describe_duplicates(seen(0, *both), seen(1, WORKER)) == []
+    assert describe_duplicates(seen(0, *both), seen(1, WORKER, replace(WORKER, pid=12))) == []
 
 
 def test__healthy_cluster__has_no_problem() -> None:
-    assert explain_unhealthy_cluster(SPEC, tree(), seen(0, WORKER, *OTHERS), {"Worker": frozenset({PORT})}) is None
+    assert explain_unhealthy(SPEC, tree(), seen(0, WORKER, *OTHERS), {"Worker": frozenset({PORT})}) is None
 
 
 @pytest.mark.parametrize(
@@ -190,23 +186,23 @@ def test__healthy_cluster__has_no_problem() -> None:
 def test__unhealthy_cluster__names_the_problem(
     shown: TreeView | None, there: tuple[ObservedProcess, ...], told: set[int], why: str
 ) -> None:
-    assert why in (explain_unhealthy_cluster(SPEC, shown, seen(0, *there), {"Worker": frozenset(told)}) or "")
+    assert why in (explain_unhealthy(SPEC, shown, seen(0, *there), {"Worker": frozenset(told)}) or "")
 
 
 def test__growth__of_descriptors__is_reported() -> None:
     def series(last: int) -> list[UsageSample]:
-        return [UsageSample(descriptors=10 if n < 9 else last, memory_mb=50) for n in range(MIN_SAMPLES_FOR_TREND)]
+        return [UsageSample(descriptors=10 if n < 9 else last, memory_mb=50) for n in range(MIN_SAMPLES)]
 
-    assert compute_resource_usage_trend("root", series(10 + MAX_DESCRIPTOR_GROWTH)).growth is None
+    assert compute_trend("root", series(10 + MAX_DESCRIPTOR_GROWTH)).growth is None
     assert "root has 19 descriptors, after at most 10" in (
-        compute_resource_usage_trend("root", series(11 + MAX_DESCRIPTOR_GROWTH)).growth or ""
+        compute_trend("root", series(11 + MAX_DESCRIPTOR_GROWTH)).growth or ""
     )
-    assert compute_resource_usage_trend("root", series(99)[1:]).growth is None
+    assert compute_trend("root", series(99)[1:]).growth is None
 
 
 def test__growth__of_memory__is_reported() -> None:
-    samples = [UsageSample(descriptors=10, memory_mb=50 + 2 * n) for n in range(MIN_SAMPLES_FOR_TREND)]
-    assert "MB at the beginning" in (compute_resource_usage_trend("root", samples).growth or "")
+    samples = [UsageSample(descriptors=10, memory_mb=50 + 2 * n) for n in range(MIN_SAMPLES)]
+    assert "MB at the beginning" in (compute_trend("root", samples).growth or "")
 
 
 def test__verdict__broken__has_the_command_that_repeats_the_run() -> None:

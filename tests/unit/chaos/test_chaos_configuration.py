@@ -41,7 +41,7 @@ def test__copy__has_other_ports_and_the_same_settings(tmp_path: Path, ports: str
     assert len(set(after.agents[0].ports)) == 3
     assert after.agents[0].environment == before.agents[0].environment
     assert after.agents[0].arguments == before.agents[0].arguments
-    assert copy.build_valid_variant() != copy.intact_config_file_text != copy.build_invalid_variant()
+    assert copy.valid_variant() != copy.intact_text != copy.invalid_variant()
 
 
 def test__copy__alerts_nobody_and_leaves_the_ports_of_api_and_metrics_alone(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from itertools import islice
 
-from quaestor_actors.chaos.plan import ConfigVariant, FaultKind, FaultTargetRole, generate_chaos_steps, plan_chaos_step
+from quaestor_actors.chaos.plan import ConfigVariant, FaultKind, FaultTargetRole, plan_chaos_step, plan_steps
 
 PLANNED = 300
 
@@ -23,22 +23,22 @@ def test__plan__same_seed_in_another_process__same_plan() -> None:
 
 
 def test__plan__other_seed__other_plan() -> None:
-    assert list(islice(generate_chaos_steps(1), PLANNED)) != list(islice(generate_chaos_steps(2), PLANNED))
+    assert list(islice(plan_steps(1), PLANNED)) != list(islice(plan_steps(2), PLANNED))
 
 
 def test__plan__from_a_later_step__has_the_same_steps() -> None:
-    assert list(islice(generate_chaos_steps(3, first=11), 10)) == list(islice(generate_chaos_steps(3), 20))[10:]
+    assert list(islice(plan_steps(3, first=11), 10)) == list(islice(plan_steps(3), 20))[10:]
 
 
 def test__plan__long_enough__has_every_fault_for_every_target() -> None:
-    actions = [action for each in islice(generate_chaos_steps(1), PLANNED) for action in each.planned_faults]
+    actions = [action for each in islice(plan_steps(1), PLANNED) for action in each.planned_faults]
     assert {action.fault for action in actions} == set(FaultKind)
     assert {action.target_role for action in actions if action.fault is FaultKind.KILL} == set(FaultTargetRole)
     assert {action.config_variant for action in actions if action.fault is FaultKind.CONFIG} == set(ConfigVariant)
-    assert any(len(each.planned_faults) > 1 for each in islice(generate_chaos_steps(1), PLANNED))
+    assert any(len(each.planned_faults) > 1 for each in islice(plan_steps(1), PLANNED))
 
 
 def test__plan__with_chosen_faults__has_no_others() -> None:
     chosen = (FaultKind.HANG, FaultKind.GARBAGE)
-    actions = [action for each in islice(generate_chaos_steps(1, chosen), PLANNED) for action in each.planned_faults]
+    actions = [action for each in islice(plan_steps(1, chosen), PLANNED) for action in each.planned_faults]
     assert {action.fault for action in actions} == set(chosen)

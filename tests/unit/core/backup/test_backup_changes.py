@@ -44,7 +44,7 @@ def test__job_on_another_host__takes_a_paused_record_first():
     paused, active = JobHistory(paused="by hand"), JobHistory()
     saved = {JobHistoryKey("Sweep", "a1"): paused, JobHistoryKey("Sweep", "a2"): active}
     jobs = [JobHistoryKey("Sweep", "a2"), JobHistoryKey("Sweep"), JobHistoryKey("New")]
-    assert changes.choose_job_histories_to_restore(saved, jobs) == {jobs[0]: active, jobs[1]: paused}
+    assert changes.choose_histories(saved, jobs) == {jobs[0]: active, jobs[1]: paused}
 
 
 def test__restored_record__starts_no_run_and_keeps_the_present_one():
