@@ -1,9 +1,7 @@
 """Fakes and contract tests for testing your own extensions.
 
-The fakes are a clock, processes and probes that a test controls.
-
-None of them needs an actor system or gRPC, or starts a thread or a process. `RankingContract` is in
-`quaestor_actors.testing.ranking`, because it needs hypothesis.
+The fakes are a clock, processes and probes that a test controls. None of them needs an actor system or gRPC, or starts
+a thread or a process. `RankingContract` is in `quaestor_actors.testing.ranking`, because it needs hypothesis.
 """
 
 from quaestor_actors.testing.clock import FakeClock, FakeTimer

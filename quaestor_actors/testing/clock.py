@@ -59,7 +59,7 @@ class FakeClock:
             epoch: The first value of `wall_clock`.
         """
         self._now = start
-        self._wall_clock_offset = epoch - start
+        self._wall_offset = epoch - start
         self._timers: list[FakeTimer] = []
 
     def now(self) -> float:
@@ -68,7 +68,7 @@ class FakeClock:
 
     def wall_clock(self) -> float:
         """Return seconds since the epoch."""
-        return self._now + self._wall_clock_offset
+        return self._now + self._wall_offset
 
     def timer(self) -> FakeTimer:
         """Return a new timer that is not set."""
@@ -93,7 +93,7 @@ class FakeClock:
         if seconds < 0:
             raise ValueError(f"time does not go back: {seconds} s")
         end = self._now + seconds
-        while at_due is not None and (stop := self._find_next_due_time(end)) is not None:
+        while at_due is not None and (stop := self._next_stop(end)) is not None:
             self._now = stop
             at_due()
         # A callback may have moved the time itself, even beyond the end.
@@ -109,8 +109,8 @@ class FakeClock:
 
     def turn_wall_clock(self, seconds: float) -> None:
         """Shift the wall clock by `seconds`, as NTP or an administrator would. The monotonic time stays."""
-        self._wall_clock_offset += seconds
+        self._wall_offset += seconds
 
-    def _find_next_due_time(self, end: float) -> float | None:
+    def _next_stop(self, end: float) -> float | None:
         times = (timer.at for timer in self._timers if timer.at is not None)
         return min((at for at in times if self._now < at <= end), default=None)

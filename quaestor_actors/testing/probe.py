@@ -39,8 +39,8 @@ class FakeProbe(Generic[MemberKeyT]):
             by_default: Returns the result for members without an `answer`; None: the member does not answer.
         """
         self._on_report = on_report
-        self._get_default_health = by_default
-        self._scripted_results: dict[MemberKeyT, deque[Health | None]] = {}
+        self._by_default = by_default
+        self._answers: dict[MemberKeyT, deque[Health | None]] = {}
         self._last_health: dict[MemberKeyT, Health | None] = {}
 
     @property
@@ -51,7 +51,7 @@ class FakeProbe(Generic[MemberKeyT]):
     def add(self, key: MemberKeyT, _target: object = None) -> None:
         """Start watching a member and check it at once. The result is reported even if it has not changed."""
         self._last_health[key] = None
-        self._check_member(key)
+        self._check(key)
 
     def remove(self, key: MemberKeyT) -> None:
         """Stop watching a member. This has no effect if it is not watched."""
@@ -70,26 +70,26 @@ class FakeProbe(Generic[MemberKeyT]):
         restores the default.
         """
         if healths:
-            self._scripted_results[key] = deque(healths)
+            self._answers[key] = deque(healths)
         else:
-            self._scripted_results.pop(key, None)
+            self._answers.pop(key, None)
 
     def check(self) -> None:
         """Check every watched member once."""
         for key in list(self._last_health):
             # `on_report` may stop watching other members.
             if key in self._last_health:
-                self._check_member(key)
+                self._check(key)
 
-    def _check_member(self, key: MemberKeyT) -> None:
-        health = self._pop_next_result(key)
+    def _check(self, key: MemberKeyT) -> None:
+        health = self._next_result(key)
         if health is None or health is self._last_health[key]:
             return
         self._last_health[key] = health
         self._on_report(key, health, f"the test says {health.value}")
 
-    def _pop_next_result(self, key: MemberKeyT) -> Health | None:
-        answers = self._scripted_results.get(key)
+    def _next_result(self, key: MemberKeyT) -> Health | None:
+        answers = self._answers.get(key)
         if answers is None:
-            return self._get_default_health(key)
+            return self._by_default(key)
         return answers.popleft() if len(answers) > 1 else answers[0]

@@ -109,10 +109,10 @@ class FakeProcesses:
             clock: Sets the start times; a slow start moves it. None: the object makes its own clock.
         """
         self._clock = clock or FakeClock()
-        self._processes_by_pid: dict[int, FakeProcess] = {}
+        self._by_pid: dict[int, FakeProcess] = {}
         self._processes_by_pidfd: dict[int, FakeProcess] = {}
         self._last_pid = FIRST_PID - 1
-        self._last_start_ticks = 0
+        self._last_ticks = 0
         self._last_descriptor = FIRST_FAKE_PIDFD - 1
         self._last_port = FIRST_FREE_PORT - 1
         self.next_pid: int | None = None
@@ -129,12 +129,12 @@ class FakeProcesses:
     @property
     def alive(self) -> list[FakeProcess]:
         """All live processes, sorted by pid."""
-        return sorted((each for each in self._processes_by_pid.values() if each.is_alive), key=lambda each: each.pid)
+        return sorted((each for each in self._by_pid.values() if each.is_alive), key=lambda each: each.pid)
 
     @property
     def zombies(self) -> list[FakeProcess]:
         """All processes that have ended and were not reaped."""
-        return [each for each in self._processes_by_pid.values() if not each.is_alive]
+        return [each for each in self._by_pid.values() if not each.is_alive]
 
     @property
     def open_descriptors(self) -> frozenset[int]:
@@ -147,7 +147,7 @@ class FakeProcesses:
         Raises:
             KeyError: No process has it.
         """
-        return self._processes_by_pid[pid]
+        return self._by_pid[pid]
 
     def is_readable(self, pidfd: int) -> bool:
         """Return whether the process of a descriptor has ended; False if the descriptor is closed."""
@@ -159,8 +159,8 @@ class FakeProcesses:
     def start(self, name: str, *, port: int | None = None, tag: str = "", is_child: bool = False) -> FakeProcess:
         """Start a process that is not a member and, by default, not a child of the code under test."""
         process = FakeProcess(
-            pid=self._allocate_pid(),
-            start_ticks=self._allocate_start_ticks(),
+            pid=self._take_pid(),
+            start_ticks=self._take_ticks(),
             name=name,
             group=0,
             tag=tag,
@@ -168,7 +168,7 @@ class FakeProcesses:
             is_child=is_child,
         )
         process.group = process.pid
-        self._processes_by_pid[process.pid] = process
+        self._by_pid[process.pid] = process
         return process
 
     def fork(self, parent: FakeProcess, *, leaves_group: bool = False, takes_port: bool = False) -> FakeProcess:
@@ -187,11 +187,11 @@ class FakeProcesses:
 
     def exit(self, process: FakeProcess, code: int = 0) -> None:
         """Make a process exit with a code. This has no effect if it has already ended."""
-        self._end_process(process, ProcessExit(reason=f"exited with code {code}", normal=code == 0, code=code))
+        self._end(process, ProcessExit(reason=f"exited with code {code}", normal=code == 0, code=code))
 
     def crash(self, process: FakeProcess, number: signal.Signals = signal.SIGSEGV) -> None:
         """Make a process die from a signal. This has no effect if it has already ended."""
-        self._end_process(process, ProcessExit(reason=f"killed by {number.name}", normal=False, code=128 + number))
+        self._end(process, ProcessExit(reason=f"killed by {number.name}", normal=False, code=128 + number))
 
     def send(self, process: FakeProcess, number: signal.Signals) -> None:
         """Send a signal to one process.
@@ -210,11 +210,11 @@ class FakeProcesses:
                 process.hangs = False
                 waiting, process.waiting = process.waiting, []
                 for each in waiting:
-                    self._deliver_signal(process, each)
+                    self._deliver(process, each)
             case _ if process.hangs:
                 process.waiting.append(number)
             case _:
-                self._deliver_signal(process, number)
+                self._deliver(process, number)
 
     def close(self, *descriptors: int) -> None:
         """Close fake pidfds, as the kernel does when their owner ends. Unknown ones are ignored."""
@@ -223,11 +223,11 @@ class FakeProcesses:
 
     def disown(self, prefix: str) -> None:
         """Simulate the exit of the parent of all members with a tag prefix, so that another process reaps them."""
-        for process in list(self._processes_by_pid.values()):
+        for process in list(self._by_pid.values()):
             if process.tag.startswith(prefix):
                 process.is_child = False
                 if not process.is_alive:
-                    del self._processes_by_pid[process.pid]
+                    del self._by_pid[process.pid]
 
     # The functions of `adapters.members.processes`
 
@@ -261,17 +261,17 @@ class FakeProcesses:
 
     def start_ticks(self, pid: int) -> int | None:
         """Return the start time of a live process, or None for a zombie or an unknown pid."""
-        process = self._processes_by_pid.get(pid)
+        process = self._by_pid.get(pid)
         return process.start_ticks if process is not None and process.is_alive else None
 
     def watch(self, process: ProcessId) -> WatchedProcess | None:
         """Open a pidfd for a process, or return None if it has ended, even if its pid was reused."""
         is_same = self.start_ticks(process.pid) == process.start_ticks
-        return self._open_pidfd(self._processes_by_pid[process.pid]) if is_same else None
+        return self._open_pidfd(self._by_pid[process.pid]) if is_same else None
 
     def watch_pid(self, pid: int) -> WatchedProcess | None:
         """Open a descriptor of the live process with this pid, or return None."""
-        return None if self.start_ticks(pid) is None else self._open_pidfd(self._processes_by_pid[pid])
+        return None if self.start_ticks(pid) is None else self._open_pidfd(self._by_pid[pid])
 
     def watch_child(self, pid: int) -> WatchedProcess:
         """Open a fake pidfd for a child process, which may be alive or a zombie.
@@ -279,9 +279,9 @@ class FakeProcesses:
         Raises:
             ProcessLookupError: No process has the pid.
         """
-        if pid not in self._processes_by_pid:
+        if pid not in self._by_pid:
             raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
-        return self._open_pidfd(self._processes_by_pid[pid])
+        return self._open_pidfd(self._by_pid[pid])
 
     def wait(self, watched: WatchedProcess, *, timeout_s: float) -> bool:
         """Return whether a process ends within the timeout.
@@ -297,7 +297,7 @@ class FakeProcesses:
 
     def signal_group(self, watched: WatchedProcess, number: signal.Signals) -> None:
         """Send a signal to all live processes of the group that the process leads."""
-        for each in list(self._processes_by_pid.values()):
+        for each in list(self._by_pid.values()):
             if each.group == watched.group and each.is_alive:
                 self.send(each, number)
 
@@ -315,7 +315,7 @@ class FakeProcesses:
                 self.signal_group(watched, signal.SIGKILL)
             if not process.is_child:
                 return ProcessExit(reason=UNKNOWN_EXIT_STATUS_REASON, normal=False)
-            del self._processes_by_pid[process.pid]
+            del self._by_pid[process.pid]
             return process.ending or ProcessExit(reason="ended", normal=False)
         finally:
             self.forget(watched)
@@ -335,7 +335,7 @@ class FakeProcesses:
 
     def find_tagged(self, prefix: str) -> dict[ProcessId, str]:
         """Return the live members whose environment tag starts with `prefix`, each with the rest of its tag."""
-        members = [each for each in self._list_tagged_group_leaders(prefix) if not each.is_forked]
+        members = [each for each in self._tagged_leaders(prefix) if not each.is_forked]
         return {each.id: each.tag.removeprefix(prefix) for each in members}
 
     def find_remains(self, prefix: str) -> dict[ProcessId, str]:
@@ -343,9 +343,7 @@ class FakeProcesses:
 
         Only processes whose environment tag starts with `prefix` are returned, each with the rest of its tag.
         """
-        return {
-            each.id: each.tag.removeprefix(prefix) for each in self._list_tagged_group_leaders(prefix) if each.is_forked
-        }
+        return {each.id: each.tag.removeprefix(prefix) for each in self._tagged_leaders(prefix) if each.is_forked}
 
     def list_member_processes(self) -> list[MemberProcess]:
         """Return the live processes of all members. Each group is a session of its own."""
@@ -366,7 +364,7 @@ class FakeProcesses:
 
     def list_children(self, pid: int) -> list[int]:
         """Return the live processes that a process has forked."""
-        return [each.pid for each in self._processes_by_pid.values() if each.parent == pid and each.is_alive]
+        return [each.pid for each in self._by_pid.values() if each.parent == pid and each.is_alive]
 
     def is_kin(self, pid: int, main_pid: int) -> bool:
         """Return whether a process has the user of a main process."""
@@ -382,15 +380,15 @@ class FakeProcesses:
 
         That includes processes that a member has started.
         """
-        return any(found.id == process for found in self._list_tagged_group_leaders(prefix))
+        return any(found.id == process for found in self._tagged_leaders(prefix))
 
     def is_stopped(self, pid: int) -> bool:
         """Return whether a live process is suspended and reacts only to SIGKILL and SIGCONT."""
-        return self.start_ticks(pid) is not None and self._processes_by_pid[pid].hangs
+        return self.start_ticks(pid) is not None and self._by_pid[pid].hangs
 
     def handles_signal(self, pid: int, number: int) -> bool:
         """Return whether a live process survives a signal, because it is among those that it `ignores`."""
-        return self.start_ticks(pid) is not None and number in self._processes_by_pid[pid].ignores
+        return self.start_ticks(pid) is not None and number in self._by_pid[pid].ignores
 
     def listens_on(self, process: ProcessId, port: int) -> bool:
         """Return whether a live process listens on a port and does not belong to another user."""
@@ -402,7 +400,7 @@ class FakeProcesses:
 
     def rss_bytes(self, pid: int) -> int | None:
         """Return the resident memory of a live process."""
-        return None if self.start_ticks(pid) is None else self._processes_by_pid[pid].resident_bytes
+        return None if self.start_ticks(pid) is None else self._by_pid[pid].resident_bytes
 
     def share_bytes(self, pid: int) -> int | None:
         """Return the resident memory of a live process, because fake ones share none."""
@@ -438,7 +436,7 @@ class FakeProcesses:
 
     # Helpers
 
-    def _list_tagged_group_leaders(self, prefix: str) -> list[FakeProcess]:
+    def _tagged_leaders(self, prefix: str) -> list[FakeProcess]:
         return [each for each in self.alive if each.tag and each.pid == each.group and each.tag.startswith(prefix)]
 
     def _open_pidfd(self, process: FakeProcess) -> WatchedProcess:
@@ -452,7 +450,7 @@ class FakeProcesses:
             raise OSError(errno.EBADF, os.strerror(errno.EBADF))
         return self._processes_by_pidfd[watched.pidfd]
 
-    def _deliver_signal(self, process: FakeProcess, number: signal.Signals) -> None:
+    def _deliver(self, process: FakeProcess, number: signal.Signals) -> None:
         if not process.is_alive or number in process.ignores:
             return
         if process.code_when_asked is None:
@@ -460,14 +458,14 @@ class FakeProcesses:
         else:
             self.exit(process, process.code_when_asked)
 
-    def _end_process(self, process: FakeProcess, ending: ProcessExit) -> None:
+    def _end(self, process: FakeProcess, ending: ProcessExit) -> None:
         if not process.is_alive:
             return
         process.ending = ending
         if not process.is_child:
-            del self._processes_by_pid[process.pid]
+            del self._by_pid[process.pid]
 
-    def _allocate_pid(self) -> int:
+    def _take_pid(self) -> int:
         wanted, self.next_pid = self.next_pid, None
         if wanted is not None and self._is_pid_free(wanted):
             return wanted
@@ -478,8 +476,8 @@ class FakeProcesses:
 
     def _is_pid_free(self, pid: int) -> bool:
         # The kernel does not reuse a pid that is still the id of a group.
-        return pid not in self._processes_by_pid and all(each.group != pid for each in self._processes_by_pid.values())
+        return pid not in self._by_pid and all(each.group != pid for each in self._by_pid.values())
 
-    def _allocate_start_ticks(self) -> int:
-        self._last_start_ticks = max(self._last_start_ticks + 1, int(self._clock.now() * CLOCK_TICKS_PER_S))
-        return self._last_start_ticks
+    def _take_ticks(self) -> int:
+        self._last_ticks = max(self._last_ticks + 1, int(self._clock.now() * CLOCK_TICKS_PER_S))
+        return self._last_ticks

@@ -38,9 +38,9 @@ LATER_S = (0.0, 0.5, 1.0, 4.9, 5.0, 5.1, 60.0, 1e6)
 PERMUTED = 4
 """The largest number of candidates that are tried in every permutation."""
 
-_int32_strategy = st.integers(min_value=-(2**31), max_value=2**31 - 1)
-_float_strategy = st.floats(allow_nan=True, allow_infinity=True)
-_fraction_strategy = st.sampled_from([0.0, 0.5, 1.0])
+_INT32 = st.integers(min_value=-(2**31), max_value=2**31 - 1)
+_FLOATS = st.floats(allow_nan=True, allow_infinity=True)
+_FRACTIONS = st.sampled_from([0.0, 0.5, 1.0])
 
 
 class RankingContract(ABC):
@@ -82,17 +82,17 @@ class RankingContract(ABC):
             LoadReport,
             request_capacity=st.integers(1, 3),
             current_requests=st.integers(0, 3),
-            known_load_rate=st.one_of(st.none(), _fraction_strategy),
-            server_utilization=_fraction_strategy,
+            known_load_rate=st.one_of(st.none(), _FRACTIONS),
+            server_utilization=_FRACTIONS,
         )
         anything = st.builds(
             parse_load_report,
             timestamp_ticks=st.integers(0, 2**63 - 1),
-            known_load_rate=_float_strategy,
+            known_load_rate=_FLOATS,
             request_capacity=st.integers(1, 2**31 - 1),
-            current_requests=_int32_strategy,
-            server_utilization=_float_strategy,
-            server_memory_usage_percent=_float_strategy,
+            current_requests=_INT32,
+            server_utilization=_FLOATS,
+            server_memory_usage_percent=_FLOATS,
             started_requests=st.one_of(st.none(), st.integers(0, 2**63 - 1)),
         )
         return st.one_of(everyday, anything)
@@ -120,7 +120,7 @@ class RankingContract(ABC):
             assert Counter(each.location for each in ranked) == Counter(each.location for each in some)
             assert all(each in some for each in ranked), "a candidate was changed"
 
-        self._run_with_hypothesis(check, self.services(), st.sampled_from(LATER_S))
+        self._try_examples(check, self.services(), st.sampled_from(LATER_S))
 
     def test__rank__capacity_0__may_be_left_out_and_nobody_else(self) -> None:
         def check(some: list[Candidate], full: set[int]) -> None:
@@ -129,7 +129,7 @@ class RankingContract(ABC):
             usable = Counter(each.location for each in mixed if each.report.request_capacity)
             assert usable <= found <= Counter(each.location for each in mixed)
 
-        self._run_with_hypothesis(check, self.services(), st.sets(st.integers(0, 7)))
+        self._try_examples(check, self.services(), st.sets(st.integers(0, 7)))
 
     def test__rank__has_one_order_for_every_sequence_of_a_few(self) -> None:
         def check(some: list[Candidate]) -> None:
@@ -137,7 +137,7 @@ class RankingContract(ABC):
             orders = {_list_locations(ranking.rank(each, now=NOW)) for each in permutations(some)}
             assert len(orders) == 1, "it is not a total order"
 
-        self._run_with_hypothesis(check, self.services(max_size=PERMUTED))
+        self._try_examples(check, self.services(max_size=PERMUTED))
 
     def test__rank__has_one_order_for_any_sequence_of_many(self) -> None:
         def check(some: list[Candidate], rng: Any) -> None:
@@ -147,7 +147,7 @@ class RankingContract(ABC):
             rng.shuffle(shuffled)
             assert _list_locations(ranking.rank(shuffled, now=NOW)) == ranked
 
-        self._run_with_hypothesis(check, self.services(max_size=20), st.randoms(use_true_random=False))
+        self._try_examples(check, self.services(max_size=20), st.randoms(use_true_random=False))
 
     def test__rank__remembers_nothing(self) -> None:
         """Check that the same candidates give the same order, in any instance and after other rankings."""
@@ -160,7 +160,7 @@ class RankingContract(ABC):
             assert _list_locations(one.rank(some, now=NOW)) == first
             assert _list_locations(other.rank(some, now=NOW)) == first
 
-        self._run_with_hypothesis(check, self.services(), self.services(), st.sampled_from(LATER_S))
+        self._try_examples(check, self.services(), self.services(), st.sampled_from(LATER_S))
 
     def test__rank__leaves_its_argument_alone(self) -> None:
         def check(some: list[Candidate]) -> None:
@@ -170,7 +170,7 @@ class RankingContract(ABC):
             # Any sequence must work, not only a list.
             self.make_ranking().rank(tuple(some), now=NOW)
 
-        self._run_with_hypothesis(check, self.services())
+        self._try_examples(check, self.services())
 
     def test__rank__returns_what_can_be_cut_off(self) -> None:
         """Check that the result can be sliced, because the balancer takes the first candidates that way."""
@@ -180,12 +180,12 @@ class RankingContract(ABC):
             assert len(ranked[:1]) == min(1, len(some))
             assert len(ranked[:None]) == len(ranked) == len(some)
 
-        self._run_with_hypothesis(check, self.services())
+        self._try_examples(check, self.services())
 
     # Every keyed ranking
 
     def test__key__within_a_host__does_not_depend_on_its_load(self) -> None:
-        ranking = self._make_keyed_ranking_or_skip()
+        ranking = self._make_keyed()
 
         def check(one: Candidate, other: Candidate, load: float, another_load: float) -> None:
             orders = []
@@ -196,10 +196,10 @@ class RankingContract(ABC):
             assert orders[0] == orders[1], "the load of the host decides between two candidates of the same host"
 
         loads = st.floats(0.0, 100.0)
-        self._run_with_hypothesis(check, self.candidates(), self.candidates(), loads, loads)
+        self._try_examples(check, self.candidates(), self.candidates(), loads, loads)
 
     def test__key__stays_until_it_is_said_to_change(self) -> None:
-        ranking = self._make_keyed_ranking_or_skip()
+        ranking = self._make_keyed()
 
         def check(one: Candidate, load: float, share: float) -> None:
             changes_at = ranking.key_changes_at(one, now=NOW)
@@ -210,14 +210,14 @@ class RankingContract(ABC):
                 before = ranking.key(one, host_load=load, now=NOW)
                 assert ranking.key(one, host_load=load, now=then) == before
 
-        self._run_with_hypothesis(check, self.candidates(), st.floats(0.0, 100.0), st.floats(0.0, 1.0))
+        self._try_examples(check, self.candidates(), st.floats(0.0, 100.0), st.floats(0.0, 1.0))
 
     def test__kept_order__is_that_of_sorting_anew(self) -> None:
         """Check that the order which the balancer updates incrementally equals a fresh sort.
 
         The balancer moves only changed candidates, and does not compare the others again.
         """
-        ranking = self._make_keyed_ranking_or_skip()
+        ranking = self._make_keyed()
         changes = st.one_of(self.candidates(), self.locations(), st.sampled_from(LATER_S))
 
         def check(steps: list[Candidate | Location | float]) -> None:
@@ -232,28 +232,22 @@ class RankingContract(ABC):
                         order.update([RankingUpdate(step, None)], now=now)
                     case later_s:
                         now += later_s
-                order.update(
-                    [RankingUpdate(each, known[each]) for each in order.pop_due(now=now)],
-                    now=now,
-                )
+                order.update([RankingUpdate(each, known[each]) for each in order.pop_due(now=now)], now=now)
                 expected = _list_locations(ranking.rank(list(known.values()), now=now))
                 note(f"after {step}: {expected}")
                 assert _list_locations(order.list_best(0, now=now)) == expected
                 assert _list_locations(order.list_best(1, now=now)) == expected[:1]
 
-        self._run_with_hypothesis(check, st.lists(changes, max_size=20))
+        self._try_examples(check, st.lists(changes, max_size=20))
 
-    def _make_keyed_ranking_or_skip(self) -> KeyedRanking:
+    def _make_keyed(self) -> KeyedRanking:
         ranking = self.make_ranking()
         if not isinstance(ranking, KeyedRanking):
             raise SkipTest("this is not a KeyedRanking")
         return ranking
 
-    def _run_with_hypothesis(self, check: Callable[..., None], *strategies: st.SearchStrategy[Any]) -> None:
-        """Run a check function with examples that hypothesis draws from the strategies.
-
-        The function is decorated here at run time, because hypothesis needs a separate test function for each subclass.
-        """
+    def _try_examples(self, check: Callable[..., None], *strategies: st.SearchStrategy[Any]) -> None:
+        """The check is decorated only now, because hypothesis needs a separate test function for each subclass."""
         test = given(*strategies)(check)
         if self.settings is not None:
             test = self.settings(test)

@@ -44,7 +44,7 @@ LONG_LEASE_TTL_S = 60.0
 UNKNOWN_LEASE_ID = 123_456_789
 
 EVENT_TIMEOUT_S = 20.0
-"""The seconds that a test case waits for an event that should come at once."""
+"""How long a test case waits for an event that should come at once."""
 
 RETRY_DELAY_S = 0.02
 
@@ -138,7 +138,6 @@ async def open_watch(store: Store, prefix: str, *, from_revision: int) -> AsyncI
 
 
 async def read_next_batch(watch: WatchStream, timeout_s: float = EVENT_TIMEOUT_S) -> WatchBatch:
-    """Return the next batch of changes from a watch, within a timeout."""
     async with asyncio.timeout(timeout_s):
         return await anext(watch)
 
@@ -440,7 +439,7 @@ class WatchesContract(StoreHarness):
                 last = await store.put(self.prefix, value)
             await self.compact(store, last)
             with expect_error(CompactedError):
-                await self._watch_until_first_batch(store, start)
+                await self._watch_once(store, start)
             async with open_watch(store, self.prefix, from_revision=last + 1) as (watch, _):
                 await store.put(self.prefix, "5")
                 assert (await read_next_batch(watch)).revision == last + 1
@@ -538,11 +537,8 @@ class WatchesContract(StoreHarness):
                 await store.put(self.prefix, "")
             await store.close()
 
-    async def _watch_until_first_batch(self, store: Store, revision: int) -> None:
-        """Watch from a revision until the first changes arrive.
-
-        A store may report compaction before or after it confirms the watch.
-        """
+    async def _watch_once(self, store: Store, revision: int) -> None:
+        """A store may report compaction before or after it confirms the watch, so wait for the first changes."""
         async with open_watch(store, self.prefix, from_revision=revision) as (watch, _):
             await read_next_batch(watch)
 

@@ -46,17 +46,11 @@ from quaestor_actors.core.spec import Slot, StoreSpec
 from quaestor_actors.core.store_requests import ClockAdvanced, compute_lease_renewal_interval_s
 
 LEAVE_TIMEOUT_S = 2.5
-"""The seconds that a stopping coordinator has to release its claims on floating members in etcd.
-
-After that, the claims end with the lease.
-"""
+"""How long a stopping coordinator may take to release its claims. After that, they end with the lease."""
 
 
 class CoordinatorActor(ProcessActor):
-    """The actor that holds this host's etcd lease and decides which floating members may run here.
-
-    The decisions are in `core.hosts.coordination`.
-    """
+    """The decisions are in `core.hosts.coordination`."""
 
     _rules: HostCoordinationSettings
     _state: CoordinationState
@@ -66,30 +60,26 @@ class CoordinatorActor(ProcessActor):
     _store_spec: StoreSpec
 
     def __init__(self) -> None:
-        """Create the actor without state; StartCoordinator brings the settings."""
         super().__init__()
-        self._store_events = Mailbox(self, self._apply_event)
+        self._store_events = Mailbox(self, self._decide)
         # Unlike the actor's own timer, this one also counts the time for which the machine sleeps.
         self._deadline_timer = self.env.create_adapter(Timer, clock=time.CLOCK_BOOTTIME)
         self._saved_term: SavedLeaseTerm | None = None
         self._is_term_saved = True
         self._watchdog: WatchedProcess | None = None
         self._reported_view: CoordinationView | None = None
-        self._last_sent_job_histories: dict[Slot, StoredFloatingJobHistory] = {}
-        """The histories of floating jobs that were last sent to the root, by member slot."""
-        self._one_off_step_answers: dict[Slot, OneOffRunAnswer] = {}
-        """The last answers sent to the root on whether this host may run each floating one-off step."""
+        self._sent_records: dict[Slot, StoredFloatingJobHistory] = {}
+        self._sent_answers: dict[Slot, OneOffRunAnswer] = {}
         self._is_stopping = False
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
-        """Handle messages of the root."""
         match message:
             case StartCoordinator():
                 self._start(message, sender)
             case ConfigureCoordinator():
                 self._configure(message)
             case RunningMembersChanged() | HostLeaving():
-                self._apply_event(message)
+                self._decide(message)
             case StopActor():
                 self._stop(message)
             case _:
@@ -97,9 +87,9 @@ class CoordinatorActor(ProcessActor):
 
     def _start(self, message: StartCoordinator, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
-        self._rules = _build_coordination_rules(message)
+        self._rules = _build_rules(message)
         self._term_file = LeaseTermFile(message.directory)
-        self._state_directory = message.directory
+        self._directory = message.directory
         self._processes = self.env.create_adapter(FloatingMemberKiller, message.directory)
         before = self._saved_term = self._term_file.load()
         term, granted = (None, {}) if before is None else (before.lease_and_expiry, dict(before.fencing_tokens_by_slot))
@@ -107,10 +97,10 @@ class CoordinatorActor(ProcessActor):
         if term is not None and not may_reuse_lease_after_restart(takeovers, now=now, ttl_s=self._rules.ttl_s):
             term = None
         self._state = coordination.create_coordination_state(now=now, term=term, granted_tokens=granted)
-        self._store_thread = self._create_etcd_thread(message)
+        self._store_thread = self._create_thread(message)
         self._store_thread.start()
-        self.watch(self._deadline_timer.fd, self._handle_deadline)
-        self._apply_event(ClockAdvanced())
+        self.watch(self._deadline_timer.fd, self._on_deadline)
+        self._decide(ClockAdvanced())
         self.report_ready()
 
     def _configure(self, message: ConfigureCoordinator) -> None:
@@ -125,9 +115,9 @@ class CoordinatorActor(ProcessActor):
             self._store_spec = replace(self._store_spec, endpoints=message.etcd_endpoints)
             timeout_s = self._rules.refresh_interval_s
             self._store_thread.spawn(partial(self._store.switch, self._store_spec, keep_alive_timeout_s=timeout_s))
-        self._apply_event(ClockAdvanced())
+        self._decide(ClockAdvanced())
 
-    def _create_etcd_thread(self, message: StartCoordinator) -> StoreThread:
+    def _create_thread(self, message: StartCoordinator) -> StoreThread:
         # Imported only where it is needed, because it takes 4 MB.
         from quaestor_actors.adapters.etcd.store import EtcdStore  # noqa: PLC0415
 
@@ -153,11 +143,11 @@ class CoordinatorActor(ProcessActor):
 
     # From events to effects
 
-    def _handle_deadline(self) -> None:
+    def _on_deadline(self) -> None:
         self._deadline_timer.clear()
-        self._apply_event(ClockAdvanced())
+        self._decide(ClockAdvanced())
 
-    def _apply_event(self, event: Event) -> None:
+    def _decide(self, event: Event) -> None:
         now = self.env.boot_clock()
         self._state, effects = coordination.decide(self._state, event, now, self._rules)
         self._save_term()
@@ -166,26 +156,27 @@ class CoordinatorActor(ProcessActor):
                 case FloatingMemberGrant():
                     self.send(self.parent, effect)
                 case KillFloatingMembers():
-                    self._kill_floating_members(effect)
+                    self._kill(effect)
                 case _:
                     self._store_thread.perform(effect)
         self._deadline_timer.set(coordination.find_next_deadline(self._state, now, self._rules))
-        self._forward_etcd_state_to_root()
-        self._report_status()
-        if self._is_stopping and self._can_finish_stop():
+        self._tell_root()
+        self._report()
+        # Only a host that leaves the cluster releases its lease. Otherwise the restarted coordinator needs it.
+        if self._is_stopping and (not self._state.is_leaving or self._state.lease_with_expiry is None):
             self._finish_stop()
 
-    def _forward_etcd_state_to_root(self) -> None:
-        records = coordination.read_stored_job_records(self._state, self._rules)
-        if records is not None and records != self._last_sent_job_histories:
-            self._last_sent_job_histories = records
+    def _tell_root(self) -> None:
+        records = coordination.read_job_records(self._state, self._rules)
+        if records is not None and records != self._sent_records:
+            self._sent_records = records
             self.send(self.parent, JobHistoriesReadFromEtcd(records=records))
         answers = coordination.answer_one_off_step_requests(self._state, self._rules)
-        if answers is not None and answers != self._one_off_step_answers:
-            self._one_off_step_answers = answers
+        if answers is not None and answers != self._sent_answers:
+            self._sent_answers = answers
             self.send(self.parent, OneOffRunAnswersReceived(answers=answers))
 
-    def _kill_floating_members(self, effect: KillFloatingMembers) -> None:
+    def _kill(self, effect: KillFloatingMembers) -> None:
         ended = self._processes.kill_members({slot.agent for slot in effect.slots}, effect.slots.__contains__)
         for process, slot in ended.items():
             self.log.warning("%s/%d (pid %d) is killed: %s", slot.agent, slot.number, process.pid, effect.reason)
@@ -196,7 +187,7 @@ class CoordinatorActor(ProcessActor):
         term = SavedLeaseTerm(
             lease_and_expiry=self._state.lease_with_expiry,
             kill_margin_s=self._rules.margin_s,
-            agents=self._collect_floating_agents(),
+            agents=self._floating_agents(),
             fencing_tokens_by_slot=self._state.fencing_token_by_granted_member,
         )
         if self._saved_term is not None and self._state.running_members is None:
@@ -206,7 +197,8 @@ class CoordinatorActor(ProcessActor):
             self._saved_term = term
             self._write_term(term)
         if term.agents and term.lease_and_expiry is not None and self._watchdog is None:
-            self._monitor_watchdog(self.env.create_adapter(fencing_watchdog.ensure_watchdog, self._state_directory))
+            self._watchdog = self.env.create_adapter(fencing_watchdog.ensure_watchdog, self._directory)
+            self.watch(self._watchdog.pidfd, self._on_watchdog_ended)
 
     def _write_term(self, term: SavedLeaseTerm) -> None:
         try:
@@ -219,13 +211,9 @@ class CoordinatorActor(ProcessActor):
                 self.log.error(text, reason)  # noqa: TRY400 - the reason is all there is
             self._is_term_saved = False
 
-    def _collect_floating_agents(self) -> frozenset[str]:
+    def _floating_agents(self) -> frozenset[str]:
         slots = frozenset(self._state.fencing_token_by_granted_member) | (self._state.running_members or frozenset())
         return frozenset(each.agent for each in self._rules.floating_agents) | {slot.agent for slot in slots}
-
-    def _monitor_watchdog(self, started: WatchedProcess) -> None:
-        self._watchdog = started
-        self.watch(started.pidfd, self._on_watchdog_ended)
 
     def _on_watchdog_ended(self) -> None:
         if self._watchdog is not None:
@@ -236,13 +224,13 @@ class CoordinatorActor(ProcessActor):
 
     # Status reports
 
-    def _report_status(self) -> None:
+    def _report(self) -> None:
         state, before = self._state, self._reported_view
         error = state.store_error or ""
         is_new = before is None or bool(before.trouble) != bool(error)
-        roles = coordination.build_placement_planner(state, self._rules)
-        connected_hosts = roles.online_hosts
-        hosts = dict.fromkeys((*self._rules.hosts, *sorted(connected_hosts)))
+        roles = coordination.build_planner(state, self._rules)
+        online = roles.online_hosts
+        hosts = dict.fromkeys((*self._rules.hosts, *sorted(online)))
         # Without a valid lease, the keys may be stale, and other hosts may have replaced this one.
         is_cut_off = bool(error) and not coordination.has_lease_to_run_floating_members(
             state, self.env.boot_clock(), self._rules
@@ -251,13 +239,13 @@ class CoordinatorActor(ProcessActor):
         view = CoordinationView(
             host=self._rules.host,
             coordinator="" if is_cut_off else coordination.find_coordinator(state, self._rules) or "",
-            hosts=tuple(host for host in hosts if host in connected_hosts),
-            unlisted=tuple(host for host in hosts if roles.is_host_excluded_from_cluster(host)),
-            withheld=tuple(slot.member_name for slot in roles.list_members_removed_by_others()),
-            places=self._build_placement_views(),
+            hosts=tuple(host for host in hosts if host in online),
+            unlisted=tuple(host for host in hosts if roles.is_unlisted(host)),
+            withheld=tuple(slot.member_name for slot in roles.list_withheld()),
+            places=self._describe_places(),
             since=self.env.wall_clock() if before is None or is_new else before.since,
             trouble=error,
-            release_number=roles.releases.number if state.is_synced_with_etcd else None,
+            release_number=roles.releases.number if state.is_synced else None,
             releases=roles.releases.releases,
             is_rollback=roles.releases.is_rollback,
             behind=tuple(sorted(roles.releases.behind)),
@@ -267,7 +255,7 @@ class CoordinatorActor(ProcessActor):
             self._reported_view = view
             self.send(self.parent, CoordinationReported(view=view))
 
-    def _build_placement_views(self) -> tuple[PlaceView, ...]:
+    def _describe_places(self) -> tuple[PlaceView, ...]:
         entries, cluster = self._state.entries, self._rules.cluster
         placed = {
             slot: each.value
@@ -275,12 +263,10 @@ class CoordinatorActor(ProcessActor):
             if (slot := cluster_keys.parse_placement_key(cluster, key))
         }
         # A one-off step is not placed. Its host is the one that runs it.
-        steps = (
-            (slot, entries.get(cluster_keys.build_claim_key(cluster, slot)))
-            for slot in self._state.steps.configured_step_members
-        )
-        placed = {slot: host for slot, host in placed.items() if slot not in self._state.steps.configured_step_members}
-        placed |= {slot: claim.value for slot, claim in steps if claim is not None}
+        steps = self._state.steps.configured_step_members
+        runners = ((slot, entries.get(cluster_keys.build_claim_key(cluster, slot))) for slot in steps)
+        placed = {slot: host for slot, host in placed.items() if slot not in steps}
+        placed |= {slot: claim.value for slot, claim in runners if claim is not None}
         claims = {slot: entries.get(cluster_keys.build_claim_key(cluster, slot)) for slot in placed}
         return tuple(
             PlaceView(
@@ -296,15 +282,7 @@ class CoordinatorActor(ProcessActor):
     def _stop(self, message: StopActor) -> None:
         self._is_stopping = True
         self.call_in(self._finish_stop, LEAVE_TIMEOUT_S)
-        self._apply_event(HostLeaving() if message.is_removed else ClockAdvanced())
-
-    def _can_finish_stop(self) -> bool:
-        """Return whether a stopping coordinator has nothing left to release in etcd.
-
-        Only a host that leaves the cluster releases its lease. Otherwise the lease is kept for the restarted
-        coordinator.
-        """
-        return not self._state.is_leaving or self._state.lease_with_expiry is None
+        self._decide(HostLeaving() if message.is_removed else ClockAdvanced())
 
     def _finish_stop(self) -> None:
         if self._is_ending:
@@ -317,7 +295,7 @@ class CoordinatorActor(ProcessActor):
         self.finish()
 
 
-def _build_coordination_rules(message: StartCoordinator) -> HostCoordinationSettings:
+def _build_rules(message: StartCoordinator) -> HostCoordinationSettings:
     ttl_s = message.store.lease_ttl_s
     return HostCoordinationSettings(
         cluster=message.identity.cluster,

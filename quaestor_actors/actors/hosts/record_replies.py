@@ -13,13 +13,7 @@ from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
-from quaestor_actors.actors.messages.records import (
-    EventsReply,
-    EventsRequest,
-    MemberOutput,
-    OutputReply,
-    OutputRequest,
-)
+from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, MemberOutput, OutputReply, OutputRequest
 from quaestor_actors.adapters.output.log_parts import LogLineQuery, read_lines_in_order
 from quaestor_actors.adapters.output.member_output import LogTailReader, OutputPosition, TimedLine, find_log_paths
 from quaestor_actors.adapters.output.newest_output import OutputSelection, collect_newest_output, find_unread_files
@@ -40,25 +34,22 @@ MAX_SELECTION_BYTES = 1 << 20
 """The most that the reply to a search may hold."""
 
 TYPICAL_EVENT_BYTES = 256
-"""The typical size of an event in bytes, which determines how many events fit into one reply."""
+"""It determines how many events fit into one reply."""
 
 
 def answer_events_or_output_request(
     directory: Path, request: EventsRequest | OutputRequest, *, page_bytes: int = MAX_REPLY_PAGE_BYTES
 ) -> EventsReply | OutputReply:
-    """Read the events or the member output that a request asks for, and return the reply.
+    """Read from this host's log directory, for any host or program with the cookie.
 
-    Args:
-        directory: the log directory of this host.
-        request: a request of any host or program with the cookie.
-        page_bytes: about how many bytes of events or output to return, for all members together.
+    The reply has about `page_bytes` of events or output, for all members together.
     """
     if isinstance(request, EventsRequest):
-        return _build_events_reply(directory, request, page_bytes)
-    return _build_output_reply(directory, request, page_bytes)
+        return _read_events(directory, request, page_bytes)
+    return _read_output(directory, request, page_bytes)
 
 
-def answer_selection_request(directory: Path, request: OutputRequest, secrets: frozenset[str]) -> OutputReply:
+def search_output(directory: Path, request: OutputRequest, secrets: frozenset[str]) -> OutputReply:
     """Search the members' output as a request asks, and return the masked lines. This may take many seconds.
 
     Raises:
@@ -66,13 +57,13 @@ def answer_selection_request(directory: Path, request: OutputRequest, secrets: f
     """
     files = find_log_paths(directory)
     chosen = selector.select_members(request.selectors, files)
-    clock_offset_s = _compute_clock_offset_s(request.asked_at)
+    offset_s = _clock_offset_s(request.asked_at)
     wanted = OutputSelection(
         count=request.match_count,
         limit=request.limit,
         max_bytes=min(request.max_bytes or MAX_REPLY_PAGE_BYTES, MAX_SELECTION_BYTES),
-        since=_shift_time(request.since, -clock_offset_s),
-        until=_shift_time(request.until, -clock_offset_s),
+        since=_shift(request.since, -offset_s),
+        until=_shift(request.until, -offset_s),
         secrets=secrets | frozenset(request.secrets),
         is_following=request.is_following,
     )
@@ -84,11 +75,11 @@ def answer_selection_request(directory: Path, request: OutputRequest, secrets: f
         positions = collect_newest_output({member: files[member] for member in chosen.members}, wanted, process, found)
     timed: dict[str, list[TimedLine]] = {member: [] for member in chosen.members}
     for lines in found.list_lines():
-        at = _shift_time(lines.written_at, clock_offset_s)
+        at = _shift(lines.written_at, offset_s)
         timed[lines.member] += [(at, text) for text in lines.texts]
     gaps: dict[str, list[tuple[str, float | None, str]]] = {member: [] for member in chosen.members}
     for gap in found.list_gaps():
-        gaps[gap.member].append(_encode_gap(gap, clock_offset_s))
+        gaps[gap.member].append(_encode_gap(gap, offset_s))
     outputs = tuple(
         MemberOutput(
             member=member,
@@ -105,11 +96,8 @@ def answer_selection_request(directory: Path, request: OutputRequest, secrets: f
     )
 
 
-def mask_output_secrets(reply: OutputReply, secrets: Iterable[str]) -> OutputReply:
-    """Return a copy of an output reply with this host's secrets masked.
-
-    The host that asks does not know these secrets.
-    """
+def mask_output(reply: OutputReply, secrets: Iterable[str]) -> OutputReply:
+    """The host that asks does not know this host's secrets."""
     masker = prepare_masker(frozenset(secrets))
     outputs = (
         replace(each, lines=tuple(mask_lines(masker, each.lines, may_be_cut_at_start=True, may_be_cut_at_end=True)))
@@ -118,28 +106,28 @@ def mask_output_secrets(reply: OutputReply, secrets: Iterable[str]) -> OutputRep
     return replace(reply, outputs=tuple(outputs))
 
 
-def _build_events_reply(directory: Path, request: EventsRequest, page_bytes: int) -> EventsReply:
-    clock_offset_s = _compute_clock_offset_s(request.asked_at)
-    since, allowed = request.since - clock_offset_s, page_bytes // TYPICAL_EVENT_BYTES
+def _read_events(directory: Path, request: EventsRequest, page_bytes: int) -> EventsReply:
+    offset_s = _clock_offset_s(request.asked_at)
+    since, allowed = request.since - offset_s, page_bytes // TYPICAL_EVENT_BYTES
     # One more than fits shows that there are more.
     count = allowed + 1 if request.count is None else min(request.count, allowed + 1)
     # A client that follows the events asks twice a second, and most logs have nothing new.
     logs = [EventLogReader(path) for path in list_logs_written_since(directory, since)]
-    until = _shift_time(request.until, -clock_offset_s)
+    until = _shift(request.until, -offset_s)
     found = list(select_new_events(logs, request.selectors, since=since, until=until, count=count))
-    events = tuple(replace(event, at=event.at + clock_offset_s) for event in found[max(0, len(found) - allowed) :])
+    events = tuple(replace(event, at=event.at + offset_s) for event in found[max(0, len(found) - allowed) :])
     return EventsReply(request_id=request.request_id, events=events, is_cut=len(found) > allowed)
 
 
-def _build_output_reply(directory: Path, request: OutputRequest, page_bytes: int) -> OutputReply:
+def _read_output(directory: Path, request: OutputRequest, page_bytes: int) -> OutputReply:
     files = find_log_paths(directory)
     chosen = selector.select_members(request.selectors, files)
-    clock_offset_s = _compute_clock_offset_s(request.asked_at)
+    offset_s = _clock_offset_s(request.asked_at)
     positions = dict(request.positions)
     followed = [member for member in chosen.members if member in positions] if request.is_paged else []
     share_bytes = page_bytes // max(1, len(chosen.members))
     outputs = {
-        member: _read_last_output(member, files[member], request, positions.get(member), share_bytes)
+        member: _read_last(member, files[member], request, positions.get(member), share_bytes)
         for member in chosen.members
         if not (request.is_paged and member in positions)
     }
@@ -147,14 +135,14 @@ def _build_output_reply(directory: Path, request: OutputRequest, page_bytes: int
         uncut = {
             member: files[member] for member, output in outputs.items() if not (output.is_cut or member in positions)
         }
-        for gap in find_unread_files(uncut, since=_shift_time(request.since, -clock_offset_s)):
-            outputs[gap.member] = replace(outputs[gap.member], gaps=(_encode_gap(gap, clock_offset_s),))
+        for gap in find_unread_files(uncut, since=_shift(request.since, -offset_s)):
+            outputs[gap.member] = replace(outputs[gap.member], gaps=(_encode_gap(gap, offset_s),))
     free_bytes = page_bytes - share_bytes * len(outputs)
     # Each member takes what it needs of the page. In a fixed order, one that never pauses would shut out the others.
     random.shuffle(followed)
     for member in followed:
-        outputs[member], free_bytes = _read_next_output(
-            member, files[member], positions[member], free_bytes, page_bytes=page_bytes, clock_offset_s=clock_offset_s
+        outputs[member], free_bytes = _read_next(
+            member, files[member], positions[member], free_bytes, page_bytes=page_bytes, offset_s=offset_s
         )
     return OutputReply(
         request_id=request.request_id,
@@ -163,31 +151,31 @@ def _build_output_reply(directory: Path, request: OutputRequest, page_bytes: int
     )
 
 
-def _read_last_output(
+def _read_last(
     member: str, path: Path, request: OutputRequest, position: OutputPosition | None, max_bytes: int
 ) -> MemberOutput:
     follower = LogTailReader(path, position)
-    clock_offset_s = _compute_clock_offset_s(request.asked_at)
+    offset_s = _clock_offset_s(request.asked_at)
     if position is None:
-        found = read_lines_in_order(path, _build_line_query(request, follower.start_offset, max_bytes, clock_offset_s))
+        found = read_lines_in_order(path, _build_query(request, follower.start_offset, max_bytes, offset_s))
     else:
         added = follower.read_new_lines()
         found = iter([(follower.last_write_at, added)])
     timed: list[TimedLine] = [(at, line) for at, lines in found for line in lines]
     lines = [line for _, line in timed]
-    kept = _keep_newest_lines(lines, max_bytes)
+    kept = _keep_newest(lines, max_bytes)
     return MemberOutput(
         member=member,
         path=str(path),
         lines=tuple(kept),
         position=follower.position,
         is_cut=kept != lines,
-        times=tuple(_shift_time(at, clock_offset_s) for at, _ in timed[len(timed) - len(kept) :]),
+        times=tuple(_shift(at, offset_s) for at, _ in timed[len(timed) - len(kept) :]),
     )
 
 
-def _read_next_output(
-    member: str, path: Path, position: OutputPosition, free_bytes: int, *, page_bytes: int, clock_offset_s: int
+def _read_next(
+    member: str, path: Path, position: OutputPosition, free_bytes: int, *, page_bytes: int, offset_s: int
 ) -> tuple[MemberOutput, int]:
     """Return the lines that follow a position, until they fill the free part of a page, and the bytes that stay free.
 
@@ -208,33 +196,33 @@ def _read_next_output(
         lines=tuple(lines),
         position=follower.position,
         gaps=(_encode_gap(OutputGap(member, GapCause.ROTATION), 0),) if follower.has_missed_lines else (),
-        times=(follower.last_write_at + clock_offset_s,) * len(lines),
+        times=(follower.last_write_at + offset_s,) * len(lines),
         has_unread_output=has_unread_output,
     )
     return output, free_bytes
 
 
-def _encode_gap(gap: OutputGap, clock_offset_s: int) -> tuple[str, float | None, str]:
-    return gap.cause.value, _shift_time(gap.until, clock_offset_s), gap.file_name
+def _encode_gap(gap: OutputGap, offset_s: int) -> tuple[str, float | None, str]:
+    return gap.cause.value, _shift(gap.until, offset_s), gap.file_name
 
 
-def _build_line_query(request: OutputRequest, end: int, max_bytes: int, clock_offset_s: int) -> LogLineQuery:
+def _build_query(request: OutputRequest, end: int, max_bytes: int, offset_s: int) -> LogLineQuery:
     return LogLineQuery(
         # A page cannot have more lines than bytes.
         count=max_bytes if request.count is None else min(request.count, max_bytes),
         end=end,
         max_bytes=max_bytes,
-        since=_shift_time(request.since, -clock_offset_s),
-        until=_shift_time(request.until, -clock_offset_s),
+        since=_shift(request.since, -offset_s),
+        until=_shift(request.until, -offset_s),
         includes_times=True,
     )
 
 
-def _shift_time(at: float | None, offset_s: int) -> float | None:
+def _shift(at: float | None, offset_s: int) -> float | None:
     return None if at is None else at + offset_s
 
 
-def _compute_clock_offset_s(asked_at: float | None) -> int:
+def _clock_offset_s(asked_at: float | None) -> int:
     """Return how far the requester's clock is ahead of this one, in whole seconds.
 
     Rounding gives an event the same time in every reply.
@@ -242,11 +230,8 @@ def _compute_clock_offset_s(asked_at: float | None) -> int:
     return 0 if asked_at is None else round(asked_at - time.time())
 
 
-def _keep_newest_lines(lines: list[bytes], max_bytes: int) -> list[bytes]:
-    """Return the last lines that fit into `max_bytes`.
-
-    If even the last line is too long, its end is cut off.
-    """
+def _keep_newest(lines: list[bytes], max_bytes: int) -> list[bytes]:
+    """If even the last line is too long, its end is cut off."""
     kept: list[bytes] = []
     for line in reversed(lines):
         if (max_bytes := max_bytes - len(line) - 1) < 0:

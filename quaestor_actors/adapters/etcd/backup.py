@@ -114,9 +114,9 @@ async def _read_once(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
         entries |= {each.key: each async for each in read(cluster_keys.build_cluster_prefix(cluster))}
     offsets = (
         parse_revision_offset(entries.get(key))
-        for key in (keys.FENCING_TOKEN_OFFSET_KEY, cluster_keys.build_fencing_token_offset_key(cluster))
+        for key in (keys.FENCING_TOKEN_OFFSET_KEY, cluster_keys.build_offset_key(cluster))
     )
-    slots = {key: slot for key in entries if (slot := cluster_keys.parse_member_from_key(key))}
+    slots = {key: slot for key in entries if (slot := cluster_keys.parse_slot(key))}
     agreement = entries.get(cluster_keys.build_agreement_key(cluster))
 
     def select(build_key: Callable[[str, Slot], str]) -> dict[Slot, str]:
@@ -131,7 +131,7 @@ async def _read_once(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
             if (name := keys.parse_group_data_key(each.key))
         },
         job_records={slot.agent: value for slot, value in select(cluster_keys.build_job_record_key).items()},
-        steps={slot.agent: value for slot, value in select(cluster_keys.build_one_off_step_key).items()},
+        steps={slot.agent: value for slot, value in select(cluster_keys.build_step_key).items()},
         running_one_off_steps=frozenset(s.agent for s in slots.values() if _is_step_running(entries, cluster, s)),
         floating_members_held_by_hosts=frozenset(select(cluster_keys.build_claim_key)),
         hosts=frozenset() if agreement is None else parse_agreement(agreement.value).hosts,
@@ -145,6 +145,6 @@ def _is_step_running(entries: Mapping[str, KeyValue], cluster: str, step: Slot) 
     The step's record is then still as it was written together with the claim.
     """
     claim, record = (
-        entries.get(key(cluster, step)) for key in (cluster_keys.build_claim_key, cluster_keys.build_one_off_step_key)
+        entries.get(key(cluster, step)) for key in (cluster_keys.build_claim_key, cluster_keys.build_step_key)
     )
     return claim is not None and record is not None and record.mod_revision == claim.create_revision

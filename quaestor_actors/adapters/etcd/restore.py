@@ -123,13 +123,10 @@ class BackupRestorer:
             for agent, each in jobs.items()
         }
         records |= {
-            cluster_keys.build_one_off_step_key(cluster, Slot(agent, 1)): each
-            for agent, each in self._backup.steps.items()
+            cluster_keys.build_step_key(cluster, Slot(agent, 1)): each for agent, each in self._backup.steps.items()
         }
         for batch in changes.split_into_batches(Put(key=key, value=value) for key, value in records.items()):
-            while not await self._write_with_offset(
-                batch, cluster_keys.build_fencing_token_offset_key(cluster), self._holds_lock
-            ):
+            while not await self._write_with_offset(batch, cluster_keys.build_offset_key(cluster), self._holds_lock):
                 # The batch may have been written without an answer. This raises an error if the cause is another one.
                 await self._write([])
 
@@ -142,7 +139,7 @@ class BackupRestorer:
         entries = {entry.key: entry for entry in listing.entries}
         highest = max(self._backup.highest_revision, listing.revision + parse_revision_offset(entries.get(key)))
         put = Put(key=key, value=str(choose_revision_offset(time.time(), highest)))
-        conditions = [condition, *cluster_keys.build_unchanged_conditions(entries, key)]
+        conditions = [condition, *cluster_keys.require_unchanged(entries, key)]
         return (await retry(self._etcd.transact, [*operations, put], conditions=conditions)).succeeded
 
     async def _write(self, operations: Sequence[Operation]) -> None:

@@ -23,9 +23,9 @@ from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.records import INLINE, Key
 
-_HOST_KEY_PREFIX, _AGENT_KEY_PREFIX = "hosts/", "agents/"
+_HOST, _AGENT = "hosts/", "agents/"
 
-_MAX_REMEMBERED_CONFIGS_PER_HOST = 10
+_MAX_EARLIER = 10
 """The number of a host's earlier configurations that are remembered. 0.3.0 recognises a rollback by them."""
 
 
@@ -36,31 +36,27 @@ class DeclaredHostConfig:
     hosts: Annotated[frozenset[str], Key("hosts")]
     floating_agents: Annotated[frozenset[Floating], Key("floating")]
     count_by_host_or_agent: Mapping[str, int] = field(init=False, compare=False, repr=False)
-    """The declared hosts and floating agents as one mapping: 1 per host, the member count per agent."""
+    """1 per host, the member count per agent."""
 
     def __post_init__(self) -> None:
         """Derive the counts once, because they are looked up for each agent."""
-        counts = {_HOST_KEY_PREFIX + host: 1 for host in self.hosts} | {
-            _AGENT_KEY_PREFIX + each.agent: each.count for each in self.floating_agents
+        counts = {_HOST + host: 1 for host in self.hosts} | {
+            _AGENT + each.agent: each.count for each in self.floating_agents
         }
         object.__setattr__(self, "count_by_host_or_agent", counts)
 
     @property
     def floating_members(self) -> frozenset[Slot]:
-        """The members of all floating agents that the host's configuration lists."""
         return frozenset(slot for agent in self.floating_agents for slot in agent.slots)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostConfigRecord:
-    """The stored record of the hosts and floating agents that one host has declared.
-
-    It stays while the host is offline.
-    """
+    """What one host has declared. It stays while the host is offline."""
 
     declared_config: Annotated[DeclaredHostConfig, INLINE]
     members_removed_by_last_change: Annotated[frozenset[Slot], Key("dropped")] = frozenset()
-    """The members that the host's last change has removed from its configuration."""
+    """Those that the host's last change has removed from its configuration."""
     earlier_config_digests: Annotated[tuple[str, ...], Key("earlier")] = ()
     """The digests of the host's earlier declarations that led to the current one, the oldest first."""
 
@@ -70,49 +66,34 @@ class Agreement:
     """The hosts and floating members of a cluster. Treat mappings as read-only."""
 
     count_by_host_or_agent: Annotated[Mapping[str, int], Key("counts")] = field(default_factory=dict)
-    """The agreed count of each host (always 1) and of each floating agent (its number of members).
-
-    The keys are `hosts/NAME` and `agents/NAME`. Counts of 0 are left out.
-    """
+    """The keys are `hosts/NAME` and `agents/NAME`. Counts of 0 are left out."""
     hosts_and_agents_set_by_change: Annotated[frozenset[str], Key("changed")] = frozenset()
-    """The hosts and agents whose agreed count was set by a change of some host's configuration.
-
-    The other counts come from the first configuration that a host declared. A host or agent stays in this set after its
-    removal.
-    """
+    """The items whose count was set by a change, and not by a host's first declaration. A removed item stays here."""
     record_by_host: Annotated[Mapping[str, HostConfigRecord], Key("records")] = field(default_factory=dict)
-    """The record of what each host's configuration has declared, by host.
-
-    A host of version 0.2 has none.
-    """
+    """A host of version 0.2 has none."""
     hosts: frozenset[str] = field(init=False, compare=False, repr=False)
-    """The names of the hosts that belong to the cluster according to the agreement."""
 
     def __post_init__(self) -> None:
         """Derive the hosts once, because they are looked up for each member."""
-        items = (item for item in self.count_by_host_or_agent if item.startswith(_HOST_KEY_PREFIX))
-        object.__setattr__(self, "hosts", frozenset(item.removeprefix(_HOST_KEY_PREFIX) for item in items))
+        items = (item for item in self.count_by_host_or_agent if item.startswith(_HOST))
+        object.__setattr__(self, "hosts", frozenset(item.removeprefix(_HOST) for item in items))
 
     @property
     def declared_config_by_host(self) -> dict[str, DeclaredHostConfig]:
-        """The hosts and floating agents that each agreed host's configuration declares, by host."""
+        """Only the listed hosts count."""
         return {
             host: self.record_by_host[host].declared_config for host in sorted(self.hosts & self.record_by_host.keys())
         }
 
     def has_member(self, slot: Slot) -> bool:
-        """Return whether a floating member belongs to the cluster according to the agreement."""
-        return slot.number <= self.count_by_host_or_agent.get(_AGENT_KEY_PREFIX + slot.agent, 0)
+        return slot.number <= self.count_by_host_or_agent.get(_AGENT + slot.agent, 0)
 
     def is_changed(self, agent: str) -> bool:
         """Return whether a floating agent's agreed member count was set by a configuration change."""
-        return _AGENT_KEY_PREFIX + agent in self.hosts_and_agents_set_by_change
+        return _AGENT + agent in self.hosts_and_agents_set_by_change
 
     def is_member_removed(self, slot: Slot) -> bool:
-        """Return whether a floating member is known to have been removed from the cluster.
-
-        A member that is not in the agreement may still belong to a host that has declared nothing.
-        """
+        """Return whether that is certain: a member may still belong to a host that has declared nothing."""
         is_known = self.is_changed(slot.agent) or self.hosts <= self.record_by_host.keys()
         return is_known and not self.has_member(slot)
 
@@ -125,22 +106,16 @@ def merge_host_config_into_agreement(
     *,
     is_old: bool | None = None,
 ) -> Agreement:
-    """Return the agreement, updated with the hosts and floating agents that one host has configured.
+    """Return the agreement with what one host declares. It is the same object if nothing changes.
 
-    It is the same object if nothing changes.
-
-    Args:
-        agreement: the agreement so far.
-        host: the host that declares.
-        own: its configuration.
-        online_hosts: the hosts that are online.
-        is_old: whether its release is an old one; None: some host names no release, so decide as 0.3.0 does.
+    `is_old` says whether the host's release is an old one. It is None if some host names no release: then this decides
+    as 0.3.0 does.
     """
     before = agreement.record_by_host.get(host)
-    if _HOST_KEY_PREFIX + host not in agreement.count_by_host_or_agent:
+    if _HOST + host not in agreement.count_by_host_or_agent:
         # It cannot list itself, unless it belongs to a set of hosts that takes the place of all listed ones.
         is_new = (
-            _HOST_KEY_PREFIX + host not in agreement.hosts_and_agents_set_by_change
+            _HOST + host not in agreement.hosts_and_agents_set_by_change
             if before is None
             else before.declared_config.hosts != own.hosts
         )
@@ -150,23 +125,21 @@ def merge_host_config_into_agreement(
     if before is not None and before.declared_config == own:
         return agreement
     after = (
-        _merge_first_host_config(agreement, host, own)
+        _merge_first(agreement, host, own)
         if before is None
-        else _merge_changed_host_config(agreement, host, own, online_hosts, is_old=is_old)
+        else _merge_change(agreement, host, own, online_hosts, is_old=is_old)
     )
     # Hosts come first, as only listed ones have a say about agents. The host that declares is the last one to go.
     items = {
         *after.count_by_host_or_agent,
         *(item for each in after.declared_config_by_host.values() for item in each.count_by_host_or_agent),
     }
-    for item in sorted(
-        items, key=lambda item: (item.startswith(_AGENT_KEY_PREFIX), item == _HOST_KEY_PREFIX + host, item)
-    ):
-        after = _replace_count_that_no_host_has(after, item)
+    for item in sorted(items, key=lambda item: (item.startswith(_AGENT), item == _HOST + host, item)):
+        after = _correct_count(after, item)
     return after
 
 
-def _merge_first_host_config(agreement: Agreement, host: str, own: DeclaredHostConfig) -> Agreement:
+def _merge_first(agreement: Agreement, host: str, own: DeclaredHostConfig) -> Agreement:
     raised = {
         item: count
         for item, count in own.count_by_host_or_agent.items()
@@ -179,10 +152,10 @@ def _merge_first_host_config(agreement: Agreement, host: str, own: DeclaredHostC
     )
 
 
-def _merge_changed_host_config(
+def _merge_change(
     agreement: Agreement, host: str, own: DeclaredHostConfig, online_hosts: AbstractSet[str], *, is_old: bool | None
 ) -> Agreement:
-    before, digest = agreement.record_by_host[host], _compute_host_config_digest(own)
+    before, digest = agreement.record_by_host[host], _digest(own)
     if is_old is None:
         is_old = any(digest in each.earlier_config_digests for each in agreement.record_by_host.values())
     old, new = before.declared_config.count_by_host_or_agent, own.count_by_host_or_agent
@@ -193,56 +166,41 @@ def _merge_changed_host_config(
         was, wanted, agreed = old.get(item, 0), new.get(item, 0), agreement.count_by_host_or_agent.get(item, 0)
         if was == wanted or (wanted <= agreed and was != agreed):
             continue
-        held = {
-            name: counts.get(item, 0) for name, counts in others.items() if is_old and item != _HOST_KEY_PREFIX + name
-        }
+        held = {name: counts.get(item, 0) for name, counts in others.items() if is_old and item != _HOST + name}
         # A host that is away protects what it has, but keeps nothing from starting.
         if agreed not in (held[name] for name in held.keys() & online_hosts):
             kept = max((count for count in held.values() if count <= agreed), default=0)
-            agreement = _set_count_of_host_or_agent(agreement, item, max(wanted, kept), is_change=True)
-    earlier_digests = (*before.earlier_config_digests, _compute_host_config_digest(before.declared_config))
-    earlier_digests = (
-        earlier_digests[: earlier_digests.index(digest)]
-        if digest in earlier_digests
-        else earlier_digests[-_MAX_REMEMBERED_CONFIGS_PER_HOST:]
-    )
+            agreement = _set_count(agreement, item, max(wanted, kept), is_change=True)
+    earlier = (*before.earlier_config_digests, _digest(before.declared_config))
+    earlier = earlier[: earlier.index(digest)] if digest in earlier else earlier[-_MAX_EARLIER:]
     record = HostConfigRecord(
         declared_config=own,
         members_removed_by_last_change=before.declared_config.floating_members - own.floating_members,
-        earlier_config_digests=earlier_digests,
+        earlier_config_digests=earlier,
     )
     return replace(agreement, record_by_host={**agreement.record_by_host, host: record})
 
 
-def _replace_count_that_no_host_has(agreement: Agreement, item: str) -> Agreement:
+def _correct_count(agreement: Agreement, item: str) -> Agreement:
     """Replace an agreed count that no host's configuration has by the highest configured one.
 
     That a host lists itself counts only if a configuration change has added it to the agreement.
     """
     is_changed = item in agreement.hosts_and_agents_set_by_change
-    voters = (
-        each
-        for name, each in agreement.declared_config_by_host.items()
-        if is_changed or item != _HOST_KEY_PREFIX + name
-    )
+    voters = (each for name, each in agreement.declared_config_by_host.items() if is_changed or item != _HOST + name)
     counts = {each.count_by_host_or_agent.get(item, 0) for each in voters}
     if not counts or agreement.count_by_host_or_agent.get(item, 0) in counts:
         return agreement
-    return _set_count_of_host_or_agent(agreement, item, max(counts), is_change=item.startswith(_AGENT_KEY_PREFIX))
+    return _set_count(agreement, item, max(counts), is_change=item.startswith(_AGENT))
 
 
-def _set_count_of_host_or_agent(agreement: Agreement, item: str, count: int, *, is_change: bool) -> Agreement:
+def _set_count(agreement: Agreement, item: str, count: int, *, is_change: bool) -> Agreement:
     counts = {each: value for each, value in {**agreement.count_by_host_or_agent, item: count}.items() if value}
-    return replace(
-        agreement,
-        count_by_host_or_agent=counts,
-        hosts_and_agents_set_by_change=agreement.hosts_and_agents_set_by_change | {item}
-        if is_change
-        else agreement.hosts_and_agents_set_by_change,
-    )
+    changed = agreement.hosts_and_agents_set_by_change | ({item} if is_change else set())
+    return replace(agreement, count_by_host_or_agent=counts, hosts_and_agents_set_by_change=changed)
 
 
-def _compute_host_config_digest(declared: DeclaredHostConfig) -> str:
+def _digest(declared: DeclaredHostConfig) -> str:
     agents = sorted((each.agent, each.count, each.spread, each.prefer) for each in declared.floating_agents)
     return sha256(repr((sorted(declared.hosts), agents)).encode()).hexdigest()[:12]
 
@@ -255,9 +213,9 @@ def list_floating_agents(agreement: Agreement, own: Iterable[Floating], placed_s
     another host.
     """
     counts = {
-        item.removeprefix(_AGENT_KEY_PREFIX): count
+        item.removeprefix(_AGENT): count
         for item, count in agreement.count_by_host_or_agent.items()
-        if item.startswith(_AGENT_KEY_PREFIX)
+        if item.startswith(_AGENT)
     }
     for slot in sorted(placed_slots):
         if not agreement.has_member(slot) and not agreement.is_member_removed(slot):

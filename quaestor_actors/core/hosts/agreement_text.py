@@ -10,7 +10,6 @@ from quaestor_actors.util import records
 
 
 def format_agreement(agreement: Agreement) -> str:
-    """Return an agreement as text."""
     document = records.encode(agreement)
     for record in document["records"].values():
         record["dropped"] = sorted((slot["agent"], slot["number"]) for slot in record["dropped"])

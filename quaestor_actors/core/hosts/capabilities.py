@@ -11,19 +11,12 @@ They are no JSON, and no `TypedDict` fits: Thespian adds its own, and pickles va
 """
 
 HOST_NAME_CAPABILITY = "Quaestor Host"
-"""The Thespian capability that holds the name of an actor system's host."""
 
 ROOT_ADDRESS_CAPABILITY = "Quaestor Root"
-"""The Thespian capability that holds the address of a host's root actor, once the root works."""
+"""It appears once the root works."""
 
 CLEAN_SHUTDOWN_CAPABILITY = "Quaestor Farewell"
-"""The Thespian capability by which a host announces that it shuts down in an orderly way.
-
-The host adds it to the last announcement that it sends to the other hosts.
-"""
+"""A host that shuts down in an orderly way adds it to its last announcement."""
 
 CONNECTION_REFUSED_CAPABILITY = "Quaestor Refusal"
-"""The key of a flag that says whether an unreachable host closes our connections without an answer.
-
-The flag is passed among that host's Thespian capabilities, although it is not a real one.
-"""
+"""Whether an unreachable host closes our connections without an answer. It is passed along, but no real capability."""

@@ -11,6 +11,7 @@
     quaestor/clusters/{cluster}/steps/{agent}/{number}   the record of a floating one-off step
     quaestor/clusters/{cluster}/moved/{agent}/{number}   the state that a member keeps on its next host
     quaestor/clusters/{cluster}/offset                   a number that is added to all fencing tokens; after a restore
+
 All other values are the name of a host. Names are escaped as in the keys of locations. Keys that are spelled
 differently are ignored.
 """
@@ -25,115 +26,98 @@ from quaestor_actors.core.revision_offset import parse_revision_offset
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import Condition, HasRevision, KeyValue
 
-_MEMBER_NUMBER_PATTERN = re.compile("[1-9][0-9]{0,8}")
+_NUMBER = re.compile("[1-9][0-9]{0,8}")
 
 
 def build_cluster_prefix(cluster: str) -> str:
-    """Return the prefix of all etcd keys of a cluster."""
     return f"quaestor/clusters/{escape_key_part(cluster)}/"
 
 
 def build_coordinator_key(cluster: str) -> str:
-    """Return the etcd key that names the cluster's coordinator."""
     return f"{build_cluster_prefix(cluster)}coordinator"
 
 
 def build_agreement_key(cluster: str) -> str:
-    """Return the key of the hosts' agreement."""
     return f"{build_cluster_prefix(cluster)}agreement"
 
 
 def build_release_key(cluster: str) -> str:
-    """Return the key of the record of the cluster's releases."""
     return f"{build_cluster_prefix(cluster)}release"
 
 
 def build_deploy_key(cluster: str) -> str:
-    """Return the key that exists while a command changes several hosts."""
     return f"{build_cluster_prefix(cluster)}deploy"
 
 
 def build_host_key(cluster: str, host: str) -> str:
-    """Return the etcd key that exists as long as a host is online."""
     return f"{build_cluster_prefix(cluster)}hosts/{escape_key_part(host)}"
 
 
 def build_member_placement_key(cluster: str, slot: Slot) -> str:
-    """Return the etcd key that names the host on which a floating member is placed."""
-    return f"{build_cluster_prefix(cluster)}slots/{_format_member_key_suffix(slot)}"
+    return f"{build_cluster_prefix(cluster)}slots/{_format_slot(slot)}"
 
 
 def build_claim_key(cluster: str, slot: Slot) -> str:
-    """Return the etcd key with which a host claims a floating member before running it."""
-    return f"{build_cluster_prefix(cluster)}claims/{_format_member_key_suffix(slot)}"
+    return f"{build_cluster_prefix(cluster)}claims/{_format_slot(slot)}"
 
 
 def build_job_record_key(cluster: str, slot: Slot) -> str:
-    """Return the key of a floating job's record."""
-    return f"{build_cluster_prefix(cluster)}jobs/{_format_member_key_suffix(slot)}"
+    return f"{build_cluster_prefix(cluster)}jobs/{_format_slot(slot)}"
 
 
-def build_one_off_step_key(cluster: str, slot: Slot) -> str:
-    """Return the key of a floating one-off step's record."""
-    return f"{build_cluster_prefix(cluster)}steps/{_format_member_key_suffix(slot)}"
+def build_step_key(cluster: str, slot: Slot) -> str:
+    return f"{build_cluster_prefix(cluster)}steps/{_format_slot(slot)}"
 
 
 def build_moved_state_key(cluster: str, slot: Slot) -> str:
-    """Return the key of the state that a floating member keeps on its next host."""
-    return f"{build_cluster_prefix(cluster)}moved/{_format_member_key_suffix(slot)}"
+    return f"{build_cluster_prefix(cluster)}moved/{_format_slot(slot)}"
 
 
-def build_fencing_token_offset_key(cluster: str) -> str:
-    """Return the key of the number that is added to all fencing tokens: `core.revision_offset`."""
+def build_offset_key(cluster: str) -> str:
     return f"{build_cluster_prefix(cluster)}offset"
 
 
 def to_fencing_token(entries: Mapping[str, KeyValue], cluster: str, revision: int) -> int:
     """Return the fencing token of a claim that was created at a revision."""
-    return revision + parse_revision_offset(entries.get(build_fencing_token_offset_key(cluster)))
+    return revision + parse_revision_offset(entries.get(build_offset_key(cluster)))
 
 
-def build_unchanged_conditions(entries: Mapping[str, KeyValue], *keys: str) -> list[Condition]:
+def require_unchanged(entries: Mapping[str, KeyValue], *keys: str) -> list[Condition]:
     """Return the transaction conditions that each key is still as in `entries`, or still missing."""
     return [HasRevision(key=key, mod_revision=entries[key].mod_revision if key in entries else 0) for key in keys]
 
 
 def parse_host_key(cluster: str, key: str) -> str | None:
-    """Return the host that a key of `build_host_key` names, or None for other keys."""
     host = unescape_key_part(key.removeprefix(f"{build_cluster_prefix(cluster)}hosts/")) if "/hosts/" in key else ""
     return host if host and key == build_host_key(cluster, host) else None
 
 
 def parse_placement_key(cluster: str, key: str) -> Slot | None:
-    """Return the floating member that a placement key refers to, or None for other keys."""
-    slot = parse_member_from_key(key) if "/slots/" in key else None
+    slot = parse_slot(key) if "/slots/" in key else None
     return slot if slot is not None and key == build_member_placement_key(cluster, slot) else None
 
 
 def parse_claim_key(cluster: str, key: str) -> Slot | None:
-    """Return the floating member that a claim key refers to, or None for other keys."""
-    slot = parse_member_from_key(key) if "/claims/" in key else None
+    slot = parse_slot(key) if "/claims/" in key else None
     return slot if slot is not None and key == build_claim_key(cluster, slot) else None
 
 
 def parse_job_record_key(cluster: str, key: str) -> Slot | None:
-    """Return the floating job that a job record key refers to, or None for other keys."""
-    slot = parse_member_from_key(key) if "/jobs/" in key else None
+    slot = parse_slot(key) if "/jobs/" in key else None
     return slot if slot is not None and key == build_job_record_key(cluster, slot) else None
 
 
 def parse_moved_state_key(cluster: str, key: str) -> Slot | None:
-    """Return the floating member that a key of `build_moved_state_key` refers to, or None for other keys."""
-    slot = parse_member_from_key(key) if "/moved/" in key else None
+    slot = parse_slot(key) if "/moved/" in key else None
     return slot if slot is not None and key == build_moved_state_key(cluster, slot) else None
 
 
-def _format_member_key_suffix(slot: Slot) -> str:
+def _format_slot(slot: Slot) -> str:
     return f"{escape_key_part(slot.agent)}/{slot.number}"
 
 
-def parse_member_from_key(key: str) -> Slot | None:
+def parse_slot(key: str) -> Slot | None:
     """Return the floating member named by the last two parts of an etcd key, or None."""
     path, _, number = key.rpartition("/")
     agent = path.rpartition("/")[2]
-    return Slot(unescape_key_part(agent), int(number)) if agent and _MEMBER_NUMBER_PATTERN.fullmatch(number) else None
+    return Slot(unescape_key_part(agent), int(number)) if agent and _NUMBER.fullmatch(number) else None

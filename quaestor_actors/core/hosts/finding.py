@@ -15,20 +15,17 @@ if TYPE_CHECKING:
     from quaestor_actors.core.hosts.membership import KnownHost
 
 _MAX_LISTED_NAMES = 8
-"""The maximum number of actor names that a message lists."""
 
 
 class ActorUnavailableReason(StrEnum):
-    """The reason why an actor cannot receive messages."""
-
     UNKNOWN = "unknown"
     """There is no such actor."""
     LOST = "lost"
     """The actor's host is lost."""
     AWAY = "away"
-    """The actor is temporarily unavailable, because it is starting or its host does not answer."""
+    """The actor is starting, or its host does not answer."""
     ENDED = "ended"
-    """The actor is permanently unavailable, because it was given up or has done its work."""
+    """The actor was given up or has done its work."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,18 +33,14 @@ class ActorAvailability(WireMessage):
     """Whether an actor can receive messages, and if not, why."""
 
     trouble: ActorUnavailableReason | None = None
-    """The reason why the actor cannot receive messages, or None if it can."""
+    """None if it can."""
     reason: str = ""
-    """A readable explanation of the problem."""
 
 
 def check_actor_availability(name: str, child: ChildActor | None, known_names: Iterable[str]) -> ActorAvailability:
-    """Return whether an actor can receive messages, according to the root actor of its own host.
+    """Answer as the root of the actor's own host. `name` includes the host if there are several.
 
-    Args:
-        name: the name of the actor, with its host if there are several.
-        child: the actor; None: the root has no such actor.
-        known_names: the names of all actors of the root.
+    `child` is None if the root has no such actor, and `known_names` are all that it has.
     """
     if child is None:
         names = sorted(known_names)
@@ -70,30 +63,17 @@ def check_actor_availability(name: str, child: ChildActor | None, known_names: I
 
 
 def check_actor_availability_on_other_host(host: KnownHost, answer: ActorAvailability | None) -> ActorAvailability:
-    """Return whether an actor on another host can receive messages, from that host's answer or silence.
-
-    Args:
-        host: the other host, as this one knows it.
-        answer: the answer of the host's root; None: it has not answered.
-    """
+    """`answer` is that of the host's root, or None if it has not answered."""
     if answer is not None:
         return answer
     problem = ActorUnavailableReason.LOST if host.state is HostConnectionState.LOST else ActorUnavailableReason.AWAY
-    return ActorAvailability(trouble=problem, reason=f"{host.name} is {_describe_unresponsive_host(host)}")
+    return ActorAvailability(trouble=problem, reason=f"{host.name} is {_describe_silent(host)}")
 
 
 def find_host_with_available_actor(
     name: str, hosts: Iterable[KnownHost], answers: Mapping[str, ActorAvailability]
 ) -> tuple[str, ActorAvailability]:
-    """Return the first host on which an actor can receive messages, and the actor's availability.
-
-    If there is no such host, the name is empty, and the availability has the reason.
-
-    Args:
-        name: the name of the actor.
-        hosts: all hosts that may have it, in the order of the configuration.
-        answers: the answers of the hosts' roots.
-    """
+    """Return the first of the hosts on which the actor can receive messages, or "" and the reason."""
     hosts = tuple(hosts)
     answered = [(host.name, answers[host.name]) for host in hosts if host.name in answers]
     for problem in (None, ActorUnavailableReason.AWAY, ActorUnavailableReason.ENDED):
@@ -105,7 +85,7 @@ def find_host_with_available_actor(
         return "", ActorAvailability(
             trouble=ActorUnavailableReason.UNKNOWN, reason=f"there is no actor {name} on any host"
         )
-    silence = "; ".join(f"{host.name} is {_describe_unresponsive_host(host)}" for host in silent)
+    silence = "; ".join(f"{host.name} is {_describe_silent(host)}" for host in silent)
     reason = f"no host that answers has an actor {name}; {silence}"
     are_lost = all(host.state is HostConnectionState.LOST for host in silent)
     return "", ActorAvailability(
@@ -113,7 +93,7 @@ def find_host_with_available_actor(
     )
 
 
-def _describe_unresponsive_host(host: KnownHost) -> str:
+def _describe_silent(host: KnownHost) -> str:
     if host.state is HostConnectionState.JOINED:
         return f"there, and does not answer{f' ({host.reason})' if host.reason else ''}"
     return f"{host.state.value}: {host.reason}"

@@ -15,11 +15,11 @@ from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Slot
 
 def limit_spec_to_granted_members(spec: ClusterSpec, slots: Mapping[Slot, int]) -> ClusterSpec:
     """Return the specification with the floating members that may run here, and their fencing tokens."""
-    agents = [each if each.floating is None else _limit_agent_to_granted_members(each, slots) for each in spec.agents]
+    agents = [each if each.floating is None else _limit_agent(each, slots) for each in spec.agents]
     return replace(spec, agents=tuple(agents))
 
 
-def _limit_agent_to_granted_members(agent: AgentSpec, slots: Mapping[Slot, int]) -> AgentSpec:
+def _limit_agent(agent: AgentSpec, slots: Mapping[Slot, int]) -> AgentSpec:
     if agent.step_digest:
         return agent
     mine = sorted(slot for slot in slots if slot.agent == agent.agent_type and slot.number <= agent.process_count)
@@ -27,17 +27,11 @@ def _limit_agent_to_granted_members(agent: AgentSpec, slots: Mapping[Slot, int])
 
 
 def parse_floating_member_names(members: Iterable[str], agents: AbstractSet[str]) -> frozenset[Slot]:
-    """Parse member names into `Slot` objects, leaving out the members of agents other than `agents`."""
+    """Leave out the members of agents other than `agents`."""
     named = map(MemberName.parse, members)
     return frozenset(Slot(name.agent, name.number) for name in named if name.agent in agents)
 
 
 def find_grant_applied_by_all_agents(grant: int, agents: Iterable[str], applied_grants: Mapping[str, int]) -> int:
-    """Return the number of the last `FloatingMemberGrant` that all agents have applied.
-
-    Args:
-        grant: the number of the current grant.
-        agents: the agents that have to apply it.
-        applied_grants: the number of the last grant that each agent has applied; without one, an agent is missing here.
-    """
+    """`grant` is the current one's number. An agent that has applied none is missing in `applied_grants`."""
     return min((applied_grants.get(agent, 0) for agent in agents), default=grant)

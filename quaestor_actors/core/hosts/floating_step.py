@@ -30,14 +30,11 @@ from quaestor_actors.util.data_classes import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FloatingOneOffStepState:
-    """The state of a floating one-off step on this host."""
-
     pending_run_request: OneOffRunRequest | None = None
-    """The pending request for a run of the step, or None if its member does not wait for one."""
+    """None if the step's member does not wait for one."""
     token: int | None = None
     """The fencing token of the step's run on this host, or None if it does not run here."""
     last_local_run_result: OneOffRunResult | None = None
-    """The result of the step's last run on this host."""
     is_rerun_forced: bool = False
     """Whether an operator has started the member although it had completed."""
 
@@ -50,22 +47,15 @@ def decide_one_off_step_start(
     Return the step's new state, and the event that its member gets instead of a process. The event is None if the
     process is to start here, with the step's fencing token.
 
-    Args:
-        step: the step so far.
-        permit: what the coordinator has said.
-        incarnation: the incarnation of the start.
-        digest: the digest of the specification that would be started.
-        previous_digest: the digest of the last good one, in a change; else empty.
+    `digest` is that of the specification that would be started. `previous_digest` is that of the last good one during a
+    change, and otherwise empty.
     """
     if step.token is not None:
         return step, None
-    if _has_claim_without_result(step, permit) and permit.claimed_spec_digest == digest:
+    if _has_open_claim(step, permit) and permit.claimed_spec_digest == digest:
         return replace(step, pending_run_request=None, token=permit.token, is_rerun_forced=False), None
-    answer = (
-        permit.run_request_answer
-        if permit.run_request_answer is not None and permit.run_request_answer.run_request_number == incarnation
-        else None
-    )
+    given = permit.run_request_answer
+    answer = given if given is not None and given.run_request_number == incarnation else None
     if answer is None or answer.outcome is OneOffRunOutcome.RUNNING:
         request = OneOffRunRequest(
             number=incarnation,
@@ -85,10 +75,7 @@ def decide_one_off_step_start(
 def apply_agent_events_to_one_off_step(
     step: FloatingOneOffStepState, member: Member, events: Iterable[Event], now: float, rules: MemberRules
 ) -> FloatingOneOffStepState:
-    """Return the step's state, updated for operators' restarts and process exits among its agent's events.
-
-    `member` is the state of the step's member before these events.
-    """
+    """Note operators' restarts and the exits of processes. `member` is the step's member before these events."""
     for event in events:
         match event:
             case RestartMember() | RollingRestartRequested() | ToMember(event=StartRequested()) if member.completed:
@@ -96,17 +83,13 @@ def apply_agent_events_to_one_off_step(
             case ToMember(event=ProcessExited() | SpawnFailed() as end) if step.token is not None:
                 ended, _ = lifecycle.decide_member(member, end, now, rules, 0.0)
                 if ended.state not in LIVE_STATES:
-                    step = replace(
-                        step,
-                        token=None,
-                        last_local_run_result=_build_result_of_ended_run(step.token, member, ended, rules),
-                    )
+                    step = replace(step, token=None, last_local_run_result=_judge_run(step.token, member, ended, rules))
             case _:
                 continue
     return step
 
 
-def _build_result_of_ended_run(token: int, before: Member, ended: Member, rules: MemberRules) -> OneOffRunResult:
+def _judge_run(token: int, before: Member, ended: Member, rules: MemberRules) -> OneOffRunResult:
     if ended.completed:
         return OneOffRunResult(token=token, outcome=OneOffRunOutcome.SUCCEEDED)
     if before.should_run and not before.is_restart_planned:
@@ -119,14 +102,11 @@ def _build_result_of_ended_run(token: int, before: Member, ended: Member, rules:
 def drop_unneeded_run_request_or_claim(
     step: FloatingOneOffStepState, permit: OneOffRunPermission, member: Member | None
 ) -> FloatingOneOffStepState:
-    """Return the step's state without a run request or an etcd claim that its member no longer needs.
-
-    Call this after all pending starts have been decided, so that a claim that is about to be used is not dropped.
-    """
+    """Call this after all pending starts have been decided, so that a claim that is about to be used is not dropped."""
     waits = member is not None and member.state is MemberState.STARTING and member.process is None
     if step.pending_run_request is not None and not waits:
         step = replace(step, pending_run_request=None, is_rerun_forced=False)
-    if permit.token is None or step.token is not None or not _has_claim_without_result(step, permit):
+    if permit.token is None or step.token is not None or not _has_open_claim(step, permit):
         return step
     if member is not None and member.process is not None:
         # The previous supervisor has started it.
@@ -134,7 +114,6 @@ def drop_unneeded_run_request_or_claim(
     return replace(step, last_local_run_result=OneOffRunResult(token=permit.token, outcome=OneOffRunOutcome.STOPPED))
 
 
-def _has_claim_without_result(step: FloatingOneOffStepState, permit: OneOffRunPermission) -> bool:
-    return permit.token is not None and (
-        step.last_local_run_result is None or step.last_local_run_result.token != permit.token
-    )
+def _has_open_claim(step: FloatingOneOffStepState, permit: OneOffRunPermission) -> bool:
+    last = step.last_local_run_result
+    return permit.token is not None and (last is None or last.token != permit.token)

@@ -23,29 +23,21 @@ class HostLease:
 
     lease: int
     expires_at: Annotated[float, Key("ends_at")]
-    """The time at which the lease ends, by this host's clock since boot.
-
-    To be safe, the lease's lifetime is counted from the moment before the request to etcd was sent.
-    """
+    """By this host's clock since boot. To be safe, the lifetime counts from before the request to etcd was sent."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FloatingMemberGrant:
-    """The message that tells the agents exactly which floating members may run on this host.
+    """Tells the agents exactly which floating members may run on this host.
 
-    The agents stop all others in order.
-
-    They also stop a process that was started with another fencing token.
+    They stop all others in order, and also a process that was started with another fencing token.
     """
 
     number: int
     token_by_member: Mapping[Slot, int]
     """The fencing token of each member that may run here."""
     one_off_digest_by_fencing_token: Mapping[int, str] = field(default_factory=dict)
-    """The digest of the settings with which each claimed one-off step runs, by its claim's fencing token.
-
-    It is empty while this host's copy of the etcd keys is out of date.
-    """
+    """The settings with which each claimed step runs. It is empty while this host's copy of the keys is out of date."""
     moved_states: Mapping[Slot, MovedMemberState] = field(default_factory=dict)
 
 
@@ -70,14 +62,12 @@ class StoredFloatingJobHistory:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobHistoriesReadFromEtcd:
-    """The message with etcd's records of the floating jobs that this host has claimed."""
+    """The records of the floating jobs that this host has claimed."""
 
     records: Mapping[Slot, StoredFloatingJobHistory]
 
 
 class OneOffRunOutcome(StrEnum):
-    """How a run of a floating one-off step has turned out."""
-
     RUNNING = "running"
     SUCCEEDED = "succeeded"
     FAILED = "failed"
@@ -90,7 +80,7 @@ class OneOffRunRequest:
     """A host's request for a successful run of a floating one-off step, on whichever host."""
 
     number: int
-    """The number of the request, which is the incarnation of the step's waiting member."""
+    """The incarnation of the step's waiting member."""
     digest: str
     """The digest of the specification to run: see `AgentSpec.step_digest`."""
     previous_spec_digest: str = ""
@@ -104,8 +94,6 @@ class OneOffRunRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OneOffRunResult:
-    """The result of a one-off step's run on this host, with the run's fencing token."""
-
     token: int
     outcome: OneOffRunOutcome
     error: str = ""
@@ -114,8 +102,6 @@ class OneOffRunResult:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostOneOffSteps:
-    """This host's floating one-off steps, with their pending requests and their results."""
-
     configured_step_members: frozenset[Slot] = frozenset()
     """All floating one-off steps in this host's configuration.
 
@@ -132,7 +118,7 @@ class OneOffRunAnswer:
 
     run_request_number: int
     outcome: OneOffRunOutcome
-    """The outcome of the run, which is `running` while there is no result yet."""
+    """It is `running` while there is no result yet."""
     host: str
     """The host on which the step runs or has run, or "" if there is none."""
     run_error: str = ""
@@ -140,7 +126,7 @@ class OneOffRunAnswer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OneOffRunPermission:
-    """The message that tells a one-off step's supervisor whether to run it here, or how another run ended."""
+    """Tells a one-off step's supervisor whether to run it here, or how another run ended."""
 
     token: int | None = None
     """The fencing token with which the step may run on this host, or None if it must not run."""
@@ -151,7 +137,7 @@ class OneOffRunPermission:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OneOffRunAnswersReceived:
-    """The message with the answers to all of this host's requests for one-off step runs."""
+    """The answers to all of this host's requests for one-off step runs."""
 
     answers: Mapping[Slot, OneOffRunAnswer]
 

@@ -43,9 +43,9 @@ def record_own_list(versions: HostVersions | None, hosts: Iterable[HostSpec]) ->
     listed = {each.name: ListedHost(name=each.name, address=each.address, admin_port=each.admin_port) for each in hosts}
     if versions is None:
         return {name: HostVersion(name=name, host=host) for name, host in listed.items()}
-    known = (_get_version(versions, name) for name in {**versions, **listed})
+    known = (_get(versions, name) for name in {**versions, **listed})
     changed = (each for each in known if each.host != listed.get(each.name))
-    return _update_versions(
+    return _update(
         versions, (HostVersion(name=each.name, host=listed.get(each.name), number=each.number + 1) for each in changed)
     )
 
@@ -54,7 +54,7 @@ def record_command(versions: HostVersions, edit: HostListEdit) -> HostVersions:
     """Return the versions after a command's edit, which `record_own_list` has counted already."""
     names = {name.lower() for name in (*(host.name for host in edit.added), *edit.removed)}
     edited = (each for each in versions.values() if each.name.lower() in names)
-    return _update_versions(versions, (replace(each, is_for_all_hosts=True) for each in edited))
+    return _update(versions, (replace(each, is_for_all_hosts=True) for each in edited))
 
 
 def collect_commands(versions: HostVersions) -> HostListEdit:
@@ -67,9 +67,9 @@ def collect_commands(versions: HostVersions) -> HostListEdit:
 
 def merge_numbers(versions: HostVersions, others: Iterable[Collection[HostVersion]]) -> HostVersions:
     """Take over the higher numbers that other hosts have for the same entries, so that the next change is newer."""
-    equal = (each for other in others for each in other if each.host == _get_version(versions, each.name).host)
-    higher = (each for each in equal if _compute_rank(each) > _compute_rank(_get_version(versions, each.name)))
-    return _update_versions(versions, sorted(higher, key=_compute_rank))
+    equal = (each for other in others for each in other if each.host == _get(versions, each.name).host)
+    higher = (each for each in equal if _rank(each) > _rank(_get(versions, each.name)))
+    return _update(versions, sorted(higher, key=_rank))
 
 
 def find_missed_edit(versions: HostVersions, others: Sequence[Collection[HostVersion]], *, own: str) -> HostListEdit:
@@ -78,13 +78,13 @@ def find_missed_edit(versions: HostVersions, others: Sequence[Collection[HostVer
     A change counts if a command has made it, or if most of them have it. So a wrong file on one host does not spread.
     A host never changes its own entry.
     """
-    answers = sorted((each for other in others for each in other), key=_compute_rank)
+    answers = sorted((each for other in others for each in other), key=_rank)
     holders = Counter((each.name, each.host) for each in answers)
     missed = [
         newest
         for name, newest in {each.name: each for each in answers}.items()
         if name != own
-        and newest.number > (mine := _get_version(versions, name)).number
+        and newest.number > (mine := _get(versions, name)).number
         and newest.host != mine.host
         and (newest.is_for_all_hosts or 2 * holders[name, newest.host] > len(others))
     ]
@@ -94,15 +94,15 @@ def find_missed_edit(versions: HostVersions, others: Sequence[Collection[HostVer
     )
 
 
-def _get_version(versions: HostVersions, name: str) -> HostVersion:
+def _get(versions: HostVersions, name: str) -> HostVersion:
     return versions.get(name) or HostVersion(name=name)
 
 
-def _compute_rank(version: HostVersion) -> tuple[int, bool]:
+def _rank(version: HostVersion) -> tuple[int, bool]:
     return version.number, version.is_for_all_hosts
 
 
-def _update_versions(versions: HostVersions, changes: Iterable[HostVersion]) -> HostVersions:
+def _update(versions: HostVersions, changes: Iterable[HostVersion]) -> HostVersions:
     """Return the versions with the changes at their end, and without the earliest removals beyond the limit."""
     changed = {each.name: each for each in changes}
     merged = {name: each for name, each in versions.items() if name not in changed} | changed

@@ -14,10 +14,7 @@ from quaestor_actors.errors import ConflictError
 def choose_member(selector: str, agents: Iterable[AgentSpec], *, host: str) -> tuple[AgentSpec, int]:
     """Return the agent and the number of the member that a selector names; for an agent, those of its first member.
 
-    Args:
-        selector: `Web` or `Web/2`, perhaps with the name of this host.
-        agents: those of this host.
-        host: the name of this host, or empty if it is the only one.
+    The selector is `Web` or `Web/2`, perhaps with this host's name. `host` is that name, or empty for the only host.
 
     Raises:
         ConflictError: the selector names nothing that runs a program on this host.

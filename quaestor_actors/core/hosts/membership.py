@@ -18,19 +18,16 @@ from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.util.data_classes import dataclass
 
 HOST_LEFT_REASON = "it was shut down"
-"""The reason that is reported for a host that has shut down in an orderly way."""
 
-_CONNECTION_REFUSED_REASON = (
+_REFUSED_REASON = (
     "it closes this host's connections without an answer: either the cookies differ, or this host is in neither its "
     "`hosts` nor its `allowedNetworks`; its system.log says which"
 )
-_REASON_BY_ABSENT_STATE = {HostConnectionState.AWAITED: "not heard yet", HostConnectionState.LOST: "no longer responds"}
+_ABSENCE_REASONS = {HostConnectionState.AWAITED: "not heard yet", HostConnectionState.LOST: "no longer responds"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KnownHost:
-    """One host of the cluster."""
-
     name: str
     admin_address: str
     """The `host:port` of the host's actor system, as configured."""
@@ -38,7 +35,7 @@ class KnownHost:
     since: float
     """When the host entered its state, in seconds of the caller's monotonic clock."""
     reason: str = ""
-    """A readable reason for the state, or a problem with the host."""
+    """The reason for the state, or a problem with the host."""
     root_address: object = None
     """The address of the host's root actor, or None if it is unknown or the host must not be asked."""
 
@@ -49,7 +46,7 @@ class HostMembership:
 
     hosts: Mapping[str, KnownHost] = field(default_factory=lambda: MappingProxyType({}))
 
-    def list_reachable_roots(self) -> dict[str, object]:
+    def list_roots(self) -> dict[str, object]:
         """Return the root actors of the other hosts that are online, by host."""
         return {
             host.name: host.root_address
@@ -58,25 +55,18 @@ class HostMembership:
         }
 
     def find_by_address(self, admin_address: str) -> KnownHost | None:
-        """Return the host whose actor system has this address."""
         return next((host for host in self.hosts.values() if host.admin_address == admin_address), None)
 
 
 def create_membership(admin_addresses: Mapping[str, str], *, own: str, now: float) -> HostMembership:
-    """Return the initial state of the configured hosts, before any other host has been heard from.
-
-    Args:
-        admin_addresses: `host:port` of the actor system of each, by name.
-        own: the name of this host.
-        now: monotonic seconds.
-    """
+    """Return the hosts before any other has been heard from. Each has the `host:port` of its actor system."""
     hosts = {
         name: KnownHost(
             name=name,
             admin_address=admin_address,
             state=HostConnectionState.HERE if name == own else HostConnectionState.AWAITED,
             since=now,
-            reason="" if name == own else _REASON_BY_ABSENT_STATE[HostConnectionState.AWAITED],
+            reason="" if name == own else _ABSENCE_REASONS[HostConnectionState.AWAITED],
         )
         for name, admin_address in admin_addresses.items()
     }
@@ -90,20 +80,10 @@ def keep_known_states(new: HostMembership, before: HostMembership) -> HostMember
     return HostMembership(hosts=MappingProxyType(hosts))
 
 
-def record_host_online(
+def record_online(
     membership: HostMembership, admin_address: str, capabilities: Capabilities, now: float
 ) -> tuple[HostMembership, KnownHost | None]:
-    """Record that another host's actor system has announced itself, and so is online.
-
-    Args:
-        membership: the hosts before.
-        admin_address: the address of its actor system.
-        capabilities: the capabilities of that actor system.
-        now: monotonic seconds.
-
-    Returns:
-        The hosts, and this one if it was not there before; else None.
-    """
+    """Record that a host's actor system has announced itself. Also return the host, if it was not there before."""
     before = membership.find_by_address(admin_address)
     if before is None or before.state is HostConnectionState.HERE:
         return membership, None
@@ -113,51 +93,37 @@ def record_host_online(
         before,
         state=HostConnectionState.JOINED,
         since=before.since if was_there else now,
-        reason=version_error or _describe_name_mismatch(before, capabilities),
+        reason=version_error or _check_name(before, capabilities),
         # A host with an incompatible version would not understand a request.
         root_address=None if version_error else capabilities.get(ROOT_ADDRESS_CAPABILITY),
     )
-    return _replace_known_host(membership, after), None if was_there else after
+    return _with_host(membership, after), None if was_there else after
 
 
-def record_host_loss(
+def record_loss(
     membership: HostMembership, admin_address: str, capabilities: Capabilities, now: float
 ) -> tuple[HostMembership, KnownHost | None]:
     """Record that another host has shut down, no longer answers, or refuses this host's connections.
 
-    Args:
-        membership: the hosts before.
-        admin_address: the address of its actor system.
-        capabilities: the last ones of that actor system.
-        now: monotonic seconds.
-
-    Returns:
-        The hosts, and this one if it was there before, or its reason has changed; else None.
+    Also return the host, if it was there before or its reason has changed.
     """
     before = membership.find_by_address(admin_address)
-    if before is not None and before.state in _REASON_BY_ABSENT_STATE and CONNECTION_REFUSED_CAPABILITY in capabilities:
-        after = replace(
-            before,
-            reason=_CONNECTION_REFUSED_REASON
-            if capabilities[CONNECTION_REFUSED_CAPABILITY]
-            else _REASON_BY_ABSENT_STATE[before.state],
-        )
-        return _replace_known_host(membership, after), None if after == before else after
+    if before is not None and before.state in _ABSENCE_REASONS and CONNECTION_REFUSED_CAPABILITY in capabilities:
+        is_refusing = capabilities[CONNECTION_REFUSED_CAPABILITY]
+        after = replace(before, reason=_REFUSED_REASON if is_refusing else _ABSENCE_REASONS[before.state])
+        return _with_host(membership, after), None if after == before else after
     if before is None or before.state is not HostConnectionState.JOINED:
         return membership, None
-    reason = (
-        HOST_LEFT_REASON
-        if CLEAN_SHUTDOWN_CAPABILITY in capabilities
-        else _REASON_BY_ABSENT_STATE[HostConnectionState.LOST]
-    )
+    has_left = CLEAN_SHUTDOWN_CAPABILITY in capabilities
+    reason = HOST_LEFT_REASON if has_left else _ABSENCE_REASONS[HostConnectionState.LOST]
     after = replace(before, state=HostConnectionState.LOST, since=now, reason=reason, root_address=None)
-    return _replace_known_host(membership, after), after
+    return _with_host(membership, after), after
 
 
-def _describe_name_mismatch(host: KnownHost, capabilities: Capabilities) -> str:
+def _check_name(host: KnownHost, capabilities: Capabilities) -> str:
     name = capabilities.get(HOST_NAME_CAPABILITY, host.name)
     return "" if name == host.name else f"it calls itself {name}: the configurations of the hosts differ"
 
 
-def _replace_known_host(membership: HostMembership, host: KnownHost) -> HostMembership:
+def _with_host(membership: HostMembership, host: KnownHost) -> HostMembership:
     return replace(membership, hosts=MappingProxyType({**membership.hosts, host.name: host}))

@@ -9,21 +9,14 @@ from difflib import SequenceMatcher
 from quaestor_actors.core.member_name import MemberName
 
 _MAX_LISTED_NAMES = 8
-"""The maximum number of names that a message lists."""
 _MIN_SIMILARITY = 0.7
-"""The minimum similarity, from 0 to 1, at which a known name is suggested for a mistyped one."""
-_NUMBERED_NAME_PATTERN = re.compile(r"(.+?)[^\w*]?(\d*|\*)", re.ASCII)
-"""The pattern of a member name as people type it: `Worker/2`, `Worker:2`, `Worker-2` or `Worker2`."""
+"""From 0 to 1."""
+_NUMBERED = re.compile(r"(.+?)[^\w*]?(\d*|\*)", re.ASCII)
+"""A member's name as people type it: `Worker/2`, `Worker:2`, `Worker-2` or `Worker2`."""
 
 
 def suggest_names(unknown: str, members: Iterable[str], agents: Iterable[str] = ()) -> str:
-    """Return a hint for an unknown member name, with the probably intended name and the existing names.
-
-    Args:
-        unknown: a selector without a host, which names no member.
-        members: the names of the existing members, such as `Worker/2`.
-        agents: the names of the agents, including those without members.
-    """
+    """Return a hint for a selector, without a host, that names no member. `agents` may have no members."""
     known = list(members)
     kinds = list(dict.fromkeys((*agents, *(MemberName.parse(each).agent for each in known))))
     agent = MemberName.parse(unknown).agent.lower()
@@ -33,7 +26,7 @@ def suggest_names(unknown: str, members: Iterable[str], agents: Iterable[str] = 
     if siblings := [each for each in known if unknown.isdecimal() or MemberName.parse(each).agent.lower() == agent]:
         return f"Its members: {format_name_list(siblings)}"
     there = f"Its agents: {format_name_list(kinds)}" if kinds else "It has no agents"
-    parts = _NUMBERED_NAME_PATTERN.fullmatch(unknown)
+    parts = _NUMBERED.fullmatch(unknown)
     near = find_nearest_name(unknown, kinds) or (find_nearest_name(parts[1], kinds) if parts else None)
     if near is None:
         return there

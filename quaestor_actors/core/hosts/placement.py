@@ -26,7 +26,6 @@ def place_members(
     """Choose a host for each floating member, leaving out the members for which there is none.
 
     Args:
-        agents: All floating agents.
         hosts: The hosts that are online.
         order: All hosts in the order of the configuration. Of two equally good hosts, the first one is chosen.
         current_placement: The current placement; None: the member has to move.
@@ -51,13 +50,13 @@ def place_members(
             if eligible - avoided_hosts:
                 candidates = [host for host in candidates if host not in avoided_hosts]
             if slot not in placed and candidates:
-                best = placed[slot] = _choose_best_host(agent, candidates, eligible, members, load)
+                best = placed[slot] = _choose_host(agent, candidates, eligible, members, load)
                 members[best] += 1
                 load[best] += 1
     return placed
 
 
-def _choose_best_host(
+def _choose_host(
     agent: Floating, hosts: list[str], eligible: AbstractSet[str], members: Counter[str], load: Counter[str]
 ) -> str:
     """Return the best host, given each host's number of this agent's `members`, and of all: its `load`."""
@@ -81,10 +80,8 @@ def plan_rebalance(
 
     No host both loses and gets a member of the same agent, unless the hosts' configurations differ.
 
-    Args:
-        agents: All floating agents.
-        placement: The host of each member that may move.
-        eligible_hosts: For each of them, the hosts that can run it, in the order of the configuration.
+    `placement` has the members that may move, and `eligible_hosts` the hosts that can run each of them, in the order of
+    the configuration.
     """
     placed = dict(placement)
     while (move := _find_best_move(agents, placed, eligible_hosts)) is not None:

@@ -9,11 +9,8 @@ from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ConfigRolloutHostOrder:
-    """The hosts to which a configuration is rolled out, and the requested hosts that cannot get it."""
-
+class HostOrder:
     ordered_hosts: tuple[str, ...] = ()
-    """The hosts that get the configuration, in order."""
     skipped_hosts: tuple[str, ...] = ()
     """The hosts that `all` includes, but that cannot be reached."""
     unreachable_hosts: tuple[str, ...] = ()
@@ -22,28 +19,26 @@ class ConfigRolloutHostOrder:
     is_for_all: bool = False
 
 
-def plan_host_rollout(requested_hosts: Iterable[str], hosts: Mapping[str, bool], *, own: str) -> ConfigRolloutHostOrder:
+def plan_host_rollout(requested_hosts: Iterable[str], hosts: Mapping[str, bool], *, own: str) -> HostOrder:
     """Return the hosts that get a configuration: those that an operator names, in that order, or all.
 
     With `all`, the operator's own host comes first, and the others follow as the configuration lists them. A broken
     configuration then fails where the operator can read files and logs, and goes no further. No other host gets it
     until one host has served with it.
 
-    Args:
-        requested_hosts: names in any case, `all` or `*`.
-        hosts: all hosts in the order of the configuration, and whether each can be reached.
-        own: the host on which the operator works.
+    `hosts` says of each host, in the order of the configuration, whether it can be reached. The requested names may be
+    in any case.
     """
     names = list(dict.fromkeys(match_name_ignoring_case(name, hosts) for name in requested_hosts))
     if any(name not in hosts and name.lower() in ALL_SELECTORS for name in names):
         everyone = sorted(hosts, key=lambda name: name != own)
-        return ConfigRolloutHostOrder(
+        return HostOrder(
             ordered_hosts=tuple(name for name in everyone if hosts[name]),
             skipped_hosts=tuple(name for name in everyone if not hosts[name]),
             unreachable_hosts=() if hosts[own] else (own,),
             is_for_all=True,
         )
-    return ConfigRolloutHostOrder(
+    return HostOrder(
         ordered_hosts=tuple(name for name in names if hosts.get(name)),
         unreachable_hosts=tuple(name for name in names if hosts.get(name) is False),
         unknown_hosts=tuple(name for name in names if name not in hosts),

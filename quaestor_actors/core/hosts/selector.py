@@ -1,8 +1,8 @@
 """Resolves the selectors by which operators name members, such as `Worker/2`, `Worker` or `all`.
 
-`Worker` and `Worker/*` name all members of an agent, and `all` and `*` all members.
+`Worker` and `Worker/*` name all members of an agent, and `all` and `*` all members. Upper and lower case do not matter
+where only one agent has such a name.
 
-Upper and lower case do not matter where only one agent has such a name.
 Several hosts each have such members. `Worker/2@a3` is the member on one host, `Worker/2` and `Worker/2@*` are those on
 all hosts.
 """
@@ -19,17 +19,13 @@ ALL_SELECTORS = frozenset({"*", "all"})
 """Selectors that name every member, unless an agent has that name."""
 
 MAX_NAMED_MEMBERS = 3
-"""The maximum number of member names that a message lists before it says "and N more"."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberSelection:
-    """The result of resolving selectors: the matched members, and the selectors without a match."""
-
     members: tuple[str, ...]
-    """The selected members, each once, in the order in which they were found."""
+    """Each once, in the order in which they were found."""
     unknown_selectors: tuple[str, ...]
-    """Selectors that name no member."""
 
 
 def match_name_ignoring_case(name: str, known: Iterable[str]) -> str:
@@ -49,10 +45,10 @@ def expand_wildcard_selectors(selectors: Iterable[str], agents: Iterable[str]) -
     """Return selectors with `all` and `*` expanded to every agent, and the case of agent names corrected."""
     known = dict.fromkeys(agents)
     spellings = _index_spellings(known)
-    return list(dict.fromkeys(name for selector in selectors for name in _expand_selector(selector, known, spellings)))
+    return list(dict.fromkeys(name for selector in selectors for name in _expand(selector, known, spellings)))
 
 
-def _expand_selector(selector: str, agents: Collection[str], spellings: Mapping[str, str | None]) -> Collection[str]:
+def _expand(selector: str, agents: Collection[str], spellings: Mapping[str, str | None]) -> Collection[str]:
     agent, suffix = MemberName.parse(selector)
     name = agent or selector
     name = spellings.get(name.lower()) or name
@@ -61,7 +57,6 @@ def _expand_selector(selector: str, agents: Collection[str], spellings: Mapping[
 
 
 def select_members(selectors: Iterable[str], members: Iterable[str]) -> MemberSelection:
-    """Return the members that the selectors name."""
     places = {name: place for place, name in enumerate(members)}
     by_agent: dict[str, list[str]] = {}
     for name in places:
@@ -70,7 +65,7 @@ def select_members(selectors: Iterable[str], members: Iterable[str]) -> MemberSe
     chosen: dict[str, None] = {}
     unknown_selectors = []
     for selector in selectors:
-        names = _expand_selector(selector, by_agent, spellings)
+        names = _expand(selector, by_agent, spellings)
         agents = {*names, *(name.removesuffix("/*") for name in names)}
         named = (name for name in names if name in places)
         found = sorted(
@@ -84,8 +79,6 @@ def select_members(selectors: Iterable[str], members: Iterable[str]) -> MemberSe
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MembersKnownOnHost:
-    """The members of a host."""
-
     members: tuple[str, ...] | None
     """The names of the members in the host's last answer, or None if it has never answered."""
     is_reachable: bool
@@ -95,12 +88,9 @@ class MembersKnownOnHost:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MultiHostMemberSelection:
-    """The members that selectors name on several hosts."""
-
     members_by_host: dict[str, tuple[str, ...]]
     """The selected members, by host. Unreachable hosts, and hosts without such members, are left out."""
     unknown_selectors: tuple[str, ...]
-    """Selectors that name no member."""
     unreachable_selectors: tuple[tuple[str, str], ...]
     """The selectors that match only members on an unreachable host, each paired with that host."""
     skipped_hosts: dict[str, tuple[str, ...]]
@@ -129,14 +119,13 @@ def build_member_sort_key(member: str) -> tuple[str, int]:
 
 
 def append_host_to_member_name(name: str, host: str) -> str:
-    """Return a member's name with its host appended, as in `Worker/2@a3`, or unchanged without a host."""
+    """Return a name such as `Worker/2@a3`, or the name alone if the host is empty."""
     return f"{name}@{host}" if host else name
 
 
 def select_members_on_hosts(
     selectors: Iterable[str], hosts: Mapping[str, MembersKnownOnHost]
 ) -> MultiHostMemberSelection:
-    """Return the members of each host that the selectors name."""
     chosen: dict[str, dict[str, None]] = {}
     unknown_selectors, unreachable_selectors, skipped_hosts = [], [], dict[str, dict[str, None]]()
     reachable = [each for each in hosts.values() if each.is_reachable]

@@ -25,7 +25,7 @@ HOSTS = (HostSpec(name="a1", address="10.0.0.1"), HostSpec(name="a2", address="1
 STORE = StoreSpec(endpoints=(("etcd", 2379),), lease_ttl_s=10.0)
 STEP = "Migrate/1"
 CLAIM, RECORD = (
-    key("hello", Slot("Migrate", 1)) for key in (cluster_keys.build_claim_key, cluster_keys.build_one_off_step_key)
+    key("hello", Slot("Migrate", 1)) for key in (cluster_keys.build_claim_key, cluster_keys.build_step_key)
 )
 SUCCEEDED, FAILED, STOPPED = OneOffRunOutcome.SUCCEEDED, OneOffRunOutcome.FAILED, OneOffRunOutcome.STOPPED
 
@@ -65,8 +65,8 @@ class Site:
         return [(run.digest, run.host, run.outcome) for run in self._record]
 
     @property
-    def _record(self) -> step_record.RecordedOneOffRuns:
-        return step_record.parse_one_off_run_record(text) if (text := self.read(RECORD)) else ()
+    def _record(self) -> step_record.Runs:
+        return step_record.parse_runs(text) if (text := self.read(RECORD)) else ()
 
     @property
     def starts(self) -> tuple[int, int]:
@@ -76,7 +76,7 @@ class Site:
     def begin_there(self, digest: str, *, ttl_s: float = 3600.0) -> None:
         store, text = (
             self.tree.world.store,
-            step_record.format_one_off_run_record(step_record.begin_run(self._record, digest, "a2")),
+            step_record.format_runs(step_record.begin_run(self._record, digest, "a2")),
         )
         lease = self._ask(store.grant(ttl_s)).lease
         self._ask(store.transact([Put(key=CLAIM, value="a2", lease=lease), Put(key=RECORD, value=text)]))
@@ -85,9 +85,7 @@ class Site:
     def end_there(self, outcome: OneOffRunOutcome, error: str = "") -> None:
         runs = step_record.end_run(self._record, OneOffRunResult(token=0, outcome=outcome, error=error))
         self._ask(
-            self.tree.world.store.transact(
-                [Delete(key=CLAIM), Put(key=RECORD, value=step_record.format_one_off_run_record(runs))]
-            )
+            self.tree.world.store.transact([Delete(key=CLAIM), Put(key=RECORD, value=step_record.format_runs(runs))])
         )
         self.tree.pass_time(1.0)
 

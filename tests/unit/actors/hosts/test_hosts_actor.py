@@ -16,7 +16,7 @@ from thespian.actors import Actor, ActorSystemConventionUpdate
 from thespian.system.simpleSystemBase import PendingSend
 from thespian.system.transport.TCPTransport import TCPTransport
 
-from quaestor_actors.actors.hosts.hosts_actor import HOST_GREETING_TIMEOUT_S, LOADS_REQUEST_TIMEOUT_S, HostsActor
+from quaestor_actors.actors.hosts.hosts_actor import GREETING_TIMEOUT_S, LOADS_TIMEOUT_S, HostsActor
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.hosts import (
     ALL_HOSTS_WILDCARD,
@@ -163,7 +163,7 @@ class World:
         request = LoadsRequest(request_id="", addresses=("a1:1",), **fields)
         self.system.send(self.hosts, ForwardedRequest(request=request, reply_to=external))
         self.settle()
-        self.pass_time(LOADS_REQUEST_TIMEOUT_S)
+        self.pass_time(LOADS_TIMEOUT_S)
         return [one for one in self.system.heard if isinstance(one, LoadsReply)][-1]
 
     def reply(self, request_id: str) -> HostsReply | None:
@@ -397,5 +397,5 @@ def test__offers__the_counted_calls_of_each_host_stay_apart(world: World) -> Non
 def test__offers__a_new_actor_waits_for_the_first_greetings(world: World) -> None:
     restarted = World(world.system, world.folder)
     assert restarted.find_objections("Web") == ("host a2: not heard yet",)
-    restarted.pass_time(HOST_GREETING_TIMEOUT_S)
+    restarted.pass_time(GREETING_TIMEOUT_S)
     assert restarted.find_objections("Web") == ("",)

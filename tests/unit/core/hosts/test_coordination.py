@@ -107,7 +107,7 @@ def running() -> Host:
 
 
 def test__restore__its_offset_gives_a_running_member_a_higher_token(running: Host) -> None:
-    (grant,) = running.hear(entry(cluster_keys.build_fencing_token_offset_key("demo"), "1000", 10))
+    (grant,) = running.hear(entry(cluster_keys.build_offset_key("demo"), "1000", 10))
     assert isinstance(grant, FloatingMemberGrant)
     assert grant.token_by_member == {SLOT: 1000 + CLAIM.create_revision}
 

@@ -93,9 +93,7 @@ def test__renamed_agent__stops_at_once_and_an_old_host_does_not_bring_it_back(aw
     halt(world, "a1", "a2", "a3")
     boot(world, "a3")
     assert list_served(world) == {}
-    assert coordination.build_placement_planner(
-        world.machines["a3"].state, world.rules["a3"]
-    ).list_members_removed_by_others() == [JOB]
+    assert coordination.build_planner(world.machines["a3"].state, world.rules["a3"]).list_withheld() == [JOB]
 
 
 def test__record_of_a_removed_job__stays_until_no_listed_host_has_the_job() -> None:

@@ -172,7 +172,7 @@ def coordinator(world: World) -> str:
 @pytest.mark.parametrize("text", ["", "[]", '{"version":2,"runs":[]}', '{"version":1,"runs":[{"number":1e999}]}'])
 def test__record_that_cannot_be_read__fails_the_step_and_names_the_key(text: str) -> None:
     world, (a1, _, _) = start()
-    key = cluster_keys.build_one_off_step_key(CLUSTER, STEP)
+    key = cluster_keys.build_step_key(CLUSTER, STEP)
     world.store.transact(ChangeStore(number=0, operations=(Put(key=key, value=text),), conditions=()))
     world.spread()
     assert (change(world, a1, "", "v1")[0], world.step_runs) == (FAILED, [])
@@ -180,12 +180,12 @@ def test__record_that_cannot_be_read__fails_the_step_and_names_the_key(text: str
 
 
 def test__record__keeps_its_successes_through_many_failures_and_stays_small() -> None:
-    runs: step_record.RecordedOneOffRuns = ()
+    runs: step_record.Runs = ()
     for number in range(250):
         result = OneOffRunResult(
             token=1, outcome=SUCCEEDED if number < 120 else FAILED, error="x" * 900 * (number >= 120)
         )
         runs = step_record.end_run(step_record.begin_run(runs, f"{number:032}", "a1"), result)
     assert [run.number for run in runs if run.outcome is SUCCEEDED] == list(range(21, 121))
-    text = step_record.format_one_off_run_record(runs)
-    assert (step_record.parse_one_off_run_record(text), len(text) < 20_000) == (runs, True)
+    text = step_record.format_runs(runs)
+    assert (step_record.parse_runs(text), len(text) < 20_000) == (runs, True)

@@ -34,58 +34,58 @@ def test__begin__no_other_host_was_heard() -> None:
         ("a2", HostConnectionState.AWAITED),
         ("a3", HostConnectionState.AWAITED),
     ]
-    assert three().list_reachable_roots() == {}
+    assert three().list_roots() == {}
 
 
 def test__heard__has_joined_and_can_be_asked() -> None:
-    after, news = membership.record_host_online(three(), A2, SAYS, 6.0)
+    after, news = membership.record_online(three(), A2, SAYS, 6.0)
     assert told(news) == ("a2", HostConnectionState.JOINED, 6.0, "")
-    assert after.list_reachable_roots() == {"a2": "root of a2"}
+    assert after.list_roots() == {"a2": "root of a2"}
 
 
 def test__heard_again__is_no_change_and_a_new_root_is_taken() -> None:
-    before, _ = membership.record_host_online(three(), A2, {**VERSIONS, HOST_NAME_CAPABILITY: "a2"}, 6.0)
-    assert before.list_reachable_roots() == {}
-    after, news = membership.record_host_online(before, A2, SAYS, 9.0)
+    before, _ = membership.record_online(three(), A2, {**VERSIONS, HOST_NAME_CAPABILITY: "a2"}, 6.0)
+    assert before.list_roots() == {}
+    after, news = membership.record_online(before, A2, SAYS, 9.0)
     assert news is None
     assert after.hosts["a2"].since == 6.0
-    assert after.list_reachable_roots() == {"a2": "root of a2"}
-    after, _ = membership.record_host_online(after, A2, {**SAYS, ROOT_ADDRESS_CAPABILITY: "the next root of a2"}, 9.5)
-    assert after.list_reachable_roots() == {"a2": "the next root of a2"}
+    assert after.list_roots() == {"a2": "root of a2"}
+    after, _ = membership.record_online(after, A2, {**SAYS, ROOT_ADDRESS_CAPABILITY: "the next root of a2"}, 9.5)
+    assert after.list_roots() == {"a2": "the next root of a2"}
 
 
 def test__lost__cannot_be_asked_any_more() -> None:
-    before, _ = membership.record_host_online(three(), A2, SAYS, 6.0)
-    after, news = membership.record_host_loss(before, A2, SAYS, 8.0)
+    before, _ = membership.record_online(three(), A2, SAYS, 6.0)
+    after, news = membership.record_loss(before, A2, SAYS, 8.0)
     assert told(news) == ("a2", HostConnectionState.LOST, 8.0, "no longer responds")
-    assert after.list_reachable_roots() == {}
-    assert membership.record_host_loss(after, A2, SAYS, 9.0) == (after, None)
-    back, news = membership.record_host_online(after, A2, SAYS, 10.0)
+    assert after.list_roots() == {}
+    assert membership.record_loss(after, A2, SAYS, 9.0) == (after, None)
+    back, news = membership.record_online(after, A2, SAYS, 10.0)
     assert told(news) == ("a2", HostConnectionState.JOINED, 10.0, "")
-    assert back.list_reachable_roots() == {"a2": "root of a2"}
+    assert back.list_roots() == {"a2": "root of a2"}
 
 
 def test__left_in_order__is_the_reason() -> None:
-    before, _ = membership.record_host_online(three(), A2, SAYS, 6.0)
-    _, news = membership.record_host_loss(before, A2, {**SAYS, CLEAN_SHUTDOWN_CAPABILITY: True}, 8.0)
+    before, _ = membership.record_online(three(), A2, SAYS, 6.0)
+    _, news = membership.record_loss(before, A2, {**SAYS, CLEAN_SHUTDOWN_CAPABILITY: True}, 8.0)
     assert told(news) == ("a2", HostConnectionState.LOST, 8.0, "it was shut down")
 
 
 def test__host_that_refuses_this_one__is_reported_once_with_the_causes_until_it_ceases() -> None:
-    refusing, news = membership.record_host_loss(three(), A2, {CONNECTION_REFUSED_CAPABILITY: True}, 8.0)
+    refusing, news = membership.record_loss(three(), A2, {CONNECTION_REFUSED_CAPABILITY: True}, 8.0)
     assert news is not None
     assert (news.state, "the cookies differ" in news.reason) == (HostConnectionState.AWAITED, True)
-    assert membership.record_host_loss(refusing, A2, {CONNECTION_REFUSED_CAPABILITY: True}, 8.5)[1] is None
-    assert membership.record_host_loss(refusing, A2, {CONNECTION_REFUSED_CAPABILITY: False}, 9.0)[0] == three()
+    assert membership.record_loss(refusing, A2, {CONNECTION_REFUSED_CAPABILITY: True}, 8.5)[1] is None
+    assert membership.record_loss(refusing, A2, {CONNECTION_REFUSED_CAPABILITY: False}, 9.0)[0] == three()
 
 
 def test__another_name__is_reported_with_the_cause() -> None:
-    _, news = membership.record_host_online(three(), A2, {**VERSIONS, HOST_NAME_CAPABILITY: "b7"}, 6.0)
+    _, news = membership.record_online(three(), A2, {**VERSIONS, HOST_NAME_CAPABILITY: "b7"}, 6.0)
     assert news is not None
     assert news.reason == "it calls itself b7: the configurations of the hosts differ"
 
 
 def test__strangers_and_this_host__are_no_change() -> None:
     for administrator in ("10.0.0.9:7071", "10.0.0.1:7071"):
-        assert membership.record_host_online(three(), administrator, SAYS, 6.0) == (three(), None)
-        assert membership.record_host_loss(three(), administrator, SAYS, 6.0) == (three(), None)
+        assert membership.record_online(three(), administrator, SAYS, 6.0) == (three(), None)
+        assert membership.record_loss(three(), administrator, SAYS, 6.0) == (three(), None)
