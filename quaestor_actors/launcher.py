@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.cli.launcher import run_launcher
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
+from quaestor_actors.daemon.launcher.changes.source import ConfigurationSource
 from quaestor_actors.daemon.launcher.console import Console
 from quaestor_actors.daemon.launcher.narrator import Narrator
 

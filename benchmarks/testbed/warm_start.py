@@ -28,7 +28,7 @@ _CONTEXT.set_forkserver_preload(
         "quaestor_actors.cli.dispatch",
         "quaestor_actors.config",
         "quaestor_actors.launcher",
-        "quaestor_actors.daemon.launcher.configuration_source",
+        "quaestor_actors.daemon.launcher.changes.source",
         # For `warm_start` itself. gRPC must not be in this list, because it reads the environment when it is imported.
         "unittest.mock",
     ]

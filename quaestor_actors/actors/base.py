@@ -130,7 +130,7 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
 
     def __init__(self) -> None:
         super().__init__()
-        self._wakeups = _Wakeups()
+        self._wakeups = Wakeups()
         self._timer = self.env.create_adapter(Timer)
         self._timer_deadline: float | None = None
         self._descriptors = self.env.create_adapter(DescriptorSet)
@@ -298,7 +298,7 @@ class CallWith:
         self.function(self.argument)
 
 
-class _Wakeups:
+class Wakeups:
     """One time for each callback. The earliest is known at once, however many there are."""
 
     def __init__(self) -> None:

@@ -14,10 +14,11 @@ from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.cli import handover
 from quaestor_actors.cli.loaded_code import LoadedCodeSnapshot
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.daemon.launcher.callbacks import Callbacks
+from quaestor_actors.daemon.launcher.changes.source import ConfigurationSource
 from quaestor_actors.daemon.launcher.command_socket import CommandSocket
-from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.console import Console, TextConsole
-from quaestor_actors.daemon.launcher.loop import LauncherLoop
+from quaestor_actors.daemon.launcher.loop import Launcher
 from quaestor_actors.daemon.launcher.narrator import Narrator
 from quaestor_actors.util import running_code
 
@@ -46,21 +47,19 @@ def run_launcher(
     running_code.keep_package_copy()
     narrator = Narrator(spec, console or TextConsole(make_stream_nonblocking(sys.stderr)))
     environ = os.environ if environ is None else environ
-    launcher_loop = LauncherLoop(
-        spec,
-        environ=environ,
-        narrator=narrator,
-        on_ready=ready,
-        source=source,
-        command_socket=_make_socket(environ, spec.name, load_runner),
-    )
-    return launcher_loop.run()
+    callbacks = Callbacks()
+    commands = _make_socket(environ, spec.name, load_runner, callbacks)
+    return Launcher(
+        spec, callbacks, environ=environ, narrator=narrator, on_ready=ready, source=source, commands=commands
+    ).run()
 
 
-def _make_socket(environ: Mapping[str, str], cluster: str, load_runner: Callable[[], CommandRunner]) -> CommandSocket:
+def _make_socket(
+    environ: Mapping[str, str], cluster: str, load_runner: Callable[[], CommandRunner], callbacks: Callbacks
+) -> CommandSocket:
     """Create the socket on which the launcher accepts CLI commands from `cli.handover`."""
     if environ.get(handover.HANDOVER_VARIABLE) == handover.HANDOVER_DISABLED_VALUE:
-        return CommandSocket()
+        return CommandSocket(callbacks)
     code = LoadedCodeSnapshot()
 
     def run_command_server(listener: socket.socket, first: socket.socket) -> None:
@@ -72,5 +71,7 @@ def _make_socket(environ: Mapping[str, str], cluster: str, load_runner: Callable
         command_server.serve_delegated_commands(listener, first, code, load_runner(), cluster=cluster)
 
     return CommandSocket(
-        runtime_directory.find_runtime_base_directory(environ) / cluster / handover.SOCKET_NAME, run_command_server
+        callbacks,
+        runtime_directory.find_runtime_base_directory(environ) / cluster / handover.SOCKET_NAME,
+        run_command_server,
     )

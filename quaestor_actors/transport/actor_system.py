@@ -157,7 +157,7 @@ class ActorSystemConnection:
         track = self._thespian_system_base._tx_to_actor(address, message)  # noqa: SLF001 - `tell` waits, however silent the actor is
         return lambda: track.failure == SendStatus.DeadTarget
 
-    def start_admin_ping(self) -> None:
+    def ping_admin(self) -> None:
         """Start sending a ping to the administrator; `receive` continues the transmission while it waits."""
         self._thespian_system_base._tx_to_admin(QueryExists())  # noqa: SLF001 - its public methods wait for the answer
 

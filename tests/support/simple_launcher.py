@@ -20,16 +20,13 @@ from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.cli.commands.launch import _ConfigurationReloadReader
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher import (
-    catch_up,
-    change_queue,
-    configuration_source,
-    scale_file,
-    start_configuration,
-)
-from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
+from quaestor_actors.daemon.launcher import callbacks
+from quaestor_actors.daemon.launcher.changes import queue, source
+from quaestor_actors.daemon.launcher.changes.start import LaunchCommand
 from quaestor_actors.daemon.launcher.file_polls import POLL_INTERVAL_S
-from quaestor_actors.daemon.launcher.loop import LauncherLoop
+from quaestor_actors.daemon.launcher.hosts.catch_up import ReleaseCatchUp
+from quaestor_actors.daemon.launcher.loop import Launcher
+from quaestor_actors.daemon.launcher.tree import scale_file
 from quaestor_actors.operations.queries import configuration
 from quaestor_actors.operations.queries.configuration import ConfigurationReader, ConfigurationReadResult
 from quaestor_actors.testing.processes import FakeProcesses
@@ -51,6 +48,14 @@ def read_without_forking(patch: pytest.MonkeyPatch) -> None:
         )
 
     patch.setattr(ConfigurationReader, "__init__", read_at_once)
+
+
+class _Callbacks(callbacks.Callbacks):
+    """The timers of the other parts would open sockets, or poll the real disks."""
+
+    def call_at(self, callback, at):
+        if isinstance(callback.__self__, ReleaseCatchUp):
+            super().call_at(callback, at)
 
 
 class SimpleLauncher:
@@ -87,7 +92,7 @@ class SimpleLauncher:
         self._patch = pytest.MonkeyPatch()
         for variable, value in self._environ.items():
             self._patch.setenv(variable, value)
-        for module in (configuration_source, change_queue, catch_up):
+        for module in (source, queue, callbacks):
             self._patch.setattr(module, "time", SimpleNamespace(monotonic=clock, time_ns=time.time_ns))
         self._patch.setattr(runtime_directory, "find_launcher_pid", lambda _: LAUNCHER_PID if self.is_running else None)
         read_without_forking(self._patch)
@@ -102,7 +107,7 @@ class SimpleLauncher:
 
     def _close_loop(self) -> None:
         if self._loop is not None:
-            self._loop._event_sources[0].close()
+            self._loop._polls.close()
             self._loop = None
 
     @property
@@ -112,79 +117,74 @@ class SimpleLauncher:
     def start(self, running_agents: set[str]) -> None:
         """Start a launcher, as `quaestor cluster` does, or raise a ConfigError."""
         began_at_ns = time.time_ns()
-        launch = start_configuration.LaunchCommand(
+        launch = LaunchCommand(
             read_configuration=self._read,
             directory=self._files,
             runs_only_a_balancer=False,
             writers=self._writers,
             print_warning=self._narrator.say,
         )
-        start = launch.choose_start_configuration(ConfigurationReader(self._read, self._files))
-        source = ConfigurationSource(
-            files=start.loaded_configuration.watched_files,
+        start = launch.choose(ConfigurationReader(self._read, self._files))
+        files = source.ConfigurationSource(
+            files=start.reading.watched_files,
             begin_reading=self._begin_reading,
-            watched_patterns=start.loaded_configuration.configuration.watched,
+            watched_patterns=start.reading.configuration.watched,
             read_at_ns=began_at_ns,
             writers=self._writers,
             refusal=start.refusal,
         )
         self._close_loop()
-        self._loop = loop = LauncherLoop(
-            _spec_of(start.loaded_configuration), environ=self._environ, narrator=self._narrator, source=source
+        self._callbacks = _Callbacks()
+        self._loop = loop = Launcher(
+            _spec_of(start.reading), self._callbacks, environ=self._environ, narrator=self._narrator, source=files
         )
-        self._setup = loop._host_setup
+        self._setup = loop._setup
         self._setup.directories.create()
-        loop._tree_runner._tree, self._deploys = self._tree, loop._deploys
-        self._deploys._port_operations = self._deploys._process_operations = self._ports
-        self._deploys.choose_start_spec(running_agents)
-        self._deploys.edit_current_and_rollback_specs(
-            scale_file.load_saved_manual_scaling(self._setup.directories.runtime)
-        )
+        loop._trees._tree, self._deploys = self._tree, loop._deploys
+        self._deploys._ports = self._deploys._processes = self._ports
+        self._deploys.start(running_agents)
+        self._deploys.edit_specs(scale_file.take_scaling(self._setup.directories.runtime))
         self._publish()
         self.end_rest()
         self.is_running, self.exit_code = True, None
 
     def _publish(self) -> None:
         """Write the files by which commands find the cluster. This process stands for the actor system."""
-        files, own = self._setup.runtime_files, f"{os.getpid()} {read_start_ticks(os.getpid())}"
-        files.write_and_maintain(runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME, own.encode())
-        files.publish_system_record(
-            self._setup.actor_system_endpoint.build_system_record(
+        files, own = self._setup.files, f"{os.getpid()} {read_start_ticks(os.getpid())}"
+        files.keep(runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME, own.encode())
+        files.publish(
+            self._setup.endpoint.build_system_record(
                 1, "", configuration=self._deploys.source.main_file, logs=self._setup.directories.logs
             )
         )
 
     def start_root(self) -> list[object]:
         """Return the first messages to the next root."""
-        self._loop._tree_runner._root_incarnation += 1
-        start = self._loop._tree_runner.build_start_message(self._deploys)
-        return [start, StopActor()] if self._loop._stop_state.is_stopping else [start]
+        self._loop._trees._incarnation += 1
+        start = self._loop._trees.build_start(self._deploys)
+        return [start, StopActor()] if self._loop._shutdown.is_begun else [start]
 
     def terminate(self) -> None:
         """Do what SIGTERM does."""
-        self._loop._stop_state.handle_stop_signal("SIGTERM")
+        self._loop._shutdown.on_signal("SIGTERM")
 
     def handle(self, message: object) -> None:
         if not isinstance(message, ActorStopped):
-            self._loop._handle_message(message)
+            self._loop._receive(message)
             return
-        self.is_running, self.exit_code = False, int(self._loop._stop_state.has_failed)
+        self.is_running, self.exit_code = False, int(self._loop._shutdown.has_failed)
         for name in (
             runtime_directory.ACTOR_SYSTEM_FILE_NAME,
             runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME,
             scale_file.SCALE_FILE_NAME,
         ):
-            self._setup.runtime_files.remove(name)
+            self._setup.files.remove(name)
 
     @property
     def wake_at(self) -> float | None:
         """When `tick` is due."""
-        times = [at for at in (self._next_poll_at, *(each.wake_at for each in self._catch_ups)) if at is not None]
-        return 0.0 if self._deploys.queue.fds else min(times, default=None)
-
-    @property
-    def _catch_ups(self) -> list[catch_up.ReleaseCatchUp]:
-        return [each for each in self._loop._event_sources if isinstance(each, catch_up.ReleaseCatchUp)]
+        times = [at for at in (self._next_poll_at, self._callbacks._wakeups.earliest) if at is not None]
+        return 0.0 if self._deploys.queue._reads else min(times, default=None)
 
     def end_rest(self) -> None:
         """Poll the files again, as after an event of the kernel."""
@@ -195,9 +195,8 @@ class SimpleLauncher:
         if self._next_poll_at is not None and self._clock() >= self._next_poll_at:
             watcher.poll_files()
             self._next_poll_at = None
-        for each in (watcher, *self._catch_ups):
-            each.tick()
-        self._deploys.queue.tick()
+        self._callbacks.run_due()
+        self._deploys.queue.finish_reads()
         if watcher.needs_polling:
             self.end_rest()
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 
+from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util.process_stat import read_stat
 
 _NANOSECONDS_PER_S = 1_000_000_000
@@ -41,6 +42,10 @@ def read_start_ticks(pid: int) -> int | None:
     """
     stat = read_stat(pid)
     return stat.start_ticks if stat is not None and stat.is_alive else None
+
+
+def identify_self() -> ProcessId:
+    return ProcessId(pid=os.getpid(), start_ticks=read_start_ticks(os.getpid()) or 0)
 
 
 def read_whole_file(path: str) -> bytes:

@@ -19,12 +19,8 @@ from quaestor_actors.cli.terminal.progress_line import ProgressReporter
 from quaestor_actors.core.diagnosis.problems import describe_leftover_members
 from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.core.states import HostConnectionState
-from quaestor_actors.daemon.launcher.leftover_members import (
-    end_helpers_of_stopped_cluster,
-    end_unsupervised_members,
-    select_members_ending_with_cluster,
-)
 from quaestor_actors.daemon.launcher.service_unit import find_systemctl_start_command
+from quaestor_actors.daemon.launcher.tree.leftovers import end_helpers, end_members, select_ending_members
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import RunningCluster
@@ -119,7 +115,7 @@ def _stop_cluster(name: str | None, wait: _Wait, *, with_members: bool, force: b
         for runtime_path, members in find_orphans_by_runtime_directory(os.environ, directory.name).items()
     }
     members = orphans.get(directory.absolute(), {})
-    due = members if with_members else select_members_ending_with_cluster(directory, members) if has_left else {}
+    due = members if with_members else select_ending_members(directory, members) if has_left else {}
     if due:
         _stop_orphans(directory, due, wait, force=force)
     if with_members:
@@ -162,7 +158,7 @@ def _collect_hints(directory: Path) -> list[str]:
 
 
 def _end_helpers(directory: Path) -> bool:
-    if has_ended := end_helpers_of_stopped_cluster(directory):
+    if has_ended := end_helpers(directory):
         click.echo(f"down {directory.name}: ended the processes that its jobs and ended members had left")
     return has_ended
 
@@ -175,7 +171,7 @@ def _stop_orphans(directory: Path, members: Mapping[int, str], wait: _Wait, *, f
         wait.if_abandoned = f"{left} may still end, `{end}` kills at once"
         wait.show_progress(f"waiting for {left}", f"killed in {left_s:.0f} s")
 
-    living, killed = end_unsupervised_members(directory, members, force=force, on_waiting=on_waiting)
+    living, killed = end_members(directory, members, force=force, on_waiting=on_waiting)
     wait.progress.clear()
     for pid, member in members.items():
         if pid not in living:

@@ -126,8 +126,8 @@ def _read_and_run(
     with _collect_new_objects():
         from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
         from quaestor_actors.cli.launcher import run_launcher
-        from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
-        from quaestor_actors.daemon.launcher.start_configuration import LaunchCommand
+        from quaestor_actors.daemon.launcher.changes.source import ConfigurationSource
+        from quaestor_actors.daemon.launcher.changes.start import LaunchCommand
 
         running_code.keep_package_copy()
     launch = LaunchCommand(
@@ -137,8 +137,8 @@ def _read_and_run(
         writers=FileWriteDetector(),
         print_warning=lambda text: _print_warnings((f"{LOGGER_NAME}: {text}",), console),
     )
-    start = launch.choose_start_configuration(reader)
-    reading = start.loaded_configuration
+    start = launch.choose(reader)
+    reading = start.reading
     _print_warnings(reading.warnings, console)
     if start.refusal:
         launch.print_warning(

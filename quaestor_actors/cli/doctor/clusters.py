@@ -22,7 +22,7 @@ from quaestor_actors.adapters.records.keyring_file import KeyringFile
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.diagnosis.problems import Finding, Severity, build_kill_command
 from quaestor_actors.core.environment import COOKIE_VARIABLE
-from quaestor_actors.daemon.launcher.leftover_members import find_unconfigured_members
+from quaestor_actors.daemon.launcher.tree.leftovers import find_unconfigured
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.queries.cookies import describe_cookie_change
 from quaestor_actors.operations.queries.disks import find_disk_errors
@@ -246,7 +246,7 @@ def _lacks_services(status: ClusterStatus) -> bool:
 def _check_orphans(directory: Path, tree: TreeView) -> Iterator[Finding]:
     # The tree shows members of a removed agent until they have ended.
     known = {each.agent for each in tree.agents} | {each.agent for each in tree.members}
-    for name, pid in find_unconfigured_members(known, directory / "agents").items():
+    for name, pid in find_unconfigured(known, directory / "agents").items():
         yield Finding(
             check="orphans",
             severity=Severity.WARNING,

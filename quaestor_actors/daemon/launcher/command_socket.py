@@ -1,4 +1,4 @@
-"""The Unix socket on which a launcher accepts CLI commands, and the forked process that runs them.
+"""The Unix socket on which a launcher accepts commands, and the forked process that runs them.
 
 Commands start faster this way, because the launcher has already imported most of their code. At the first command, the
 launcher forks a server process, which runs all commands and exits after it has been idle for a while. So commands
@@ -11,58 +11,34 @@ import contextlib
 import gc
 import os
 import socket
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.path_watch import escape_paths
-from quaestor_actors.daemon.launcher.event_source import EventSource
+from quaestor_actors.daemon.launcher.callbacks import Callbacks
 from quaestor_actors.util import system_calls
 from quaestor_actors.util.peer_credentials import is_peer_this_user
 
-LISTEN_BACKLOG = 64
-"""The number of CLI commands that may wait in the socket's queue.
+BACKLOG = 64
+"""A command that finds the queue full runs in its own process instead."""
 
-A command that finds the queue full runs in its own process instead.
-"""
-
-CommandServerFunction = Callable[[socket.socket, socket.socket], None]
-"""A function that serves CLI commands from a first connection and a listening socket until it is idle."""
+Serve = Callable[[socket.socket, socket.socket], None]
+"""Takes the listener and the first connection, and runs commands until it is idle."""
 
 
-class CommandSocket(EventSource):
-    """The control socket on which a launcher accepts commands, in its cluster's runtime directory."""
-
-    def __init__(self, path: Path | None = None, serve: CommandServerFunction | None = None) -> None:
-        """Store the path; the socket is not opened yet.
-
-        Args:
-            path: the path of the socket; None: it is never opened, and each command runs in its own process.
-            serve: called in the forked process.
-        """
-        self._path = path
-        self._serve_commands_after_fork = serve
+class CommandSocket:
+    def __init__(self, callbacks: Callbacks, path: Path | None = None, serve: Serve | None = None) -> None:
+        """Without a path there is no socket, and each command runs in its own process."""
+        self._callbacks, self._path, self._serve = callbacks, path, serve
         self._listener: socket.socket | None = None
-        self._socket_file_id: tuple[int, int] | None = None
-        """The device and inode numbers of the socket's file, to detect that it was removed or replaced."""
-        self._command_server_pidfd: int | None = None
-        """The pidfd of the forked process that runs commands.
+        self._file_id: tuple[int, int] | None = None
+        self._has_server = False
+        """While the forked process lives, it accepts the connections."""
 
-        While it lives, that process accepts the connections.
-        """
-
-    @property
-    def fds(self) -> tuple[int, ...]:
-        """The descriptors that become readable when a command arrives, or the forked command process ends."""
-        if self._command_server_pidfd is not None:
-            return (self._command_server_pidfd,)
-        return () if self._listener is None else (self._listener.fileno(),)
-
-    def ensure_listening(self) -> None:
-        """Open the listening socket if it is not open, or if its file was removed.
-
-        If that is impossible, each command runs in its own process.
-        """
-        if self._path is None or (self._listener is not None and _read_file_id(self._path) == self._socket_file_id):
+    def listen(self) -> None:
+        """Open the socket, unless it is open and still has its file. Commands also work without it."""
+        if self._path is None or (self._listener is not None and _read_file_id(self._path) == self._file_id):
             return
         self.close()
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -75,55 +51,59 @@ class CommandSocket(EventSource):
             finally:
                 os.close(directory)
             self._path.chmod(0o600)
-            listener.listen(LISTEN_BACKLOG)
+            listener.listen(BACKLOG)
             listener.setblocking(False)  # noqa: FBT003 - positional only
         except OSError:
             listener.close()
             return
-        self._listener, self._socket_file_id = listener, _read_file_id(self._path)
+        self._listener, self._file_id = listener, _read_file_id(self._path)
+        self._await_command()
 
-    @property
-    def watched_patterns(self) -> tuple[str, ...]:
-        """The socket's file."""
-        return () if self._path is None else escape_paths([self._path])
+    def _await_command(self) -> None:
+        if self._listener is not None and not self._has_server:
+            self._callbacks.watch(self._listener.fileno(), partial(self._accept, self._listener))
 
-    def poll_files(self) -> None:
-        """Open the socket again if it is missing."""
-        self.ensure_listening()
+    def _accept(self, listener: socket.socket) -> None:
+        # The process gets this connection, so each fork needs a command.
+        with contextlib.suppress(OSError), listener.accept()[0] as connection:
+            if is_peer_this_user(connection):
+                pidfd = system_calls.pidfd_open(self._fork_server(listener, connection))
+                self._has_server = True
+                self._callbacks.unwatch(listener.fileno())
+                self._callbacks.watch(pidfd, partial(self._on_server_ended, pidfd))
 
-    def handle_readable(self, ready: Iterable[int]) -> None:
-        """Fork a process for an incoming command, or record that the forked process has ended."""
-        if self._command_server_pidfd is not None:
-            if self._command_server_pidfd in ready:
-                os.close(self._command_server_pidfd)
-                self._command_server_pidfd = None
-        elif self._listener is not None and self._listener.fileno() in ready:
-            # The process gets this connection, so each fork needs a command.
-            with contextlib.suppress(OSError):
-                connection, _ = self._listener.accept()
-                with connection:
-                    if is_peer_this_user(connection):
-                        self._command_server_pidfd = system_calls.pidfd_open(
-                            self._fork_command_server(self._listener, connection)
-                        )
-
-    def _fork_command_server(self, listener: socket.socket, connection: socket.socket) -> int:
+    def _fork_server(self, listener: socket.socket, connection: socket.socket) -> int:
         pid = os.fork()
-        if pid or self._serve_commands_after_fork is None:
+        if pid or self._serve is None:
             return pid
         try:
             # Objects of the launcher are not finalized here: their descriptors get other meanings.
             gc.freeze()
-            self._serve_commands_after_fork(listener, connection)
+            self._serve(listener, connection)
         finally:
             os._exit(0)
+
+    def _on_server_ended(self, pidfd: int) -> None:
+        self._callbacks.unwatch(pidfd)
+        os.close(pidfd)
+        self._has_server = False
+        self._await_command()
+
+    @property
+    def watched_patterns(self) -> tuple[str, ...]:
+        return () if self._path is None else escape_paths([self._path])
+
+    def poll_files(self) -> bool:
+        self.listen()
+        return False
 
     def close(self) -> None:
         """Accept no more commands. Running commands continue."""
         if self._path is None or self._listener is None:
             return
-        if _read_file_id(self._path) == self._socket_file_id:
+        if _read_file_id(self._path) == self._file_id:
             self._path.unlink(missing_ok=True)
+        self._callbacks.unwatch(self._listener.fileno())
         self._listener.close()
         self._listener = None
 

@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import field
 from datetime import UTC, datetime
 from enum import StrEnum
+from functools import partial
 from types import TracebackType
 from typing import TextIO
 
@@ -29,28 +30,23 @@ from quaestor_actors.util.data_classes import dataclass
 LOG_FORMAT_VARIABLE = "QUAESTOR_LOG_FORMAT"
 LOGGER_NAME = "quaestor"
 
-SUBJECT_COLUMN_WIDTH = 12
-STATE_COLUMN_WIDTH = 12
+SUBJECT_WIDTH = 12
+STATE_WIDTH = 12
 
 _ERROR_STATES = frozenset({MemberState.FAILED, AgentPhase.GAVE_UP, ActorState.CRASHED})
 _WARNING_STATES = frozenset(
     {MemberState.BACKING_OFF, MemberState.DEGRADED, StoreConnectionState.FALLBACK, HostConnectionState.LOST}
     | {LocationEventState.REJECTED, LocationEventState.WITHHELD}
 )
-"""The states that are logged as warnings."""
 
 
 class LogFormat(StrEnum):
-    """The output formats that `--log-format` offers."""
-
     CONSOLE = "console"
     JSON = "json"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConsoleLine:
-    """One line of the launcher's log output."""
-
     subject: str = ""
     """The member, actor or other thing that the line is about, or empty if there is no cluster yet."""
     state: str = ""
@@ -59,7 +55,6 @@ class ConsoleLine:
     level: int | None = None
     """The log level of the line, or None to derive it from the state."""
     json_fields: Mapping[str, object] = field(default_factory=dict)
-    """The additional fields that appear only in JSON output."""
 
 
 Console = Callable[[ConsoleLine], None]
@@ -70,48 +65,32 @@ It ignores a closed terminal and a full disk, which must not end the launcher.
 
 
 class TextConsole:
-    """A console that prints human-readable log lines with a timestamp."""
+    """Prints lines for people, with the time."""
 
     def __init__(self, stream: TextIO) -> None:
-        """Create a console that prints to a stream."""
         self._stream = stream
 
     @property
     def terminal(self) -> TextIO | None:
-        """The output stream if it is a terminal, on which progress can be redrawn in place, or else None."""
+        """The stream if it is a terminal, on which progress can be redrawn in place."""
         return self._stream if self._stream.isatty() else None
 
     def __call__(self, line: ConsoleLine) -> None:
-        """Print a line."""
-        state = f"{line.state.replace('_', ' '):{STATE_COLUMN_WIDTH}} " if line.state else ""
-        subject = f"{time.strftime('%H:%M:%S')} {line.subject:{SUBJECT_COLUMN_WIDTH}} " if line.subject else ""
+        state = f"{line.state.replace('_', ' '):{STATE_WIDTH}} " if line.state else ""
+        subject = f"{time.strftime('%H:%M:%S')} {line.subject:{SUBJECT_WIDTH}} " if line.subject else ""
         with contextlib.suppress(OSError):
             print(f"{subject}{state}{line.text}", file=self._stream, flush=True)
 
 
-def create_json_console(stream: TextIO) -> Console:
-    """Return a console that prints each line as a JSON object."""
-
-    def print_json(line: ConsoleLine) -> None:
-        level = _choose_log_level(line) if line.level is None else line.level
-        parts = (line.subject, line.state.replace("_", " "), line.text)
-        message = ": ".join(part for part in parts if part)
-        known = {"state": line.state} if line.state else {}
-        _write_json_line(
-            stream,
-            at=time.time(),
-            level=level,
-            logger=LOGGER_NAME,
-            message=message,
-            facts={**line.json_fields, **known},
-        )
-
-    return print_json
+def _print_json(stream: TextIO, line: ConsoleLine) -> None:
+    level = _choose_level(line) if line.level is None else line.level
+    message = ": ".join(part for part in (line.subject, line.state.replace("_", " "), line.text) if part)
+    facts = {**line.json_fields, **({"state": line.state} if line.state else {})}
+    _write_json(stream, at=time.time(), level=level, logger=LOGGER_NAME, message=message, facts=facts)
 
 
 def create_console(log_format: LogFormat, stream: TextIO) -> Console:
-    """Return the console for a format."""
-    return create_json_console(stream) if log_format is LogFormat.JSON else TextConsole(stream)
+    return partial(_print_json, stream) if log_format is LogFormat.JSON else TextConsole(stream)
 
 
 def log_errors_as_json(stream: TextIO) -> None:
@@ -119,12 +98,10 @@ def log_errors_as_json(stream: TextIO) -> None:
     handler = _JsonHandler(stream)
     logging.basicConfig(handlers=[handler], level=logging.WARNING, force=True)
     warnings.showwarning = _log_warning
-    sys.excepthook = lambda kind, error, trace: _write_exception(stream, kind, error, trace)
+    sys.excepthook = partial(_write_exception, stream)
 
 
 class _JsonHandler(logging.Handler):
-    """Writes each record of the logging module as a JSON object."""
-
     def __init__(self, stream: TextIO) -> None:
         super().__init__()
         self._stream = stream
@@ -133,7 +110,7 @@ class _JsonHandler(logging.Handler):
         facts = {}
         if record.exc_info is not None and record.exc_info[1] is not None:
             facts["traceback"] = "".join(traceback.format_exception(record.exc_info[1]))
-        _write_json_line(
+        _write_json(
             self._stream,
             at=record.created,
             level=record.levelno,
@@ -160,16 +137,16 @@ def _write_exception(
 ) -> None:
     facts = {"traceback": "".join(traceback.format_exception(kind, error, trace))}
     message = f"{kind.__name__}: {error}"
-    _write_json_line(stream, at=time.time(), level=logging.CRITICAL, logger=LOGGER_NAME, message=message, facts=facts)
+    _write_json(stream, at=time.time(), level=logging.CRITICAL, logger=LOGGER_NAME, message=message, facts=facts)
 
 
-def _choose_log_level(line: ConsoleLine) -> int:
+def _choose_level(line: ConsoleLine) -> int:
     if line.state in _ERROR_STATES:
         return logging.ERROR
     return logging.WARNING if line.state in _WARNING_STATES else logging.INFO
 
 
-def _write_json_line(
+def _write_json(
     stream: TextIO, *, at: float, level: int, logger: str, message: str, facts: Mapping[str, object]
 ) -> None:
     document = {

@@ -12,20 +12,13 @@ from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.transport.host_endpoint import HostEndpoint, build_host_endpoint
 from quaestor_actors.util import ports
 
-PORT_RELEASE_TIMEOUT_S = 1.0
-"""The seconds to wait for a balancer to release a port that it has just stopped using."""
+RELEASE_TIMEOUT_S = 1.0
+"""How long a balancer may take to release a port that it has just stopped using."""
 _FIRST_UNPRIVILEGED_PORT = 1024
 
 
 def check_ports(spec: ClusterSpec, endpoint: HostEndpoint, timeout_s: float) -> None:
-    """Check that all ports on which the cluster will listen are free.
-
-    These are the ports of the actors, the balancer, xds, dns, the metrics and the API.
-
-    Args:
-        spec: the specification of the cluster.
-        endpoint: the endpoint of this host.
-        timeout_s: how long a predecessor may still hold the ports.
+    """Check the ports of the actors, the balancer, the metrics and the API. A predecessor gets the timeout to end.
 
     Raises:
         ConflictError: another process listens on one of them.
@@ -34,33 +27,22 @@ def check_ports(spec: ClusterSpec, endpoint: HostEndpoint, timeout_s: float) -> 
     """
     if endpoint.admin_port is not None:
         _check_admin_port(endpoint, endpoint.admin_port, timeout_s)
-    for owned in _iter_balancer_ports(spec.balancer):
+    for owned in _balancer_ports(spec.balancer):
         _check_port(*owned, timeout_s)
     for owner, key, part in (("the metrics'", "metrics", spec.metrics), ("the API's", "api", spec.api)):
         if part is not None:
             subject, other = f"{owner} port {part.port} on {part.host}", f"another port of {key} in the configuration"
-            _wait_until_port_is_free(part.host, part.port, timeout_s, subject=subject, alternative=other)
+            _await_port(part.host, part.port, timeout_s, subject=subject, alternative=other)
 
 
 def check_new_balancer_ports(running: ClusterSpec, spec: ClusterSpec) -> None:
-    """Check that the ports which a configuration change newly gives the balancer are available.
-
-    Without one of them, the balancer could not start again.
-
-    Args:
-        running: the current specification.
-        spec: the next specification.
-
-    Raises:
-        ConflictError: another process listens on one of them.
-        OperationError: a connection has one, or this user may not use one.
-    """
-    current_ports = {(host, port) for _, host, port in _iter_balancer_ports(running.balancer)}
+    """Check the ports that a change gives the balancer, as `check_ports` does. Without one it could not start again."""
+    current_ports = {(host, port) for _, host, port in _balancer_ports(running.balancer)}
     # Their members may end by the same change.
     of_members = {port for agent in running.agents for port in agent.ports}
-    for owner, host, port in _iter_balancer_ports(spec.balancer):
+    for owner, host, port in _balancer_ports(spec.balancer):
         if (host, port) not in current_ports and port not in of_members:
-            _check_port(owner, host, port, PORT_RELEASE_TIMEOUT_S)
+            _check_port(owner, host, port, RELEASE_TIMEOUT_S)
 
 
 def check_new_admin_port(running: ClusterSpec, spec: ClusterSpec) -> None:
@@ -71,14 +53,14 @@ def check_new_admin_port(running: ClusterSpec, spec: ClusterSpec) -> None:
 
 def _check_port(owner: str, host: str, port: int, timeout_s: float) -> None:
     subject = f"{owner} port {port}"
-    _wait_until_port_is_free(host, port, timeout_s, subject=subject, alternative="another port in loadBalancerConfig")
-    if _is_binding_denied(host, port):
+    _await_port(host, port, timeout_s, subject=subject, alternative="another port in loadBalancerConfig")
+    if _is_denied(host, port):
         why = "needs root, like all below 1024" if port < _FIRST_UNPRIVILEGED_PORT else "is forbidden to this user"
         raise OperationError(f"{subject} {why}: set another port in loadBalancerConfig")
 
 
-def _iter_balancer_ports(balancer: BalancerSpec | None) -> Iterator[tuple[str, str, int]]:
-    """Yield a label, the host and the number of each port on which a balancer listens."""
+def _balancer_ports(balancer: BalancerSpec | None) -> Iterator[tuple[str, str, int]]:
+    """Yield the owner, the host and the number of each."""
     if balancer is None:
         return
     yield "the balancer's", balancer.host_name, balancer.port
@@ -88,7 +70,7 @@ def _iter_balancer_ports(balancer: BalancerSpec | None) -> Iterator[tuple[str, s
         yield "the dns", balancer.dns.host, balancer.dns.port
 
 
-def _is_binding_denied(host: str, port: int) -> bool:
+def _is_denied(host: str, port: int) -> bool:
     try:
         for family, address in ports.resolve_addresses(host):
             ports.try_to_bind(family, address, port)
@@ -110,10 +92,10 @@ def _check_admin_port(endpoint: HostEndpoint, port: int, timeout_s: float) -> No
             "host with --host"
         ) from error
     subject = f"the port {port} of the actors of {endpoint.name}"
-    _wait_until_port_is_free(address, port, timeout_s, subject=subject, alternative="another adminPort in hosts")
+    _await_port(address, port, timeout_s, subject=subject, alternative="another adminPort in hosts")
 
 
-def _wait_until_port_is_free(host: str, port: int, timeout_s: float, *, subject: str, alternative: str) -> None:
+def _await_port(host: str, port: int, timeout_s: float, *, subject: str, alternative: str) -> None:
     """Wait until a port is free. The actors of a killed tree need a moment to end.
 
     In an error, `subject` names the port, and `alternative` what the user can set instead.

@@ -34,7 +34,7 @@ from quaestor_actors.core.tree.readiness import list_service_members
 from quaestor_actors.daemon.launcher.console import Console, ConsoleLine, TextConsole
 from quaestor_actors.transport.running_clusters import format_command
 
-_CLEAR_LINE_SEQUENCE = "\r\x1b[K"
+_CLEAR_LINE = "\r\x1b[K"
 
 
 class Narrator:
@@ -44,24 +44,24 @@ class Narrator:
         """Create a narrator that prints a cluster's changes to a console."""
         self._console = console
         self._terminal = console.terminal if isinstance(console, TextConsole) else None
-        self._cluster_name = spec.name
-        self._printed_states: dict[str, tuple[str, int]] = {}
+        self._cluster = spec.name
+        self._printed: dict[str, tuple[str, int]] = {}
         """The last printed state and incarnation of each member."""
         self._registry_state = ""
-        self._configured_agents = spec.agents
-        self._expected_members = set(list_service_members(spec.agents))
-        self._expected_counts_by_state: Counter[str] = Counter()
+        self._configured = spec.agents
+        self._expected = set(list_service_members(spec.agents))
+        self._counts: Counter[str] = Counter()
         """The number of expected members in each printed state."""
-        self._are_all_serving = False
-        self._has_printed_all_serving = False
+        self._is_complete = False
+        self._has_given_hint = False
         self._agents: dict[str, AgentView] = {}
         self._members: dict[str, MemberView] = {}
-        self._has_progress_line = False
+        self._has_progress = False
         """Whether the terminal's last line is a progress line, which the next output replaces."""
 
     def say(self, text: str) -> None:
         """Print a line about the cluster as a whole."""
-        self._print(EventKind.CLUSTER, self._cluster_name, "", text)
+        self._print(EventKind.CLUSTER, self._cluster, "", text)
 
     def changed(self, change: TreeChanged) -> None:
         """Print the changes of members, agents and actors that matter to an operator."""
@@ -72,8 +72,8 @@ class Narrator:
             self._members[member.member] = member
             self._print_member(member)
         for name in change.gone:
-            self._count_member(name, -1)
-            self._printed_states.pop(name, None)
+            self._count(name, -1)
+            self._printed.pop(name, None)
             self._members.pop(name, None)
         for name in change.removed_agents:
             self._agents.pop(name, None)
@@ -87,18 +87,18 @@ class Narrator:
             self._print_registry(change.registry)
         for host in change.hosts:
             self._print_host(host)
-        self._print_once_all_members_serve()
+        self._print_if_complete()
 
     def expect_members(self, spec: ClusterSpec) -> None:
         """Make the members of a specification those that must serve before the cluster counts as complete."""
-        gone, come = list_unshared_agents(self._configured_agents, spec.agents)
-        self._configured_agents = spec.agents
+        gone, come = list_unshared_agents(self._configured, spec.agents)
+        self._configured = spec.agents
         for name in list_service_members(gone):
-            self._count_member(name, -1)
-            self._expected_members.remove(name)
+            self._count(name, -1)
+            self._expected.remove(name)
         for name in list_service_members(come):
-            self._expected_members.add(name)
-            self._count_member(name, 1)
+            self._expected.add(name)
+            self._count(name, 1)
 
     def reloaded(self, spec: ClusterSpec, plan: ChangePlan) -> None:
         """Print what a newly loaded configuration changes, or why it was refused."""
@@ -131,16 +131,16 @@ class Narrator:
         else:
             text = f"{left_s:.0f} s left: waiting for the actors to end"
         # A character in the last column would wrap the line.
-        self._replace_progress_line(truncate(escape_unprintable(text), shutil.get_terminal_size().columns - 1))
+        self._show_progress(truncate(escape_unprintable(text), shutil.get_terminal_size().columns - 1))
 
-    def _replace_progress_line(self, text: str) -> None:
+    def _show_progress(self, text: str) -> None:
         """Replace the progress line on the terminal, or remove it if the text is empty."""
-        if self._terminal is None or not (text or self._has_progress_line):
+        if self._terminal is None or not (text or self._has_progress):
             return
-        self._has_progress_line = bool(text)
+        self._has_progress = bool(text)
         # A closed terminal must not end the launcher.
         with contextlib.suppress(OSError):
-            self._terminal.write(f"{_CLEAR_LINE_SEQUENCE}{text}")
+            self._terminal.write(f"{_CLEAR_LINE}{text}")
             self._terminal.flush()
 
     def _print_agent(self, agent: AgentView) -> None:
@@ -151,11 +151,11 @@ class Narrator:
             self._print(EventKind.AGENT, agent.agent, agent.phase, agent.reason, agent=agent.agent, reason=agent.reason)
 
     def _print_member(self, member: MemberView) -> None:
-        before, incarnation = last = self._printed_states.get(member.member, (MemberState.PENDING, 0))
+        before, incarnation = last = self._printed.get(member.member, (MemberState.PENDING, 0))
         state = AgentPhase.DONE if member.completed and member.job is None else member.display_state
-        self._count_member(member.member, -1)
-        self._printed_states[member.member] = now = (state, member.incarnation)
-        self._count_member(member.member, 1)
+        self._count(member.member, -1)
+        self._printed[member.member] = now = (state, member.incarnation)
+        self._count(member.member, 1)
         # The incarnation counts, too: a replaced member may serve again before any other state was seen.
         if now == last or member.state == MemberState.PENDING:
             return
@@ -232,31 +232,31 @@ class Narrator:
             reason=host.reason,
         )
 
-    def _count_member(self, name: str, change: int) -> None:
-        if name in self._expected_members and name in self._printed_states:
-            self._expected_counts_by_state[self._printed_states[name][0]] += change
+    def _count(self, name: str, change: int) -> None:
+        if name in self._expected and name in self._printed:
+            self._counts[self._printed[name][0]] += change
 
-    def _print_once_all_members_serve(self) -> None:
-        counts, expected = self._expected_counts_by_state, len(self._expected_members)
+    def _print_if_complete(self) -> None:
+        counts, expected = self._counts, len(self._expected)
         serving, done = counts[MemberState.SERVING], counts[AgentPhase.DONE]
         resting = counts[DisplayState.RESTING]
         complete = bool(expected) and serving + done + resting == expected
-        if complete and not self._are_all_serving:
+        if complete and not self._is_complete:
             base = runtime_directory.find_runtime_base_directory(os.environ)
             end = (
                 "Ctrl+C stops"
                 if self._terminal is not None
-                else f"`{format_command('down', base, self._cluster_name)}` stops"
+                else f"`{format_command('down', base, self._cluster)}` stops"
             )
-            hint = f"; `{format_command('status', base, self._cluster_name)}` shows them, {end} them"
-            hint = "" if self._has_printed_all_serving else hint
-            self._has_printed_all_serving = True
+            hint = f"; `{format_command('status', base, self._cluster)}` shows them, {end} them"
+            hint = "" if self._has_given_hint else hint
+            self._has_given_hint = True
             others = "the others rest or are done" if resting else "the work of the others is done"
             some = f"{serving} of {expected} members serve, {others if done else 'the others start on demand'}"
             self.say(f"{some if done or resting else f'all {serving} members serve'}{hint}")
-        self._are_all_serving = complete
+        self._is_complete = complete
 
     def _print(self, kind: EventKind, who: str, state: str, text: str, **facts: object) -> None:
-        self._replace_progress_line("")
-        facts = {"cluster": self._cluster_name, "kind": kind.value, **facts}
+        self._show_progress("")
+        facts = {"cluster": self._cluster, "kind": kind.value, **facts}
         self._console(ConsoleLine(subject=who, state=state, text=text, json_fields=facts))

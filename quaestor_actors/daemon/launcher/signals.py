@@ -18,50 +18,43 @@ HANDLED_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)
 
 
 def _do_nothing(_number: int, _frame: FrameType | None) -> None:
-    """Do nothing, as a signal handler, because Python has already written the signal to the wakeup pipe."""
+    """Python has already written the signal to the pipe."""
 
 
 class SignalPipe:
-    """A context manager that makes signals readable from a pipe, instead of running their default actions."""
+    """Within `with`, signals are readable from `fd`, instead of having their default actions. For the main thread."""
 
     def __init__(self) -> None:
-        """Create the pipe, without installing the signal handlers yet.
-
-        `with` installs them. Use this only in the main thread.
-        """
         self.fd, self._write_fd = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-        self._previous_handlers: dict[int, signal._HANDLER] = {}
+        self._old_handlers: dict[int, signal._HANDLER] = {}
+        self._had_terminal = sys.stderr.isatty()
         self._is_installed = False
         # A forked actor system must not write to the pipe.
-        os.register_at_fork(after_in_child=self._reset_signals_in_child)
+        os.register_at_fork(after_in_child=self._reset_in_child)
 
     def __enter__(self) -> Self:
-        """Install the signal handlers.
-
-        A signal that the parent process had set to be ignored (nohup) stays ignored.
-        """
-        self._previous_fd = signal.set_wakeup_fd(self._write_fd, warn_on_full_buffer=False)
+        self._old_fd = signal.set_wakeup_fd(self._write_fd, warn_on_full_buffer=False)
         for number in HANDLED_SIGNALS:
+            # A signal that the parent has set to be ignored, as nohup does, stays ignored.
             if signal.getsignal(number) is not signal.SIG_IGN:
-                self._previous_handlers[number] = signal.signal(number, _do_nothing)
+                self._old_handlers[number] = signal.signal(number, _do_nothing)
         self._is_installed = True
         signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED_SIGNALS)
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Restore the previous handlers."""
         self._is_installed = False
-        signal.set_wakeup_fd(self._previous_fd)
-        for number, handler in self._previous_handlers.items():
+        signal.set_wakeup_fd(self._old_fd)
+        for number, handler in self._old_handlers.items():
             signal.signal(number, handler)
         os.close(self.fd)
         os.close(self._write_fd)
 
-    def _reset_signals_in_child(self) -> None:
+    def _reset_in_child(self) -> None:
         if not self._is_installed:
             return
         signal.set_wakeup_fd(-1)
-        for number in self._previous_handlers:
+        for number in self._old_handlers:
             signal.signal(number, signal.SIG_DFL)
         self._is_installed = False
 
@@ -72,19 +65,8 @@ class SignalPipe:
             numbers = os.read(self.fd, 4096)
         return {signal.Signals(number) for number in numbers}
 
-
-class LauncherTerminal:
-    """Detects that the terminal from which the launcher was started has been closed.
-
-    It checks the terminal of standard error, if there is one.
-    """
-
-    def __init__(self) -> None:
-        """Record whether standard error is a terminal now."""
-        self._had_terminal = sys.stderr.isatty()
-
-    def is_closed(self) -> bool:
-        """Return whether the launcher was started from a terminal that has since been closed."""
+    def is_terminal_closed(self) -> bool:
+        """Return whether standard error was a terminal, which has since been closed."""
         if not self._had_terminal:
             return False
         try:

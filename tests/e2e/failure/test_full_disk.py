@@ -16,7 +16,7 @@ from quaestor_actors.adapters.records.history import ConfigurationHistoryStore
 from quaestor_actors.adapters.records.runtime_directory import ActorSystemRecord, LauncherLock
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.states import ConfigurationOutcome
-from quaestor_actors.daemon.launcher.runtime_files import RuntimeFiles
+from quaestor_actors.daemon.launcher.tree.runtime_files import RuntimeFiles
 from quaestor_actors.transport.cookie import COOKIE_BYTES, load_cookie, load_or_create_cookie
 from quaestor_actors.util.atomic_file import write_atomically
 
@@ -55,8 +55,8 @@ def test__publish__full_disk__is_reported_once_and_done_later(tmp_path: Path, lo
     printed: list[str] = []
     publication = RuntimeFiles(tmp_path, printed.append, lock=lock)
     with full_disk():
-        publication.publish_system_record(RECORD)
-        publication.publish_system_record(RECORD)
+        publication.publish(RECORD)
+        publication.publish(RECORD)
         assert publication.needs_polling
     assert len(printed) == 1
     assert "members are kept, but commands do not find this cluster" in printed[0]
@@ -73,7 +73,7 @@ def test__publish__full_disk__is_reported_once_and_done_later(tmp_path: Path, lo
 def test__publication__removed_while_the_disk_is_full__is_not_written_later(tmp_path: Path, lock: LauncherLock) -> None:
     publication = RuntimeFiles(tmp_path, lambda _: None, lock=lock)
     with full_disk():
-        publication.publish_system_record(RECORD)
+        publication.publish(RECORD)
     publication.remove(runtime_directory.ACTOR_SYSTEM_FILE_NAME)
     publication.poll_files()
     assert not publication.has_write_failed

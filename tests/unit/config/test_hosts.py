@@ -16,7 +16,7 @@ from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.spec import ClusterSpec, HostSpec
 from quaestor_actors.core.tree.actor_settings import collect_registry_tls
 from quaestor_actors.core.xds.bootstrap import list_service_ca_files
-from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
+from quaestor_actors.daemon.launcher.changes.source import ConfigurationSource
 from quaestor_actors.daemon.launcher.console import Console
 
 AS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to another user")

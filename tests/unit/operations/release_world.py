@@ -5,6 +5,7 @@ import os
 from dataclasses import replace
 from types import SimpleNamespace
 
+from support.launcher_turn import take_turn
 from support.listings import host as build_host_view
 from unit.daemon.launcher.test_changes import build_tracker
 
@@ -21,10 +22,11 @@ from quaestor_actors.core.changes.verdict import ChangeVerdict
 from quaestor_actors.core.configuration import CLUSTER_FILE, parse_release_name
 from quaestor_actors.core.hosts.grants import HostRelease
 from quaestor_actors.core.hosts.releases import ReleaseRecord, declare_release
-from quaestor_actors.daemon.launcher.catch_up import ReleaseCatchUp
-from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
-from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
-from quaestor_actors.daemon.launcher.history_replies import build_history_reply
+from quaestor_actors.daemon.launcher.callbacks import Callbacks
+from quaestor_actors.daemon.launcher.changes.deploys import DeployHooks, Deploys
+from quaestor_actors.daemon.launcher.changes.source import ConfigurationSource
+from quaestor_actors.daemon.launcher.hosts.catch_up import ReleaseCatchUp
+from quaestor_actors.daemon.launcher.hosts.services import build_history_reply
 from quaestor_actors.operations.actions.release_rollout import plan_rollout
 from quaestor_actors.operations.actions.trial import prepare_promotion
 
@@ -62,10 +64,10 @@ class Host:
         return SimpleNamespace(fileno=lambda: self._readable, wait_for_result=lambda: self._load(previous), warnings=())
 
     def boot(self):
-        callbacks = DeployManagerCallbacks(**dict.fromkeys(DeployManagerCallbacks.__slots__, lambda *_: None))
+        hooks, self.callbacks = DeployHooks(**dict.fromkeys(DeployHooks.__slots__, lambda *_: None)), Callbacks()
         source = ConfigurationSource(files=(self.link / CLUSTER_FILE,), begin_reading=self._begin_reading)
-        self.deploys = DeployManager(self._load(None), source, build_tracker(self.folder / "log"), callbacks)
-        self.deploys.choose_start_spec(())
+        self.deploys = Deploys(self._load(None), source, build_tracker(self.folder / "log"), hooks, self.callbacks)
+        self.deploys.start(())
 
     def halt(self):
         if self.deploys is not None:
@@ -78,19 +80,19 @@ class Host:
 
     def answer(self, request):
         if isinstance(request, HistoryRequest):
-            return build_history_reply(request, self.deploys.changes.store.read())
+            return build_history_reply(request, self.deploys.trials.store.read())
         if isinstance(request, ReloadRequest):
-            return self.deploys.handle_message(ForwardedRequest(request=request, reply_to=None))
+            return self.deploys.receive(ForwardedRequest(request=request, reply_to=None))
         replies = []
-        self.deploys.handle_operator_request(request, replies.append)
-        self.deploys.queue.tick()
+        self.deploys.answer(request, replies.append)
+        take_turn(self.callbacks)
         return replies[0]
 
     def end_trial(self):
-        if (change := self.deploys.changes.change) is not None:
+        if (change := self.deploys.trials.change) is not None:
             error = "Web/1 has ended" if parse_release_name(self.release) in self.broken else ""
             verdict = ChangeVerdict(number=change.number, error=error, is_canary=change.canary is not None)
-            self.deploys.handle_message(ConfigurationTrialEnded(verdict=verdict))
+            self.deploys.receive(ConfigurationTrialEnded(verdict=verdict))
 
 
 class World:
@@ -142,10 +144,11 @@ class World:
         """End all trials, and let each host that is behind try to catch up."""
         self._advance()
         for name in self.etcd.behind & self.up.keys() if self.etcd else ():
-            catch_up = ReleaseCatchUp(self.hosts[name].deploys, str)
-            catch_up.handle_message(CatchUp(release=self.etcd.wanted, is_rollback=self.etcd.is_rollback))
-            catch_up.tick()
-            self.hosts[name].deploys.queue.tick()
+            once = Callbacks()
+            catch_up = ReleaseCatchUp(self.hosts[name].deploys, once, str)
+            catch_up.follow(CatchUp(release=self.etcd.wanted, is_rollback=self.etcd.is_rollback))
+            once.run_due()
+            take_turn(self.hosts[name].callbacks)
         self._advance()
 
     def _advance(self):
@@ -159,11 +162,11 @@ class World:
         while before != self.etcd:
             before = self.etcd
             for name, each in self.up.items():
-                changes = each.deploys.changes
+                trials = each.deploys.trials
                 own = HostRelease(
                     release=each.release,
-                    is_on_trial=bool(changes.change and changes.change.previous_spec),
-                    is_rollback=changes.history.has_rolled_back,
+                    is_on_trial=bool(trials.change and trials.change.previous_spec),
+                    is_rollback=trials.history.has_rolled_back,
                     deploy=each.deploy,
                 )
                 self.etcd = declare_release(self.etcd, name, own, listed={*self.hosts}, online={*self.up})
@@ -183,7 +186,7 @@ class World:
         )
         tree = TreeView(cluster="shop", actors=(), agents=(), members=(), balancer_address=None, coordination=view)
         release = self.hosts[name].release
-        return replace(tree, change=deploys.changes.view, configuration=deploys.spec.digest, release=release)
+        return replace(tree, change=deploys.trials.view, configuration=deploys.spec.digest, release=release)
 
     # What commands call
 
@@ -218,4 +221,4 @@ class World:
         if isinstance(request, RecordDeployRequest):
             self.hosts[self.own_host].deploy = request.deploy
         else:
-            self.hosts[self.own_host].deploys.handle_message(ForwardedRequest(request=request, reply_to=None))
+            self.hosts[self.own_host].deploys.receive(ForwardedRequest(request=request, reply_to=None))

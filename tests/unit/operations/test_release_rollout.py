@@ -135,7 +135,7 @@ def test__deploy_has_failed__the_status_names_the_link(world):
     (host := world.hosts["a1"]).broken.add("v3")
     with pytest.raises(OperationError):
         world.run("apply")
-    assert f"point the link {host.link} at {host.folder / 'v2'}" in host.deploys.changes.view.differs
+    assert f"point the link {host.link} at {host.folder / 'v2'}" in host.deploys.trials.view.differs
 
 
 def test__change_that_cannot_be_recorded__reports_no_success(world):
@@ -144,7 +144,7 @@ def test__change_that_cannot_be_recorded__reports_no_success(world):
         world.run("rollback", hosts="a1")
     assert world.running[0] == "v1"
     history.chmod(0o700)
-    world.hosts["a1"].deploys.changes.tick()
+    world.hosts["a1"].deploys.trials.retry_writes()
     world.run("rollback", hosts="a1")
 
 
@@ -198,7 +198,7 @@ def test__host_has_missed_two_releases__goes_back_to_one_that_it_has_never_run(w
     world.hosts["a3"].boot()
     world.run("rollback")
     assert (world.running, list_links(world)) == (["v3"] * 3, ["v4", "v4", "v3"])
-    assert not world.hosts["a3"].deploys.changes.view.differs
+    assert not world.hosts["a3"].deploys.trials.view.differs
 
 
 def test__rollback_has_missed_a_host__neither_its_repetition_nor_the_remedy_undoes_it(world):

@@ -12,7 +12,7 @@ from testbed.waiting import wait_until
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import ActorSystemRecord, LauncherLock
-from quaestor_actors.daemon.launcher.runtime_files import RuntimeFiles
+from quaestor_actors.daemon.launcher.tree.runtime_files import RuntimeFiles
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.transport.running_clusters import find_cluster
 
@@ -65,8 +65,8 @@ def test__record_that_cannot_be_written__is_written_as_soon_as_it_can(tmp_path: 
     files = RuntimeFiles(directory, messages.append, directories=(directory,), lock=lock)
     shutil.rmtree(directory)
     directory.write_text("in the way")
-    files.publish_system_record(RECORD)
-    files.publish_system_record(RECORD)
+    files.publish(RECORD)
+    files.publish(RECORD)
     assert len(messages) == 1
     assert "members are kept, but commands do not find this cluster" in messages[0]
     assert files.needs_polling

@@ -17,7 +17,7 @@ import psutil
 from testbed.waiting import wait_until
 
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
+from quaestor_actors.daemon.launcher.changes.source import ConfigurationSource
 from quaestor_actors.launcher import run_cluster
 
 DEADLINE_S = 60.0

@@ -12,7 +12,7 @@ import pytest
 
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.daemon.launcher.admin_record import ActorSystemAdminPidRecord
+from quaestor_actors.daemon.launcher.tree.admin_record import AdminRecord
 
 pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
 
@@ -20,15 +20,13 @@ FORK = multiprocessing.get_context("fork")
 DIRECTORY = Path("/nowhere/small")
 
 
-def administrator(record: ActorSystemAdminPidRecord, answers: Connection, go: Connection | None = None) -> None:
+def administrator(record: AdminRecord, answers: Connection, go: Connection | None = None) -> None:
     if go is not None:
         go.recv()
-    answers.send(
-        (record.register_as_admin(), ProcessId(pid=os.getpid(), start_ticks=read_start_ticks(os.getpid()) or 0))
-    )
+    answers.send((record.register(), ProcessId(pid=os.getpid(), start_ticks=read_start_ticks(os.getpid()) or 0)))
 
 
-def run(record: ActorSystemAdminPidRecord, meanwhile: Callable[[], object] = lambda: None) -> tuple[bool, ProcessId]:
+def run(record: AdminRecord, meanwhile: Callable[[], object] = lambda: None) -> tuple[bool, ProcessId]:
     """Fork an administrator that signs in after `meanwhile`; return whether it is expected, and its process."""
     (results, answers), (start, go) = FORK.Pipe(duplex=False), FORK.Pipe(duplex=False)
     process = FORK.Process(target=administrator, args=(record, answers, start))
@@ -41,41 +39,41 @@ def run(record: ActorSystemAdminPidRecord, meanwhile: Callable[[], object] = lam
 
 
 def test__expected_administrator__is_known_to_its_launcher() -> None:
-    record = ActorSystemAdminPidRecord(DIRECTORY)
-    assert record.registered_admin is None
-    record.reset_before_admin_start()
+    record = AdminRecord(DIRECTORY)
+    assert record.admin is None
+    record.expect()
     expected, process = run(record)
     assert expected
-    assert record.registered_admin == process
+    assert record.admin == process
 
 
 def test__administrator_that_comes_too_late__is_not_expected() -> None:
-    record = ActorSystemAdminPidRecord(DIRECTORY)
-    record.reset_before_admin_start()
-    expected, process = run(record, record.abandon_admin_start)
+    record = AdminRecord(DIRECTORY)
+    record.expect()
+    expected, process = run(record, record.abandon)
     assert not expected
-    assert record.registered_admin == process
+    assert record.admin == process
 
 
 def test__administrator_that_was_given_up__is_not_mistaken_for_the_next_one() -> None:
-    record = ActorSystemAdminPidRecord(DIRECTORY)
-    record.reset_before_admin_start()
+    record = AdminRecord(DIRECTORY)
+    record.expect()
 
     def give_up_and_try_again() -> None:
-        record.abandon_admin_start()
-        record.reset_before_admin_start()
+        record.abandon()
+        record.expect()
 
     expected, _ = run(record, give_up_and_try_again)
     assert not expected
     expected, process = run(record)
     assert expected
-    assert record.registered_admin == process
+    assert record.admin == process
 
 
 def test__launcher_that_gives_up__gets_the_process_to_end() -> None:
-    record = ActorSystemAdminPidRecord(DIRECTORY)
-    record.reset_before_admin_start()
+    record = AdminRecord(DIRECTORY)
+    record.expect()
     _, process = run(record)
-    assert record.abandon_admin_start() == process
-    record.reset_before_admin_start()
-    assert record.registered_admin is None
+    assert record.abandon() == process
+    record.expect()
+    assert record.admin is None

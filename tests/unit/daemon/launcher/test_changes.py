@@ -13,8 +13,8 @@ from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.changes.verdict import Canary, ChangeVerdict
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import AgentSpec, ApplyChanges, ClusterSpec, FailedChange
-from quaestor_actors.daemon.launcher.changes import ConfigurationTracker
-from quaestor_actors.daemon.launcher.saved_secrets import SavedSecrets
+from quaestor_actors.daemon.launcher.changes.secrets import SavedSecrets
+from quaestor_actors.daemon.launcher.changes.trials import Trials
 
 ONE = Canary(count=1)
 FAULT = "Worker/1: no model"
@@ -27,32 +27,32 @@ def spec(version: str) -> ClusterSpec:
     return ClusterSpec(name="demo", agents=(worker,), origin=origin)
 
 
-def build_tracker(logs: Path, runtime: Path | None = None, persistent: Path | None = None) -> ConfigurationTracker:
+def build_tracker(logs: Path, runtime: Path | None = None, persistent: Path | None = None) -> Trials:
     """Return the tracker of a launcher that has not started yet."""
     store = ConfigurationHistoryStore(logs / HISTORY_DIRECTORY_NAME, runtime=runtime)
-    return ConfigurationTracker(store, SavedSecrets(runtime or logs / "run", persistent, str), str)
+    return Trials(store, SavedSecrets(runtime or logs / "run", persistent, str), str)
 
 
-def begun(logs: Path, files: ClusterSpec) -> tuple[ConfigurationTracker, ClusterSpec]:
+def begun(logs: Path, files: ClusterSpec) -> tuple[Trials, ClusterSpec]:
     """Return the changes of a launcher that has just started, and the specification with which it starts."""
     changes = build_tracker(logs)
-    return changes, changes.choose_start_spec(files, lambda known: spec(known.digest), has_members=True)
+    return changes, changes.choose_start(files, lambda known: spec(known.digest), has_members=True)
 
 
-def with_good(logs: Path) -> ConfigurationTracker:
+def with_good(logs: Path) -> Trials:
     """Return the changes of a cluster whose first configuration was proven."""
     changes, running = begun(logs, spec("1"))
     changes.apply_verdict(ChangeVerdict(number=1), running)
     return changes
 
 
-def take(changes: ConfigurationTracker, new: ClusterSpec, running: ClusterSpec, wish: ChangeRequest) -> None:
+def take(changes: Trials, new: ClusterSpec, running: ClusterSpec, wish: ChangeRequest) -> None:
     """Put a specification on trial in a cluster none of whose members serves."""
-    planned = plan_change(running, changes.choose_rollback_target(is_any_serving=False), new, {})
-    changes.put_on_trial(new, running, wish, planned, is_any_serving=False)
+    planned = plan_change(running, changes.choose_fallback(is_any_serving=False), new, {})
+    changes.begin(new, running, wish, planned, is_any_serving=False)
 
 
-def shown(changes: ConfigurationTracker) -> tuple[int, str, str]:
+def shown(changes: Trials) -> tuple[int, str, str]:
     """Return the number of the last configuration, its result, and the canary."""
     assert changes.view is not None
     return changes.view.number, changes.view.result, changes.view.canary
@@ -66,11 +66,11 @@ def with_password(password: str) -> ClusterSpec:
     return replace(plain, agents=agents, origin=origin, apply_changes=ApplyChanges.MANUAL)
 
 
-def launch_with(password: str, logs: Path, runtime: Path) -> ConfigurationTracker:
+def launch_with(password: str, logs: Path, runtime: Path) -> Trials:
     """Return the changes of a launcher that finds a password in the files, and no members."""
     runtime.mkdir()
     changes = build_tracker(logs, runtime)
-    running = changes.choose_start_spec(with_password(password), lambda _: with_password(password), has_members=False)
+    running = changes.choose_start(with_password(password), lambda _: with_password(password), has_members=False)
     changes.apply_verdict(ChangeVerdict(number=1), running)
     return changes
 
@@ -81,7 +81,7 @@ def test__secrets__stay_masked_and_come_back_when_the_runtime_directory_is_remov
     shutil.rmtree(runtime)
     assert kept_secrets.read_secret_values(runtime) == {"tulip"}
     runtime.mkdir()
-    changes._secrets.tick()
+    changes._secrets.poll_files()
     assert kept_secrets.read_secret_values(runtime.rename(tmp_path / "read-anew")) == {"tulip"}
 
 
@@ -120,12 +120,12 @@ def test__abort__brings_back_the_last_good_one__and_does_nothing_without_a_trial
     assert shown(changes) == (1, "good", "")
     take(changes, spec("2"), spec("1"), ChangeRequest(origin=ChangeOrigin.APPLY, by="ann"))
     assert changes.abort("ann") == spec("1")
-    assert changes.why_config_files_are_not_applied == "configuration 2 was aborted by ann, and 1 is in force again"
+    assert changes.why_unapplied == "configuration 2 was aborted by ann, and 1 is in force again"
     assert changes.abort("ann") is None
     again, running = begun(tmp_path, spec("2"))
-    assert (running.agents, again.why_config_files_are_not_applied) == (
+    assert (running.agents, again.why_unapplied) == (
         spec("1").agents,
-        changes.why_config_files_are_not_applied,
+        changes.why_unapplied,
     )
 
 
@@ -134,7 +134,7 @@ def test__pause__waits_until_it_is_aborted(tmp_path: Path) -> None:
     paused = replace(spec("2"), failed_change=FailedChange.PAUSE)
     take(changes, paused, spec("1"), ChangeRequest(origin=ChangeOrigin.APPLY, by="ann"))
     assert changes.apply_verdict(ChangeVerdict(number=2, error=FAULT), paused) is None
-    assert changes.why_config_files_are_not_applied == f"configuration 2 failed, and the change is paused: {FAULT}"
+    assert changes.why_unapplied == f"configuration 2 failed, and the change is paused: {FAULT}"
     assert changes.abort("ann") == spec("1")
 
 
@@ -142,8 +142,6 @@ def test__manual__files_that_change_after_a_failure__name_the_configuration_in_f
     changes = with_good(tmp_path)
     take(changes, spec("2"), spec("1"), ChangeRequest(origin=ChangeOrigin.APPLY, by="ann"))
     assert changes.apply_verdict(ChangeVerdict(number=2, error=FAULT), spec("2")) == spec("1")
-    assert changes.why_config_files_are_not_applied == f"configuration 2 failed, and 1 is in force again: {FAULT}"
-    assert changes.needs_manual_apply(replace(spec("3"), apply_changes=ApplyChanges.MANUAL))
-    assert (
-        changes.why_config_files_are_not_applied == "the files have changed since configuration 1, which stays in force"
-    )
+    assert changes.why_unapplied == f"configuration 2 failed, and 1 is in force again: {FAULT}"
+    assert changes.awaits_apply(replace(spec("3"), apply_changes=ApplyChanges.MANUAL))
+    assert changes.why_unapplied == "the files have changed since configuration 1, which stays in force"

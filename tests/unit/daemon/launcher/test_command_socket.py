@@ -26,13 +26,14 @@ from pathlib import Path
 from quaestor_actors.cli.command_server import LoadedCodeSnapshot, serve_delegated_commands
 from quaestor_actors.cli.dispatch import DISPATCHER
 from quaestor_actors.daemon.launcher.command_socket import CommandSocket
+from quaestor_actors.daemon.launcher.callbacks import Callbacks
 
 serve = partial(serve_delegated_commands, code=LoadedCodeSnapshot(), runner=DISPATCHER, cluster="demo")
-commands = CommandSocket(Path(sys.argv[1]), serve)
-commands.ensure_listening()
+callbacks = Callbacks()
+CommandSocket(callbacks, Path(sys.argv[1]), serve).listen()
 print("listens", flush=True)
-while 0 not in (ready := select.select([0, *commands.fds], [], [])[0]):
-    commands.handle_readable(ready)
+while 0 not in (ready := select.select([0, *callbacks.fds], [], [])[0]):
+    callbacks.run_readable(ready)
 """
 
 pytestmark = needs_root

@@ -20,7 +20,7 @@ from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.changes.verdict import ChangeVerdict
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher.changes import ConfigurationTracker
+from quaestor_actors.daemon.launcher.changes.trials import Trials
 from quaestor_actors.util import mounts
 
 FAULT = "Web/1: exited with code 1"
@@ -33,7 +33,7 @@ class Machine:
     directory: Path
     env_file: Path
     environ: dict[str, str] = field(default_factory=dict)
-    changes: ConfigurationTracker = field(init=False)
+    changes: Trials = field(init=False)
     running: ClusterSpec = field(init=False)
 
     def save(self, password: str, arguments: str = "1", mode: str = "automatic") -> None:
@@ -52,12 +52,12 @@ class Machine:
         shutil.rmtree(runtime, ignore_errors=True)
         runtime.mkdir()
         self.changes = build_tracker(self.directory / "log", runtime, self.lasting)
-        self.running = self.changes.choose_start_spec(self.read(), self.read, has_members=False)
+        self.running = self.changes.choose_start(self.read(), self.read, has_members=False)
 
     def apply(self) -> None:
         spec = self.read()
         planned = plan_change_from_last_good_spec(self.running, spec, {})
-        self.changes.put_on_trial(
+        self.changes.begin(
             spec,
             self.running,
             ChangeRequest(origin=ChangeOrigin.APPLY, by="ann"),
@@ -117,10 +117,7 @@ def test__failed_change_of_a_secret__boot_starts_with_the_good_secret(machine: M
     for _ in range(2):
         machine.boot()
         assert (machine.password, machine.results) == ("good-tulip", ["good", "rolled_back"])
-        assert (
-            machine.changes.why_config_files_are_not_applied
-            == f"configuration 2 failed, and 1 is in force again: {FAULT}"
-        )
+        assert machine.changes.why_unapplied == f"configuration 2 failed, and 1 is in force again: {FAULT}"
     assert kept_secrets.read_secret_values(machine.directory / "run") == {"good-tulip", "bad-rose"}
     assert machine.find_on_disk("good-tulip") == {"lasting"}
     assert {stat.S_IMODE(each.stat().st_mode) for each in (machine.lasting, *machine.lasting.iterdir())} == {
@@ -162,7 +159,7 @@ def test__secret_in_memory__is_gone_after_a_boot__and_the_history_says_so(in_mem
         in_memory.boot()
         assert (in_memory.password, in_memory.running.agents[0].arguments) == ("bad-rose", "1")
         assert in_memory.results == ["good", "rolled_back", "on_trial"]
-        assert "in force again" not in in_memory.changes.why_config_files_are_not_applied
+        assert "in force again" not in in_memory.changes.why_unapplied
 
 
 def test__way_back_whose_secrets_are_gone__is_another_configuration(in_memory: Machine) -> None:
@@ -171,7 +168,7 @@ def test__way_back_whose_secrets_are_gone__is_another_configuration(in_memory: M
     in_memory.judge(FAULT)
     assert (in_memory.password, in_memory.running.agents[0].arguments) == ("bad-rose", "1")
     assert in_memory.results == ["good", "rolled_back", "on_trial"]
-    assert in_memory.changes.why_config_files_are_not_applied == "the files still have configuration 2, which failed"
+    assert in_memory.changes.why_unapplied == "the files still have configuration 2, which failed"
 
 
 def test__manual__env_file_that_comes_after_the_boot__does_not_wait_for_an_operator(in_memory: Machine) -> None:
@@ -181,10 +178,10 @@ def test__manual__env_file_that_comes_after_the_boot__does_not_wait_for_an_opera
     in_memory.env_file.unlink()
     in_memory.boot()
     in_memory.save("good-tulip", mode="manual")
-    assert not in_memory.changes.needs_manual_apply(in_memory.read())
+    assert not in_memory.changes.awaits_apply(in_memory.read())
     in_memory.apply()
     in_memory.save("another", mode="manual")
-    assert in_memory.changes.needs_manual_apply(in_memory.read())
+    assert in_memory.changes.awaits_apply(in_memory.read())
 
 
 @pytest.mark.parametrize("arguments", ["1", "2"])
@@ -194,7 +191,7 @@ def test__launch_that_fails__leaves_the_history_as_it_was(machine: Machine, argu
     machine.judge()
     machine.save("good-tulip", arguments)
     machine.boot()
-    machine.changes.remove_history_entry_of_failed_launch()
+    machine.changes.forget_launch()
     assert machine.results == ["good"]
 
 

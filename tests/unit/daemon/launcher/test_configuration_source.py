@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import os
 import socket
-import time
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from support.launcher_turn import take_turn
 from testbed.ports import free_port
 
 from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.configuration import matches_glob
 from quaestor_actors.core.spec import BalancerSpec, ClusterSpec, XdsSpec
-from quaestor_actors.daemon.launcher import change_queue
-from quaestor_actors.daemon.launcher.change_queue import ChangeQueue, ReadResult
-from quaestor_actors.daemon.launcher.configuration_source import NO_SOURCE, ConfigurationSource, ConfigurationWatcher
+from quaestor_actors.daemon.launcher.callbacks import Callbacks
+from quaestor_actors.daemon.launcher.changes import queue
+from quaestor_actors.daemon.launcher.changes.queue import ChangeQueue, ReadResult
+from quaestor_actors.daemon.launcher.changes.source import NO_SOURCE, ConfigurationSource, FileWatcher
 from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
 
 RUNNING = ClusterSpec(name="demo")
@@ -63,8 +64,9 @@ class Watch:
         self.messages: list[str] = []
         self.requests: list[ChangeRequest] = []
         self.result = ReadResult()
-        self.watcher = ConfigurationWatcher(source, self.submit)
-        self.queue = ChangeQueue(source, self.watcher, lambda: self.running, self.messages.append)
+        self.callbacks = Callbacks()
+        self.watcher = FileWatcher(source, self.submit)
+        self.queue = ChangeQueue(source, self.watcher, lambda: self.running, self.callbacks, self.messages.append)
 
     @property
     def refusal(self) -> str:
@@ -80,7 +82,7 @@ class Watch:
     def finish(self) -> ClusterSpec | None:
         """Return the specification of a read that has ended since the last call."""
         before = self.result
-        self.queue.tick()
+        take_turn(self.callbacks)
         return None if self.result is before else self.result.spec
 
 
@@ -125,17 +127,17 @@ def test__taken_port__refuses_the_change(files: Files) -> None:
 
 def test__new_specification__is_returned_once(files: Files) -> None:
     files.watch.signal()
-    assert files.watch.queue.fds == (files.readings[0].fileno(),)
+    assert files.watch.callbacks.fds == (files.readings[0].fileno(),)
     assert files.watch.finish() is None
     files.readings[0].answer(RUNNING)
     assert files.watch.finish() == RUNNING
     assert files.messages == ["SIGHUP"]
-    assert files.watch.queue.fds == ()
+    assert files.watch.callbacks.fds == ()
     assert files.watch.finish() is None
 
 
 def test__reading_takes_too_long__is_given_up_and_reported(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(change_queue, "CONFIG_READ_TIMEOUT_S", 0.0)
+    monkeypatch.setattr(queue, "READ_TIMEOUT_S", 0.0)
     files.watch.signal()
     assert files.watch.finish() is None
     assert files.messages == ["SIGHUP, and could not be read within 0 s; everything continues as before"]
@@ -144,13 +146,10 @@ def test__reading_takes_too_long__is_given_up_and_reported(files: Files, monkeyp
 
 
 def test__deadline_of_a_reading__wakes_the_launcher(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(change_queue, "CONFIG_READ_TIMEOUT_S", -100.0)
-    before = files.watch.queue.wake_at
+    monkeypatch.setattr(queue, "READ_TIMEOUT_S", -100.0)
+    assert files.watch.callbacks.timeout_s is None
     files.watch.signal()
-    after = files.watch.queue.wake_at
-    assert before is None
-    assert after is not None
-    assert after < time.monotonic()
+    assert files.watch.callbacks.timeout_s == 0
 
 
 def test__files_change_while_they_are_read__are_read_again(files: Files) -> None:
@@ -159,7 +158,7 @@ def test__files_change_while_they_are_read__are_read_again(files: Files) -> None
     files.watch.signal()
     assert not files.readings[0].is_open
     assert files.watch.finish() is None
-    assert files.watch.queue.fds == (files.readings[1].fileno(),)
+    assert files.watch.callbacks.fds == (files.readings[1].fileno(),)
 
 
 def test__files_change_and_are_read_on_request__are_not_read_a_second_time(tmp_path: Path) -> None:
@@ -168,13 +167,10 @@ def test__files_change_and_are_read_on_request__are_not_read_a_second_time(tmp_p
     watch = Watch(ConfigurationSource(files=(file,), begin_reading=lambda _: Reading()))
     file.write_text("changed")
     watch.signal()
-    watch.watcher.poll_files()
-    assert (len(watch.requests), watch.watcher.needs_polling) == (1, False)
+    assert (watch.watcher.poll_files(), len(watch.requests)) == (False, 1)
     file.write_text("changed once more")
-    watch.watcher.poll_files()
-    assert (len(watch.requests), watch.watcher.needs_polling) == (1, True)
-    watch.watcher.poll_files()
-    assert (len(watch.requests), watch.watcher.needs_polling) == (2, False)
+    assert (watch.watcher.poll_files(), len(watch.requests)) == (True, 1)
+    assert (watch.watcher.poll_files(), len(watch.requests)) == (False, 2)
     watch.queue.close()
 
 
@@ -223,4 +219,5 @@ def test__no_source__nothing_ever_changes() -> None:
     watch = Watch(NO_SOURCE)
     watch.watcher.poll_files()
     watch.watcher.poll_files()
-    assert (watch.requests, watch.queue.wake_at, watch.queue.fds, watch.watcher.watched_patterns) == ([], None, (), ())
+    assert (watch.requests, watch.callbacks.timeout_s, watch.callbacks.fds) == ([], None, ())
+    assert watch.watcher.watched_patterns == ()

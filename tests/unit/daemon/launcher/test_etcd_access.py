@@ -22,7 +22,9 @@ from quaestor_actors.adapters.connections.cookie_identity import make_identity
 from quaestor_actors.adapters.records.store_access import derive_launcher_socket_address
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, HostSpec, StoreSpec
-from quaestor_actors.daemon.launcher.etcd_access import EtcdAccessServer
+from quaestor_actors.daemon.launcher.callbacks import Callbacks
+from quaestor_actors.daemon.launcher.tree import etcd_access
+from quaestor_actors.daemon.launcher.tree.etcd_access import EtcdAccess
 
 pytestmark = needs_root
 
@@ -63,9 +65,9 @@ def test__only_the_user_of_an_agent__gets_the_present_credentials_and_never_the_
     store = StoreSpec(endpoints=(("a1", 1),), use_tls=True, tls=tls, user="u", password_file=str(tmp_path / "password"))
     hosts = tuple(HostSpec(name=f"a{number}", address=f"127.0.0.{number}") for number in (1, 2))
     spec = ClusterSpec(name="c", hosts=hosts, host="a1", stores=(store,))
-    command = [sys.executable, "-c", DAEMON]
+    command, callbacks = [sys.executable, "-c", DAEMON], Callbacks()
     with (
-        closing(EtcdAccessServer(tmp_path, {}, print)) as access,
+        closing(EtcdAccess(tmp_path, {}, callbacks, print)) as access,
         subprocess.Popen(command, cwd=public, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as daemon,
     ):
 
@@ -74,9 +76,9 @@ def test__only_the_user_of_an_agent__gets_the_present_credentials_and_never_the_
             assert daemon.stdout is not None
             print(f"{tmp_path}/agents/Shop.json Shop/1 1 0", file=daemon.stdin, flush=True)
             while daemon.stdout.fileno() not in (
-                ready := select.select([daemon.stdout.fileno(), *access.fds], [], [])[0]
+                ready := select.select([daemon.stdout.fileno(), *callbacks.fds], [], [])[0]
             ):
-                access.handle_readable(ready)
+                callbacks.run_readable(ready)
             return json.loads(daemon.stdout.readline())
 
         access.set_cookies((COOKIE,))
@@ -102,13 +104,14 @@ def test__only_the_user_of_an_agent__gets_the_present_credentials_and_never_the_
         assert join()[0] == "another"
 
 
-def test__the_address_is_taken__the_launcher_says_so_once_and_listens_when_it_is_free(tmp_path: Path) -> None:
-    said: list[str] = []
-    with closing(EtcdAccessServer(tmp_path, {}, said.append)) as access:
+def test__the_address_is_taken__the_launcher_says_so_once_and_listens_when_it_is_free(tmp_path, monkeypatch):
+    monkeypatch.setattr(etcd_access, "RETRY_DELAY_S", 0.0)
+    said, callbacks = [], Callbacks()
+    with closing(EtcdAccess(tmp_path, {}, callbacks, said.append)) as access:
         with socket.socket(socket.AF_UNIX) as other:
             other.bind(derive_launcher_socket_address(tmp_path))
             access.configure(ClusterSpec(name="c"), [AgentSpec(agent_type="Shop", user=str(NOBODY))])
-            access.ensure_listening()
+            callbacks.run_due()
         assert ["Address already in use" in each for each in said] == [True]
-        access.ensure_listening()
-        assert access.fds
+        callbacks.run_due()
+        assert callbacks.fds

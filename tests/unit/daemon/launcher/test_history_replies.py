@@ -6,7 +6,7 @@ from quaestor_actors.actors.messages.history import HistoryRequest
 from quaestor_actors.adapters.records.history import parse_entry
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.daemon.launcher.history_replies import MAX_REPLY_CHARACTERS, build_history_reply
+from quaestor_actors.daemon.launcher.hosts.services import MAX_REPLY_CHARACTERS, build_history_reply
 
 
 def reply(number, *contents):

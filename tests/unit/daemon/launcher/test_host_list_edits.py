@@ -8,6 +8,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from support.launcher_turn import take_turn
 from unit.daemon.launcher.test_changes import build_tracker
 
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
@@ -24,10 +25,11 @@ from quaestor_actors.core.changes.scaling import scale_agent
 from quaestor_actors.core.changes.verdict import ChangeVerdict, try_parse_canary
 from quaestor_actors.core.hosts.list_edit import HostListEdit, ListedHost
 from quaestor_actors.core.member.state import Member
-from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
-from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
-from quaestor_actors.daemon.launcher.host_list_edits import HostListEditor
-from quaestor_actors.daemon.launcher.host_list_sync import HostListSync
+from quaestor_actors.daemon.launcher.callbacks import Callbacks
+from quaestor_actors.daemon.launcher.changes.deploys import DeployHooks, Deploys
+from quaestor_actors.daemon.launcher.changes.source import ConfigurationSource
+from quaestor_actors.daemon.launcher.hosts.list_edits import ListEditor
+from quaestor_actors.daemon.launcher.hosts.list_sync import ListSync
 from quaestor_actors.operations.queries.configuration import read_cluster_config
 
 TEXT = """\
@@ -62,37 +64,30 @@ class Launcher:
             )
 
         source = ConfigurationSource(files=(self.file,), begin_reading=begin)
-        callbacks = DeployManagerCallbacks(
-            send_to_root=id,
-            print_line=str,
-            prepare_host_for_new_config=list,
-            record_refusal=str,
-            on_reload_begun=list,
-            on_reload_without_change=list,
-            on_scaled=id,
-        )
-        self.deploys = DeployManager(load(None), source, build_tracker(directory / "logs"), callbacks)
-        self.deploys.choose_start_spec(())
-        self.editor, self.replies = HostListEditor(self.deploys, str), []
+        hooks = DeployHooks(**dict.fromkeys(DeployHooks.__slots__, lambda *_: None))
+        self.callbacks = Callbacks()
+        self.deploys = Deploys(load(None), source, build_tracker(directory / "logs"), hooks, self.callbacks)
+        self.deploys.start(())
+        self.editor, self.replies = ListEditor(self.deploys, self.callbacks, str), []
         self.judge()
 
     def tick(self):
-        self.deploys.queue.tick()
-        self.editor.tick()
+        take_turn(self.callbacks)
 
     def judge(self, error=""):
-        verdict = ChangeVerdict(number=self.deploys.changes.change.number, error=error)
-        self.deploys.handle_message(ConfigurationTrialEnded(verdict=verdict))
+        verdict = ChangeVerdict(number=self.deploys.trials.change.number, error=error)
+        self.deploys.receive(ConfigurationTrialEnded(verdict=verdict))
+        self.editor.advance()
         self.tick()
 
     def edit(self, edit, **more):
-        self.editor.begin_edit(HostListRequest(request_id="", edit=edit, **more), self.replies.append)
+        self.editor.submit(HostListRequest(request_id="", edit=edit, **more), self.replies.append)
         self.tick()
 
     def deploy(self, **more):
         self.file.write_text(TEXT.replace(" one,", " two,"))
-        self.deploys.handle_message(ForwardedRequest(request=ReloadRequest(request_id="", **more), reply_to=None))
-        self.deploys.queue.tick()
+        self.deploys.receive(ForwardedRequest(request=ReloadRequest(request_id="", **more), reply_to=None))
+        self.tick()
 
     @property
     def hosts(self):
@@ -107,7 +102,7 @@ def launcher(tmp_path):
 
 
 def test__edit__keeps_scaling_and_leaves_other_edits_unapplied(launcher):
-    launcher.deploys.edit_current_and_rollback_specs(lambda spec: scale_agent(spec, "Web", 3))
+    launcher.deploys.edit_specs(lambda spec: scale_agent(spec, "Web", 3))
     launcher.file.write_text(TEXT.replace(" one,", " two,"))
     launcher.edit(ADD)
     assert launcher.replies == []
@@ -162,17 +157,17 @@ def test__etcd_of_the_last_release__is_not_outdated(launcher):
 def test__edit_of_a_command__outlives_a_rollback_and_the_next_release(launcher, tmp_path, monkeypatch):
     monkeypatch.setenv("QUAESTOR_LOG_DIR", str(tmp_path))
     (tmp_path / "demo").mkdir()
-    sync = HostListSync(launcher.deploys, launcher.editor, tmp_path / "demo", id, str)
+    sync = ListSync(launcher.deploys, launcher.editor, tmp_path / "demo", launcher.callbacks, id, str)
     launcher.deploy()
     launcher.judge()
     for edit in ADD, HostListEdit(removed=("a2",)):
-        sync.handle_request(HostListRequest(request_id="", edit=edit), id)
+        sync.edit(HostListRequest(request_id="", edit=edit), id)
         launcher.tick()
         launcher.judge()
-    launcher.deploys.handle_operator_request(ConfigurationRequest(request_id="", goes_back=True), id)
+    launcher.deploys.answer(ConfigurationRequest(request_id="", goes_back=True), id)
     launcher.tick()
     launcher.judge()
-    assert (launcher.hosts, launcher.deploys.changes.view.how) == ("a1 a3 a4", "rollback to 1")
+    assert (launcher.hosts, launcher.deploys.trials.view.how) == ("a1 a3 a4", "rollback to 1")
 
     launcher.file.write_text(TEXT)
     (tmp_path / "current").symlink_to(tmp_path)

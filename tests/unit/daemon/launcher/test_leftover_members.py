@@ -13,7 +13,7 @@ from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, ShutdownAction
-from quaestor_actors.daemon.launcher import leftover_members
+from quaestor_actors.daemon.launcher.tree import leftovers
 
 ENDED = AgentSpec(agent_type="a b", executable="/bin/sleep", arguments="1000", shutdown_action=ShutdownAction.KILL)
 KEPT = replace(ENDED, agent_type="b", shutdown_action=ShutdownAction.NONE)
@@ -34,7 +34,7 @@ def test__members_that_must_end__are_ended_and_named(tmp_path: Path) -> None:
     first, second, kept = started(tmp_path, ENDED), started(tmp_path, ENDED, 2), started(tmp_path, KEPT)
     foreign = started(elsewhere, ENDED)
     messages: list[str] = []
-    assert not leftover_members.stop_leftover_members(SPEC, tmp_path, print_line=messages.append)
+    assert not leftovers.stop_leftovers(SPEC, tmp_path, say=messages.append)
     assert messages == [
         f"stopping members that have no supervisor: a b/1 (pid {first.process.pid}), a b/2 (pid {second.process.pid})"
     ]
@@ -43,7 +43,7 @@ def test__members_that_must_end__are_ended_and_named(tmp_path: Path) -> None:
         assert not processes.wait(each, timeout_s=0)
         processes.kill(each)
         processes.reap(each)
-    assert not leftover_members.stop_leftover_members(SPEC, tmp_path, print_line=messages.append)
+    assert not leftovers.stop_leftovers(SPEC, tmp_path, say=messages.append)
     assert len(messages) == 1
 
 
@@ -56,17 +56,17 @@ def test__members_of_agents_that_are_not_configured__are_found_by_name(tmp_path:
         environment=os.environ,
         log_path=tmp_path / "log",
     )
-    assert leftover_members.find_unconfigured_members({"b"}, tmp_path) == {"a b/1": first.process.pid}
-    assert leftover_members.find_unconfigured_members({"a b", "b"}, tmp_path) == {}
+    assert leftovers.find_unconfigured({"b"}, tmp_path) == {"a b/1": first.process.pid}
+    assert leftovers.find_unconfigured({"a b", "b"}, tmp_path) == {}
     for each in (first, other, foreign_mark):
         processes.kill(each)
         processes.reap(each)
 
 
 def test__member_that_ignores_the_stop_signal__is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leftover_members, "LEFTOVER_MEMBER_SIGKILL_DELAY_S", 0.2)
+    monkeypatch.setattr(leftovers, "LEFTOVER_GRACE_S", 0.2)
     stubborn = replace(ENDED, executable="/bin/sh", arguments="-c 'trap \"\" TERM; echo; while :; do sleep 1; done'")
     member = started(tmp_path, stubborn)
     wait_until((tmp_path / "log").read_text, what="its trap")
-    assert not leftover_members.stop_leftover_members(SPEC, tmp_path, print_line=lambda _: None)
+    assert not leftovers.stop_leftovers(SPEC, tmp_path, say=lambda _: None)
     assert processes.reap(member).reason == "killed by SIGKILL"

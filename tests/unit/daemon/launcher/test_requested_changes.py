@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from support.launcher_turn import take_turn
 from thespian.actors import ActorAddress
 from unit.daemon.launcher.test_changes import build_tracker
 
@@ -21,9 +22,10 @@ from quaestor_actors.config import load_cluster
 from quaestor_actors.core.changes.verdict import ChangeVerdict
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher import change_queue
-from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
-from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
+from quaestor_actors.daemon.launcher.callbacks import Callbacks
+from quaestor_actors.daemon.launcher.changes import queue
+from quaestor_actors.daemon.launcher.changes.deploys import DeployHooks, Deploys
+from quaestor_actors.daemon.launcher.changes.source import ConfigurationSource
 from quaestor_actors.errors import ConfigError, ConfigFault
 
 FILE, BALANCER_FILE = "quaestor.cluster.config.yml", "quaestor.loadbalancer.config.yml"
@@ -46,19 +48,11 @@ class Launcher:
         self.said: list[str] = []
         files = (self.file, folder / FILE, self.balancer_file)
         self.sent: list[object] = []
-        outputs = DeployManagerCallbacks(
-            send_to_root=self.sent.append,
-            print_line=self.said.append,
-            prepare_host_for_new_config=list,
-            record_refusal=str,
-            on_reload_begun=list,
-            on_reload_without_change=list,
-            on_scaled=id,
-        )
-        changes = build_tracker(folder.with_name(f"{folder.name}-logs"))
-        self.deploys = DeployManager(
-            RUNNING, ConfigurationSource(files=files, begin_reading=self._begin), changes, outputs
-        )
+        ignored = dict.fromkeys(DeployHooks.__slots__, lambda *_: None)
+        hooks = DeployHooks(**ignored | {"send": self.sent.append, "say": self.said.append})
+        trials = build_tracker(folder.with_name(f"{folder.name}-logs"))
+        source, self.callbacks = ConfigurationSource(files=files, begin_reading=self._begin), Callbacks()
+        self.deploys = Deploys(RUNNING, source, trials, hooks, self.callbacks)
 
     def _begin(self, configuration: Configuration | None) -> Launcher:
         self.read.append(configuration)
@@ -83,12 +77,12 @@ class Launcher:
 
     def decide(self, step: ConfigurationAction, number: int) -> None:
         request = ReloadRequest(request_id="", step=step, by="bob", entry=number)
-        self.deploys.handle_message(ForwardedRequest(request=request, reply_to=None))
+        self.deploys.receive(ForwardedRequest(request=request, reply_to=None))
 
     def ask(self, *files: tuple[str, bytes], **more) -> ConfigurationReply:
         request = ConfigurationRequest(request_id="", by="ann on a1", files=files, **more)
-        self.deploys.handle_message(ForwardedRequest(request=request, reply_to=ActorAddress(None)))
-        self.deploys.queue.tick()
+        self.deploys.receive(ForwardedRequest(request=request, reply_to=ActorAddress(None)))
+        take_turn(self.callbacks)
         return self.sent[-1].reply
 
 
@@ -162,7 +156,7 @@ def test__confirmed_plan__is_read_again_only_if_something_may_have_changed(launc
     launcher.file.write_bytes(INCLUDING[1])
     (included := launcher.file.parent / "conf.d").mkdir()
     if meanwhile == "long wait":
-        monkeypatch.setattr(change_queue, "PLAN_LIFETIME_S", 0.0)
+        monkeypatch.setattr(queue, "PLAN_LIFETIME_S", 0.0)
     digest = launcher.ask(only_plans=True).plan.digest
     if meanwhile == "edit":
         launcher.file.write_bytes(INCLUDING[1] + b"\n" + INCLUDED[1])
@@ -178,12 +172,12 @@ def test__confirmed_plan__is_read_again_only_if_something_may_have_changed(launc
 )
 def test__decision__counts_only_for_the_configuration_that_it_names(launcher, step, result):
     launcher.loads = True
-    launcher.deploys.handle_message(
+    launcher.deploys.receive(
         ConfigurationTrialEnded(verdict=ChangeVerdict(number=launcher.ask(INCLUDING, INCLUDED).number))
     )
     number = launcher.ask(INCLUDING, (INCLUDED[0], INCLUDED[1].replace(b"a:", b"b:")), canary="1").number
-    before = launcher.deploys.changes.view
+    before = launcher.deploys.trials.view
     launcher.decide(step, number - 1)
-    assert (launcher.deploys.changes.view, before.canary) == (before, "1")
+    assert (launcher.deploys.trials.view, before.canary) == (before, "1")
     launcher.decide(step, number)
-    assert (launcher.deploys.changes.view.result, launcher.deploys.changes.view.canary) == (result, "")
+    assert (launcher.deploys.trials.view.result, launcher.deploys.trials.view.canary) == (result, "")

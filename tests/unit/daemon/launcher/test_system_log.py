@@ -13,7 +13,7 @@ from unit.daemon.launcher.small_launcher import DEADLINE_S, launched
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, ShutdownAction
-from quaestor_actors.daemon.launcher.system_log import MAX_SYSTEM_LOG_BYTES, SystemLog
+from quaestor_actors.daemon.launcher.tree.system_log import MAX_SYSTEM_LOG_BYTES, SystemLog
 
 AGENT = AgentSpec(
     agent_type="Worker",

@@ -23,9 +23,8 @@ from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
 from quaestor_actors.core.changes import unfinished_files
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher import start_configuration
-from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
-from quaestor_actors.daemon.launcher.start_configuration import LaunchCommand, StartConfiguration
+from quaestor_actors.daemon.launcher.changes.source import ConfigurationSource
+from quaestor_actors.daemon.launcher.changes.start import LaunchCommand, StartConfiguration
 from quaestor_actors.errors import ConfigError, OperationError
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
@@ -109,7 +108,6 @@ class Site:
         """Do what the launcher does for some seconds; return the specification that it gets."""
         for _ in range(3):
             self.watch.watcher.poll_files()
-            self.watch.watcher.tick()
             if (spec := self.watch.finish()) is not None:
                 return spec
         return None
@@ -124,7 +122,7 @@ class Site:
             runtime_directory.find_runtime_base_directory(os.environ) / "demo"
         )
         changes = build_tracker(logs, runtime, kept_secrets.find_persistent_directory(os.environ, logs))
-        changes.choose_start_spec(self.running, lambda _: None, has_members=False)
+        changes.choose_start(self.running, lambda _: None, has_members=False)
         assert (logs / history.HISTORY_DIRECTORY_NAME).is_dir()
         shutil.rmtree(runtime)
 
@@ -144,14 +142,10 @@ class Site:
             writers=self.writers,
             print_warning=warn,
         )
-        return launch.choose_start_configuration(
-            ConfigurationReader(partial(read_cluster_config, is_tolerant=True), directory)
-        )
+        return launch.choose(ConfigurationReader(partial(read_cluster_config, is_tolerant=True), directory))
 
     def is_in_force(self, start: StartConfiguration) -> bool:
-        return self.running.origin is not None and start.loaded_configuration.configuration.is_equivalent_to(
-            self.running.origin
-        )
+        return self.running.origin is not None and start.reading.configuration.is_equivalent_to(self.running.origin)
 
 
 @pytest.fixture
@@ -337,11 +331,11 @@ def test__launch__with_changed_files__starts_them(site: Site) -> None:
     site.run_and_reboot()
     site.write(INCLUDED, WEB.replace("Web", "Shop"))
     start = site.launch()
-    assert ("Shop" in list_agents(start.loaded_configuration.spec), start.refusal) == (True, "")
+    assert ("Shop" in list_agents(start.reading.spec), start.refusal) == (True, "")
 
 
 def test__launch__while_a_file_is_written__never_starts_it(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(start_configuration, "OPEN_CONFIG_FILE_TIMEOUT_S", 0.0)
+    monkeypatch.setattr("quaestor_actors.daemon.launcher.changes.start.WRITER_TIMEOUT_S", 0.0)
     with (site.directory / INCLUDED).open("w") as file:
         with pytest.raises(OperationError, match="is still being written"):
             site.launch()
@@ -361,4 +355,4 @@ def test__launch__waits_for_a_file_that_was_just_removed(site: Site, monkeypatch
     assert site.is_in_force(site.launch(on_warning=INCLUDED))
     (site.directory / INCLUDED).unlink()
     monkeypatch.setattr(unfinished_files, "FILE_REMOVAL_GRACE_S", 0.0)
-    assert "Web" not in list_agents(site.launch().loaded_configuration.spec)
+    assert "Web" not in list_agents(site.launch().reading.spec)

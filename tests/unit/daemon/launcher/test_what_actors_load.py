@@ -34,9 +34,7 @@ NEVER = {
     "quaestor_actors.adapters.records.term_file",
     "quaestor_actors.core.follower",
     "quaestor_actors.core.registry.registrar",
-    "quaestor_actors.daemon.launcher.cookie_changes",
-    "quaestor_actors.daemon.launcher.host_list_edits",
-    "quaestor_actors.daemon.launcher.joining",
+    "quaestor_actors.daemon.launcher.hosts",
     "quaestor_actors.daemon.root.floating_agents",
     "quaestor_actors.transport.convention",
 }
