@@ -20,7 +20,7 @@ from quaestor_actors.core.job.record import (
     merge_restored_history,
     parse_job_record,
 )
-from quaestor_actors.core.job.runs import JobDecisionInputs, JobRules, JobState
+from quaestor_actors.core.job.runs import JobRules, JobState, Moment
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import JobSpec
 from quaestor_actors.core.states import MemberState
@@ -75,10 +75,10 @@ class JobRuns:
             others = (event for event in events if not runs.is_operator_command(event))
             return decide_agent(self._agent.state, others, now, self._rules.member_rules, draw)
         events, self._commands = [*self._commands, *events], []
-        moment = JobDecisionInputs(monotonic=now, wall_time=self._agent.env.wall_clock(), random_number=draw)
+        moment = Moment(monotonic=now, wall_time=self._agent.env.wall_clock(), random_number=draw)
         step = runs.decide_job(job, self._agent.state, events, moment, self._rules)
         self._state, self.next_check_at = step.job, step.next_check_at
-        self._unrecorded += step.started_or_ended_runs
+        self._unrecorded += step.changed_runs
         if not self._rules.is_floating and (step.job.history != job.history or not self._is_saved):
             self._save(step.job.history)
         if not self._is_saved:
@@ -129,7 +129,7 @@ class JobRuns:
             history = None
         if self._state is None or self._history_token != stored.token:
             self._state, self._history_token = JobState(history=history or JobHistory()), stored.token
-        self._state = replace(self._state, run_stored_in_etcd=None if history is None else history.current_run)
+        self._state = replace(self._state, stored_run=None if history is None else history.current_run)
 
     def restore(self, backup: str) -> None:
         """A pause stays as it is. The command that carries the backup sets it afterwards."""
@@ -167,8 +167,8 @@ class JobRuns:
             paused=bool(job.history.paused),
             is_due=job.history.due is not None,
             runs=job.history.runs,
-            verdict=job.history.last_succeeded_or_failed_run,
-            succeeded_at=job.history.last_success_at,
+            verdict=job.history.verdict,
+            succeeded_at=job.history.succeeded_at,
             totals=tuple(sorted(job.history.totals.items())),
             awaits_record=bool(self._read_error) or self._current is None,
             is_held=self._rules.is_held,
@@ -195,5 +195,5 @@ class JobRuns:
     def _explain_idle(self) -> str:
         if (job := self._current) is None:
             return "waits for its record" + (" in etcd" if self._rules.is_floating else f": {self._read_error}")
-        next_run = "" if job.next_run_at is None else runs.format_schedule_time(job.next_run_at, self._rules.zone)
+        next_run = "" if job.next_run_at is None else runs.format_time(job.next_run_at, self._rules.zone)
         return formatting.describe_idle_job(job.history, next_run, self.view.waits_for)

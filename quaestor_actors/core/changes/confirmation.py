@@ -13,20 +13,15 @@ from quaestor_actors.core.changes.plan import ChangePlan
 
 
 def compute_plan_digest(plan: ChangePlan) -> str:
-    """Return the digest that identifies a change plan.
-
-    A plan from a host with an older quaestor has no digest, so one is computed from its actions.
-    """
+    """A plan from a host with an older quaestor has no digest, so one is computed from its actions."""
     return plan.digest or f"actions-{sha256(repr(plan.actions).encode()).hexdigest()[:12]}"
 
 
 def join_plan_digests_of_hosts(plans: Iterable[ChangePlan]) -> str:
-    """Return one digest for the plans of several hosts."""
     return ".".join(map(compute_plan_digest, plans))
 
 
 def split_plan_digest_by_host(digest: str) -> list[str]:
-    """Split the joined plan digest of several hosts into the digest of each host."""
     return digest.split(".")
 
 

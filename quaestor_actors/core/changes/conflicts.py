@@ -11,9 +11,7 @@ from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MemberConflict:
-    """An old member that must stop before an agent's trial, because that agent needs its port or data."""
-
+class Conflict:
     member: str
     agent: str
     """The agent before whose trial the member stops."""
@@ -22,7 +20,7 @@ class MemberConflict:
 
 def find_conflicts(
     before: Mapping[str, AgentSpec], after: Mapping[str, AgentSpec], stopped: Container[str] = ()
-) -> list[MemberConflict]:
+) -> list[Conflict]:
     """Return the members of the old agents that must stop before the new agents start.
 
     `stopped` has the members that an operator has stopped, which hold no value.
@@ -30,19 +28,19 @@ def find_conflicts(
     added = [agent for name, agent in after.items() if name not in before]
     removed = [agent for name, agent in before.items() if name not in after]
     by_data = [
-        MemberConflict(member=member, agent=new.agent_type, reason=f"{new.agent_type} may use its data")
-        for new, old in find_renamed_agent_pairs(added, removed)
+        Conflict(member=member, agent=new.agent_type, reason=f"{new.agent_type} may use its data")
+        for new, old in find_renamed(added, removed)
         for member in old.members
     ]
     by_port = _find_port_conflicts(map_fixed_ports(before.values()), map_fixed_ports(after.values()))
     by_value = (
-        MemberConflict(member=holder, agent=name, reason=f"{taker} gets its value")
+        Conflict(member=holder, agent=name, reason=f"{taker} gets its value")
         for name, new in after.items()
         if name in before and new.member_values
         for holder, taker in find_moved_values(before[name], new).items()
         if holder not in stopped
     )
-    by_agent = (each for each in _find_values_of_other_agents(before, after) if each.member not in stopped)
+    by_agent = (each for each in _find_taken_values(before, after) if each.member not in stopped)
     return list({each.member: each for each in (*by_agent, *by_value, *by_data, *by_port)}.values())
 
 
@@ -60,9 +58,7 @@ def find_moved_values(old: AgentSpec, new: AgentSpec) -> dict[str, str]:
     }
 
 
-def _find_values_of_other_agents(
-    before: Mapping[str, AgentSpec], after: Mapping[str, AgentSpec]
-) -> Iterator[MemberConflict]:
+def _find_taken_values(before: Mapping[str, AgentSpec], after: Mapping[str, AgentSpec]) -> Iterator[Conflict]:
     """Yield a conflict for each member with an item of `memberValues` that its agent loses, and another one gains."""
     old, new = (
         {
@@ -78,12 +74,10 @@ def _find_values_of_other_agents(
         for member, number in agent.members.items() if agent.member_values else ():
             value = agent.find_member_value(number)
             if value in takers and (name, value) not in new:
-                yield MemberConflict(member=member, agent=takers[value][0], reason=f"{takers[value][1]} gets its value")
+                yield Conflict(member=member, agent=takers[value][0], reason=f"{takers[value][1]} gets its value")
 
 
-def find_renamed_agent_pairs(
-    added: Iterable[AgentSpec], removed: Iterable[AgentSpec]
-) -> list[tuple[AgentSpec, AgentSpec]]:
+def find_renamed(added: Iterable[AgentSpec], removed: Iterable[AgentSpec]) -> list[tuple[AgentSpec, AgentSpec]]:
     """Return the pairs of an added and a removed agent that may be one renamed agent that must not run twice.
 
     That is the case if both must never run twice or float, or if one of them does and both have the same program. The
@@ -95,29 +89,28 @@ def find_renamed_agent_pairs(
         (new, old)
         for new in new_ones
         for old in (old_ones if _is_exclusive(new) else old_singles)
-        if (_is_single_instance(old) and _is_single_instance(new)) or has_same_program(old, new)
+        if (_is_single(old) and _is_single(new)) or has_same_program(old, new)
     ]
 
 
 def _is_exclusive(agent: AgentSpec) -> bool:
-    return _is_single_instance(agent) or agent.runs_each_member_once
+    return _is_single(agent) or agent.runs_each_member_once
 
 
-def _is_single_instance(agent: AgentSpec) -> bool:
+def _is_single(agent: AgentSpec) -> bool:
     return agent.never_run_twice or agent.floating is not None or agent.agent_type == KEY_VALUE_STORE
 
 
 def has_same_program(old: AgentSpec, new: AgentSpec) -> bool:
-    """Return whether the executables of two agents have the same file name, in whatever release."""
+    """In whatever release."""
     return basename(old.executable or "") == basename(new.executable or "")
 
 
 def map_fixed_ports(agents: Iterable[AgentSpec]) -> dict[str, int]:
-    """Return the fixed port of each member."""
     return {name: agent.ports[number - 1] for agent in agents if agent.ports for name, number in agent.members.items()}
 
 
-def _find_port_conflicts(before: Mapping[str, int], after: Mapping[str, int]) -> Iterator[MemberConflict]:
+def _find_port_conflicts(before: Mapping[str, int], after: Mapping[str, int]) -> Iterator[Conflict]:
     """Yield a conflict for each old member whose port a new member needs.
 
     It is no conflict if a port moves between two remaining members of the same agent, unless such moves form a cycle.
@@ -132,6 +125,6 @@ def _find_port_conflicts(before: Mapping[str, int], after: Mapping[str, int]) ->
             path.add(taker)
             holder, agent = needs[taker], MemberName.parse(taker).agent
             if MemberName.parse(holder).agent != agent or holder not in after or holder in path:
-                yield MemberConflict(member=holder, agent=agent, reason=f"{taker} needs port {after[taker]}")
+                yield Conflict(member=holder, agent=agent, reason=f"{taker} needs port {after[taker]}")
                 break
             taker = holder

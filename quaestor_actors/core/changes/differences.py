@@ -49,18 +49,18 @@ ValueChange = tuple[str, PlainValue, PlainValue]
 None means that the key is not set. `SECRET_MASK` replaces secrets.
 """
 
-_MAX_UNABRIDGED_LENGTH: Final = 30
-"""The maximum length of a changed value that a plan shows without abridging it."""
-_MAX_PRINTED_UNCHANGED_LENGTH: Final = 12
-"""The maximum length of an unchanged part of a long value that a plan shows without abridging it."""
-_MAX_TEXT_LENGTH: Final = 200
+_MAX_WHOLE: Final = 30
+"""A plan abridges a longer value."""
+_MAX_UNCHANGED: Final = 12
+"""It abridges a longer unchanged part of such a value."""
+_MAX_TEXT: Final = 200
 
-_TEXT_PART_PATTERN: Final = re.compile(r"\s+|/?[^\s/]+|/")
-"""The pattern that splits a text into the tokens that are compared: words and path segments."""
+_TOKEN: Final = re.compile(r"\s+|/?[^\s/]+|/")
+"""Texts are compared by words and path segments."""
 
 
 @dataclass(frozen=True, slots=True)
-class _SecretToMask:
+class _Secret:
     value: object
 
 
@@ -70,21 +70,21 @@ class _CommandLine(str):
     __slots__ = ()
 
 
-def _mark_values_as_secret(values: Iterable[tuple[str, object]] | Mapping[str, object]) -> dict[str, _SecretToMask]:
-    return {name: _SecretToMask(value) for name, value in dict(values).items()}
+def _mark_secrets(values: Iterable[tuple[str, object]] | Mapping[str, object]) -> dict[str, _Secret]:
+    return {name: _Secret(value) for name, value in dict(values).items()}
 
 
-def _mark_env_file_variables_as_secret(variables: Iterable[tuple[str, str]]) -> dict[str, _SecretToMask]:
+def _mark_env_file(variables: Iterable[tuple[str, str]]) -> dict[str, _Secret]:
     named = [(name, value) for name, value in variables if not is_last_line_of_base64_secret(name, value)]
     rests = tuple(sorted({*variables} - {*named}))
-    return _mark_values_as_secret([*named, *([(SECRET_MASK, rests)] if rests else [])])
+    return _mark_secrets([*named, *([(SECRET_MASK, rests)] if rests else [])])
 
 
 def _format_rlimits(limits: Iterable[tuple[str, int]]) -> dict[str, str | int]:
     return {name: "unlimited" if limit == UNLIMITED else limit for name, limit in limits}
 
 
-def _index_agents_by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
+def _by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
     """Return the agents by their type, with an index for repeated types, as in `Worker[1]`."""
     named: dict[str, AgentSpec] = {}
     for agent in agents:
@@ -93,24 +93,20 @@ def _index_agents_by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
     return named
 
 
-def _index_static_agents(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
+def _static_by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
     # These have no processes: their count is derived from their ports.
-    return _index_agents_by_type(replace(agent, process_count=1) for agent in agents)
+    return _by_type(replace(agent, process_count=1) for agent in agents)
 
 
-def _index_store_specs_by_name(stores: Sequence[StoreSpec]) -> dict[str, StoreSpec]:
+def _stores_by_name(stores: Sequence[StoreSpec]) -> dict[str, StoreSpec]:
     return {f"{KEY_VALUE_STORE}[{at}]" if at else KEY_VALUE_STORE: store for at, store in enumerate(stores)}
 
 
-def _convert_whole_float_to_int(value: float) -> float:
-    return int(value) if value == int(value) else value
-
-
-def _mark_command_line_for_masking(command: str | Sequence[str]) -> _CommandLine:
+def _mark_command(command: str | Sequence[str]) -> _CommandLine:
     return _CommandLine(command if isinstance(command, str) else shlex.join(command))
 
 
-def _index_by_name(
+def _by_name(
     items: Iterable[tuple[str, object] | ActorSpec | HostSpec | ReceiverSpec | ServiceSpec],
 ) -> dict[str, object]:
     return dict(each if isinstance(each, tuple) else (each.name, each) for each in items)
@@ -118,66 +114,58 @@ def _index_by_name(
 
 _Converter = Callable[[Any], object]
 
-_VALUE_CONVERTER_BY_DISPLAY_STYLE: Final[Mapping[ValueDisplayStyle, _Converter | None]] = {
+_CONVERTERS: Final[Mapping[ValueDisplayStyle, _Converter | None]] = {
     ValueDisplayStyle.PLAIN: None,
     ValueDisplayStyle.OCTAL: "{:03o}".format,
-    ValueDisplayStyle.COMMAND_LINE: _mark_command_line_for_masking,
-    ValueDisplayStyle.SECRET: _SecretToMask,
-    ValueDisplayStyle.SECRET_BY_NAME: _mark_values_as_secret,
-    ValueDisplayStyle.ENV_FILE: _mark_env_file_variables_as_secret,
+    ValueDisplayStyle.COMMAND_LINE: _mark_command,
+    ValueDisplayStyle.SECRET: _Secret,
+    ValueDisplayStyle.SECRET_BY_NAME: _mark_secrets,
+    ValueDisplayStyle.ENV_FILE: _mark_env_file,
     ValueDisplayStyle.RLIMITS: _format_rlimits,
     ValueDisplayStyle.LIMIT_OF_FAILURES: lambda limit: "never" if limit == NEVER else limit,
     ValueDisplayStyle.ENDPOINTS: lambda endpoints: tuple(join_address(*each) for each in endpoints),
-    ValueDisplayStyle.BY_NAME: _index_by_name,
+    ValueDisplayStyle.BY_NAME: _by_name,
 }
 
 
-class _FieldLabel(NamedTuple):
+class _Label(NamedTuple):
     """How a plan shows a field of a specification."""
 
     name: str
-    """The name under which a plan shows the field, or "" to show its subfields without a prefix."""
-    display_value_converter: _Converter | None = None
-    """The function that converts the field's value to its form in the file, or None if it is the same."""
+    """Empty to show its subfields without a prefix."""
+    convert: _Converter | None = None
+    """To the value's form in the file."""
 
 
-def _build_field_label(key: ConfigKey[object]) -> _FieldLabel:
+def _label_key(key: ConfigKey[object]) -> _Label:
     if key.unit != 1:
-        return _FieldLabel(key.name, lambda value: value / key.unit)
-    return _FieldLabel(key.name, _VALUE_CONVERTER_BY_DISPLAY_STYLE[key.display])
+        return _Label(key.name, lambda value: value / key.unit)
+    return _Label(key.name, _CONVERTERS[key.display])
 
 
-_LABEL_TO_SHOW_ONLY_SUBFIELDS: Final = _FieldLabel("")
+_SUBFIELDS: Final = _Label("")
 
-FIELD_LABELS: Final[Mapping[tuple[type, str], _FieldLabel | None]] = {
-    **{
-        place: _build_field_label(key)
-        for kind in KEY_SECTIONS
-        for key in kind.list_keys()
-        for place in key.fills.items()
-    },
-    (ClusterSpec, "host"): _FieldLabel("--host"),
-    (ClusterSpec, "remote_queues"): _FieldLabel("services with a queue"),
-    (ClusterSpec, "balancer"): _FieldLabel("loadBalancerConfig"),
-    (ClusterSpec, "agents"): _FieldLabel("", _index_agents_by_type),
-    (ClusterSpec, "static_agents"): _FieldLabel("", _index_static_agents),
-    (ClusterSpec, "stores"): _FieldLabel("", _index_store_specs_by_name),
-    (BalancerSpec, "agents"): _FieldLabel("", _index_static_agents),
-    (AgentSpec, "release"): _FieldLabel("release"),
-    (ProbeSpec, "links"): _FieldLabel("release of probeCommand", lambda links: links[0][1] if links else None),
-    (AgentSpec, "missing_env_file"): _FieldLabel("missing envFile"),
-    (ActorSpec, "release"): _FieldLabel("release"),
-    (ActorSpec, "folder"): _FieldLabel("folder"),
-    **{
-        (AgentSpec, name): _LABEL_TO_SHOW_ONLY_SUBFIELDS
-        for name in ("tls", "output", "probe", "restart", "stop", "recycling", "job")
-    },
-    **{(kind, "intensity"): _LABEL_TO_SHOW_ONLY_SUBFIELDS for kind in (ClusterSpec, RestartSpec, ActorSpec)},
-    (RestartSpec, "backoff"): _LABEL_TO_SHOW_ONLY_SUBFIELDS,
-    (StoreSpec, "tls"): _LABEL_TO_SHOW_ONLY_SUBFIELDS,
+FIELD_LABELS: Final[Mapping[tuple[type, str], _Label | None]] = {
+    **{place: _label_key(key) for kind in KEY_SECTIONS for key in kind.list_keys() for place in key.fills.items()},
+    (ClusterSpec, "host"): _Label("--host"),
+    (ClusterSpec, "remote_queues"): _Label("services with a queue"),
+    (ClusterSpec, "balancer"): _Label("loadBalancerConfig"),
+    (ClusterSpec, "agents"): _Label("", _by_type),
+    (ClusterSpec, "static_agents"): _Label("", _static_by_type),
+    (ClusterSpec, "stores"): _Label("", _stores_by_name),
+    (BalancerSpec, "agents"): _Label("", _static_by_type),
+    (AgentSpec, "release"): _Label("release"),
+    (ProbeSpec, "links"): _Label("release of probeCommand", lambda links: links[0][1] if links else None),
+    (AgentSpec, "missing_env_file"): _Label("missing envFile"),
+    (ActorSpec, "release"): _Label("release"),
+    (ActorSpec, "folder"): _Label("folder"),
+    **{(AgentSpec, name): _SUBFIELDS for name in ("tls", "output", "probe", "restart", "stop", "recycling", "job")},
+    **{(kind, "intensity"): _SUBFIELDS for kind in (ClusterSpec, RestartSpec, ActorSpec)},
+    (RestartSpec, "backoff"): _SUBFIELDS,
+    (StoreSpec, "tls"): _SUBFIELDS,
     **{(AgentSpec, name): None for name in ("agent_type", "numbers", "tokens")},
     **{(kind, "name"): None for kind in (HostSpec, ReceiverSpec, ActorSpec, ServiceSpec)},
-    (StopSpec, "waits_without_load_report"): _FieldLabel("drainSeconds is set"),
+    (StopSpec, "waits_without_load_report"): _Label("drainSeconds is set"),
     (Floating, "agent"): None,
 }
 """The label under which a plan shows each field of a spec class, or None if the field is hidden.
@@ -191,14 +179,7 @@ know these words.
 def diff_specs(
     old: Any, new: Any, *, without: Container[str] = (), only: Container[str] | None = None
 ) -> tuple[ValueChange, ...]:
-    """Return the changed values between two spec objects of the same class, such as two `AgentSpec`s.
-
-    Args:
-        old: the previous one.
-        new: the new one.
-        without: fields that do not count.
-        only: the fields that count; None: all.
-    """
+    """Return the changed values between two specifications of one class. `without` and `only` name fields."""
     chosen = (each for each in fields(new) if each.name not in without and (only is None or each.name in only))
     return tuple(change for each in chosen for change in _diff_field("", each, old, new))
 
@@ -207,15 +188,15 @@ def _diff_field(path: str, field: Field[Any], old: Any, new: Any) -> Iterator[Va
     """Yield the changes in one field of two specifications; one of them may be None."""
     if not field.compare or (label := FIELD_LABELS[type(old if new is None else new), field.name]) is None:
         return
-    before, after = (_get_field_default(field) if spec is None else getattr(spec, field.name) for spec in (old, new))
+    before, after = (_default_of(field) if spec is None else getattr(spec, field.name) for spec in (old, new))
     if before == after:
         return
-    if label.display_value_converter is not None:
-        before, after = (None if value is None else label.display_value_converter(value) for value in (before, after))
+    if label.convert is not None:
+        before, after = (None if value is None else label.convert(value) for value in (before, after))
     yield from _diff_values(".".join(filter(None, (path, label.name))), before, after)
 
 
-def _get_field_default(field: Field[Any]) -> Any:
+def _default_of(field: Field[Any]) -> Any:
     if field.default_factory is not MISSING:
         return field.default_factory()
     return None if field.default is MISSING else field.default
@@ -225,7 +206,7 @@ def _diff_values(path: str, before: Any, after: Any) -> Iterator[ValueChange]:
     one = before if after is None else after
     if before == after:
         return
-    if isinstance(one, _SecretToMask):
+    if isinstance(one, _Secret):
         yield path, None if before is None else SECRET_MASK, None if after is None else NEW_SECRET_MASK
     elif isinstance(one, _CommandLine):
         yield path, *mask_secrets_in_change(before or "", after or "")
@@ -237,47 +218,40 @@ def _diff_values(path: str, before: Any, after: Any) -> Iterator[ValueChange]:
         for field in fields(one):
             yield from _diff_field(path, field, before, after)
     else:
-        yield path, _to_plain_value(before), _to_plain_value(after)
+        yield path, _to_plain(before), _to_plain(after)
 
 
-def _to_plain_value(value: Any) -> PlainValue:
+def _to_plain(value: Any) -> PlainValue:
     """Convert a value to built-in types, which processes of every version can read."""
     if isinstance(value, float):
-        return _convert_whole_float_to_int(value)
+        return int(value) if value == int(value) else value
     plain: PlainValue = value.value if isinstance(value, Enum) else value
     return plain
 
 
 def describe_changes(changes: Iterable[ValueChange]) -> str:
-    """Return a readable text that lists changed configuration values.
-
-    Of long values it shows only the parts that differ.
-    """
+    """Of long values, the text has only the parts that differ."""
     texts = []
-    for mapping, group in groupby(changes, key=_find_config_key_containing_secret):
+    for mapping, group in groupby(changes, key=_mapping_of_secret):
         if mapping:
             names = ", ".join(
-                f"{key.removeprefix(mapping + '.')} {_describe_secret_change(*values)}" for key, *values in group
+                f"{key.removeprefix(mapping + '.')} {_describe_secret(*values)}" for key, *values in group
             )
             texts.append(f"{mapping}: {names}")
         else:
             texts += [
-                f"{key}: {_format_difference(_format_value(before), _format_value(after))}"
-                for key, before, after in group
+                f"{key}: {_format_change(_format_value(before), _format_value(after))}" for key, before, after in group
             ]
     return "; ".join(texts)
 
 
-def _find_config_key_containing_secret(change: ValueChange) -> str:
-    """Return the key of the mapping that contains a changed secret, or "" if the value is no secret.
-
-    An example is `environmentVariables`.
-    """
+def _mapping_of_secret(change: ValueChange) -> str:
+    """Return the key of the mapping with a changed secret, such as `environmentVariables`, or "" for no secret."""
     key, before, after = change
     return key.rpartition(".")[0] if {before, after} <= {None, SECRET_MASK, NEW_SECRET_MASK} else ""
 
 
-def _describe_secret_change(before: PlainValue, after: PlainValue) -> str:
+def _describe_secret(before: PlainValue, after: PlainValue) -> str:
     if before is None:
         return "added"
     return "removed" if after is None else "changed"
@@ -295,10 +269,10 @@ def _format_value(value: PlainValue) -> str:
             return ", ".join(map(str, value))
         case _:
             text = str(value)
-            return text if text.isprintable() else "".join(map(_escape_unprintable, text))
+            return text if text.isprintable() else "".join(map(_escape, text))
 
 
-def _escape_unprintable(character: str) -> str:
+def _escape(character: str) -> str:
     return character if character.isprintable() else character.encode("unicode_escape").decode()
 
 
@@ -313,44 +287,41 @@ def format_ranges(numbers: Iterable[int]) -> str:
     return ", ".join("-".join(map(str, each)) for each in found)
 
 
-def _format_difference(before: str, after: str) -> str:
-    if max(len(before), len(after)) > _MAX_UNABRIDGED_LENGTH:
-        before, after = _shorten_unchanged_text_parts(before, after)
+def _format_change(before: str, after: str) -> str:
+    if max(len(before), len(after)) > _MAX_WHOLE:
+        before, after = _abridge(before, after)
     return f"{before} -> {after}"
 
 
-def _shorten_unchanged_text_parts(before: str, after: str) -> tuple[str, str]:
+def _abridge(before: str, after: str) -> tuple[str, str]:
     """Return two texts with their long common parts replaced by an ellipsis.
 
     If the value of a command line option differs, the option's name is kept in front of it.
     """
-    old, new = _TEXT_PART_PATTERN.findall(before), _TEXT_PART_PATTERN.findall(after)
+    old, new = _TOKEN.findall(before), _TOKEN.findall(after)
     abridged = ["", ""]
     for tag, start, end, new_start, new_end in SequenceMatcher(None, old, new).get_opcodes():
         parts = "".join(old[start:end]), "".join(new[new_start:new_end])
-        if tag == "equal" and len(parts[0]) > _MAX_PRINTED_UNCHANGED_LENGTH:
+        if tag == "equal" and len(parts[0]) > _MAX_UNCHANGED:
             space = " " if start and old[start].isspace() else ""
             # A space, or nothing, follows a complete word.
             is_begun = "".join((*old[end : end + 1], *new[new_end : new_end + 1])).strip()
-            parts = (space + (_shorten_text_before_difference(old[start:end]) if is_begun else "…"),) * 2
+            parts = (space + (_lead_in(old[start:end]) if is_begun else "…"),) * 2
         abridged = [text + part for text, part in zip(abridged, parts, strict=True)]
     before, after = (text.replace("… …", "…") for text in abridged)
-    return _truncate_text(before), _truncate_text(after)
+    return _truncate(before), _truncate(after)
 
 
-def _truncate_text(text: str) -> str:
-    return text if len(text) <= _MAX_TEXT_LENGTH else f"{text[:_MAX_TEXT_LENGTH]}…"
+def _truncate(text: str) -> str:
+    return text if len(text) <= _MAX_TEXT else f"{text[:_MAX_TEXT]}…"
 
 
-def _shorten_text_before_difference(equal: Sequence[str]) -> str:
-    """Return the end of an unchanged text that is shown as context before a difference.
-
-    An example is `… --db postgres:/`.
-    """
+def _lead_in(equal: Sequence[str]) -> str:
+    """Return the end of an unchanged text that is shown before a difference, such as `… --db postgres:/`."""
     word = next((at for at in range(len(equal), 0, -1) if equal[at - 1].isspace()), 0)
     option = word - 2 if word > 1 and equal[word - 2].startswith("-") else word
     begun = "".join(equal[word:])
-    if len(begun) > _MAX_PRINTED_UNCHANGED_LENGTH:
+    if len(begun) > _MAX_UNCHANGED:
         begun = "…"
         if option == word:
             return begun

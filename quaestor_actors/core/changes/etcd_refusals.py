@@ -9,24 +9,16 @@ from quaestor_actors.core.spec import ClusterSpec
 
 def check_etcd_change(old: ClusterSpec, new: ClusterSpec) -> str | None:
     """Return why etcd cannot follow a change, or None if it can."""
-    if (
-        old.hosts
-        and _has_floating_agents(old)
-        and _has_floating_agents(new)
-        and _has_no_etcd_endpoint_in_common(old, new)
-    ):
+    if old.hosts and _has_floating(old) and _has_floating(new) and not _shares_endpoint(old, new):
         return (
             "etcd cannot change while members float, as hosts with different etcds would run the same members; "
             "stop the cluster on all hosts, or keep an endpoint of the old etcd"
         )
-    return _check_etcd_data_directory(old, new) or _check_etcd_keeps_majority(old, new)
+    return _check_directory(old, new) or _check_majority(old, new)
 
 
-def _check_etcd_data_directory(old: ClusterSpec, new: ClusterSpec) -> str | None:
-    """Return an error if a change moves a single-member etcd to another data directory, else None.
-
-    That etcd would begin empty in the new directory.
-    """
+def _check_directory(old: ClusterSpec, new: ClusterSpec) -> str | None:
+    """Refuse to move an etcd with one member to another directory, where it would begin empty."""
     before, after = find_etcd_agent(old), find_etcd_agent(new)
     if before is None or after is None or not (before.process_count and after.process_count):
         return None
@@ -40,11 +32,8 @@ def _check_etcd_data_directory(old: ClusterSpec, new: ClusterSpec) -> str | None
     )
 
 
-def _check_etcd_keeps_majority(old: ClusterSpec, new: ClusterSpec) -> str | None:
-    """Return an error if a change leaves less than a majority of the cluster's etcd hosts, else None.
-
-    Too few etcd members would be left to pass the data on.
-    """
+def _check_majority(old: ClusterSpec, new: ClusterSpec) -> str | None:
+    """Refuse to keep less than a majority of etcd's hosts, which could not pass the data on."""
     before, after = (() if (agent := find_etcd_agent(spec)) is None else agent.hosts for spec in (old, new))
     staying = [host for host in before if host in after]
     if not before or not after or len(staying) >= compute_majority(len(before)):
@@ -57,10 +46,10 @@ def _check_etcd_keeps_majority(old: ClusterSpec, new: ClusterSpec) -> str | None
     )
 
 
-def _has_floating_agents(spec: ClusterSpec) -> bool:
+def _has_floating(spec: ClusterSpec) -> bool:
     return any(agent.floating is not None for agent in spec.agents)
 
 
-def _has_no_etcd_endpoint_in_common(old: ClusterSpec, new: ClusterSpec) -> bool:
+def _shares_endpoint(old: ClusterSpec, new: ClusterSpec) -> bool:
     before, after = ({endpoint for store in spec.stores[:1] for endpoint in store.endpoints} for spec in (old, new))
-    return not before & after
+    return bool(before & after)

@@ -13,7 +13,7 @@ from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.records import Key
 
-_REVERTED_OUTCOMES: Final = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.ABORTED})
+_REVERTED: Final = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.ABORTED})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -21,28 +21,23 @@ class HistoryEntry:
     """A configuration that was in force, or on trial."""
 
     number: int
-    """The number of the configuration in the history, from 1."""
+    """From 1."""
     at: float
-    """When the configuration was applied, in seconds since the epoch."""
+    """When it was applied, in seconds since the epoch."""
     by: str
-    """The name of the user who applied the configuration."""
     how: str
-    """How the configuration was applied, in words that begin with a `ChangeOrigin`."""
+    """In words that begin with a `ChangeOrigin`."""
     configuration: Configuration
     actions: tuple[str, ...] = ()
-    """Readable descriptions of the changes that the configuration made, without secrets."""
+    """What it has changed, for people, and without secrets."""
     former: int | None = None
-    """The number of the last good configuration when this one was applied, or None if there was none."""
+    """The number of the last good configuration when this one was applied."""
     canary: Canary | None = None
-    """The limit on how many members get the configuration as a canary, or None if all get it.
-
-    It applies to each changed agent, until an operator decides.
-    """
+    """So many members of each changed agent get it, until an operator decides."""
     result: ConfigurationOutcome = ConfigurationOutcome.TRIAL
     reason: str = ""
-    """Why the configuration has this result, in words."""
     judged_at: float | None = None
-    """The time at which the configuration got its verdict, or None while it is on trial."""
+    """None while it is on trial."""
     rolled_back_from_number: Annotated[int | None, Key("set_aside")] = None
     """The number of the configuration from which an operator has rolled back to this one, or None.
 
@@ -50,7 +45,7 @@ class HistoryEntry:
     this one.
     """
     steps: tuple[ChangeStep, ...] | None = None
-    """The steps in which this configuration is rolled out, or None in entries from quaestor 0.2.0."""
+    """None in the entries that 0.2.0 has written."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,27 +57,25 @@ class ConfigurationHistory:
     """The damaged files of the history, each with the reason."""
 
     def find_entry(self, number: int) -> HistoryEntry | None:
-        """Return the entry with this number, or None if there is none or it was removed as too old."""
+        """Old entries are removed in time."""
         return next((each for each in self.entries if each.number == number), None)
 
     @property
     def latest_entry(self) -> HistoryEntry | None:
-        """The newest entry, whatever its outcome, or None if there is none."""
         return self.entries[-1] if self.entries else None
 
     @property
     def latest_number(self) -> int:
-        """The number of the newest entry, or 0 if there is none."""
         return self.entries[-1].number if self.entries else 0
 
     @property
     def last_good_entry(self) -> HistoryEntry | None:
-        """The entry to which a failed change rolls back, or None if no configuration was proven yet."""
+        """The one to which a failed change rolls back."""
         return next((each for each in reversed(self.entries) if each.result is ConfigurationOutcome.GOOD), None)
 
     @property
     def previous_good_entry(self) -> HistoryEntry | None:
-        """The last good entry before the one in force, or None if there is none or it was removed as too old."""
+        """The last good one before that in force."""
         return None if (current := self._last_deploy) is None else self.find_entry(current.former or 0)
 
     @property
@@ -100,12 +93,10 @@ class ConfigurationHistory:
 
     @property
     def release(self) -> str:
-        """The release that is in force or on trial, if any."""
         return "" if (entry := self.entry_in_force) is None else entry.configuration.release
 
     @property
     def previous_release(self) -> str:
-        """The release of `previous_good_entry`, if any."""
         return "" if (entry := self.previous_good_entry) is None else entry.configuration.release
 
     @property
@@ -120,13 +111,13 @@ class ConfigurationHistory:
 
     @property
     def entry_in_force(self) -> HistoryEntry | None:
-        """The entry of the configuration that the cluster runs or has on trial, or None if there is none.
+        """That of the configuration which the cluster runs or has on trial.
 
         It is not stored, but derived from the entries' outcomes. So writing one file changes both the outcome and the
         entry in force, and a crash cannot leave them inconsistent.
         """
         latest = self.latest_entry
-        return self.last_good_entry if latest is not None and latest.result in _REVERTED_OUTCOMES else latest
+        return self.last_good_entry if latest is not None and latest.result in _REVERTED else latest
 
     @property
     def rolled_back_entry(self) -> HistoryEntry | None:
@@ -155,7 +146,6 @@ class ConfigurationHistory:
         return entry.configuration.is_equivalent_to(configuration)
 
     def with_entry(self, entry: HistoryEntry) -> ConfigurationHistory:
-        """Return the history with a new entry, or with a new state of one."""
         by_number = {each.number: each for each in (*self.entries, entry)}
         return ConfigurationHistory(entries=tuple(by_number[number] for number in sorted(by_number)))
 
@@ -176,7 +166,7 @@ class ConfigurationHistory:
         return self.without_reverted_entry().with_entry(replace(entry, rolled_back_from_number=None))
 
 
-def explain_unapplied_files(history: ConfigurationHistory) -> str:
+def explain_unapplied(history: ConfigurationHistory) -> str:
     """Return why the configuration of the files is not in force, or an empty text if the history knows no reason."""
     entry, good, files = history.latest_entry, history.last_good_entry, history.rolled_back_entry
     if entry is None:

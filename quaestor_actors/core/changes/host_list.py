@@ -28,7 +28,7 @@ def have_same_hosts(old: ClusterSpec, new: ClusterSpec) -> bool:
     return (before, old.allowed_networks) == (after, new.allowed_networks)
 
 
-def list_hosts_during_change(old: ClusterSpec, new: ClusterSpec) -> tuple[HostSpec, ...]:
+def list_interim_hosts(old: ClusterSpec, new: ClusterSpec) -> tuple[HostSpec, ...]:
     """Return the hosts until the commit of a change: the new ones, and the removed ones whose places are free."""
     if not new.has_other_hosts or not old.has_other_hosts:
         return new.hosts

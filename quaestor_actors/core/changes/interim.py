@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from quaestor_actors.core.changes.host_list import list_hosts_during_change
+from quaestor_actors.core.changes.host_list import list_interim_hosts
 from quaestor_actors.core.changes.verdict import ConfigurationChange
 from quaestor_actors.core.shared_agents import list_unshared_agents
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
 
 
-def build_spec_to_run_during_change(new: ClusterSpec, change: ConfigurationChange | None) -> ClusterSpec:
+def merge(new: ClusterSpec, change: ConfigurationChange | None) -> ClusterSpec:
     """Return the configuration to run during a change: the old one plus what the new one adds.
 
     Removals and other replacements wait for the commit. A changed agent already has its new settings here; its
@@ -22,8 +22,8 @@ def build_spec_to_run_during_change(new: ClusterSpec, change: ConfigurationChang
     """
     if change is None or (old := change.previous_spec) is None:
         return new
-    before, after = map(index_agents_by_type_name, list_unshared_agents(old.agents, new.agents))
-    interim = {name: _build_interim_agent_spec(before.get(name), after.get(name)) for name in after | before}
+    before, after = map(index_agents, list_unshared_agents(old.agents, new.agents))
+    interim = {name: _merge_agent(before.get(name), after.get(name)) for name in after | before}
     removed = (agent for name, agent in before.items() if name not in after)
     # Most agents stay as they are, and a lookup by identity does not even touch them.
     changed = {id(agent): interim[name] for name, agent in after.items()}
@@ -31,11 +31,11 @@ def build_spec_to_run_during_change(new: ClusterSpec, change: ConfigurationChang
     actors = {actor.name: actor for actor in (*new.actors, *old.actors)}
     return replace(
         new,
-        hosts=list_hosts_during_change(old, new),
+        hosts=list_interim_hosts(old, new),
         agents=tuple(filter(None, agents)),
         actors=tuple(actors.values()),
-        static_agents=tuple(index_agents_by_type_name((*new.static_agents, *old.static_agents)).values()),
-        balancer=new.balancer if _needs_new_balancer_before_commit(old.balancer, new.balancer) else old.balancer,
+        static_agents=tuple(index_agents((*new.static_agents, *old.static_agents)).values()),
+        balancer=new.balancer if _needs_new_balancer(old.balancer, new.balancer) else old.balancer,
         stores=new.stores or old.stores,
         metrics=old.metrics or new.metrics,
         api=old.api or new.api,
@@ -44,12 +44,11 @@ def build_spec_to_run_during_change(new: ClusterSpec, change: ConfigurationChang
     )
 
 
-def index_agents_by_type_name(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
-    """Return agents by their types, in their order."""
+def index_agents(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
     return {agent.agent_type: agent for agent in agents}
 
 
-def is_agent_changed_without_trial(old: AgentSpec | None, new: AgentSpec) -> bool:
+def skips_trial(old: AgentSpec | None, new: AgentSpec) -> bool:
     """Return whether an agent gets its new settings only at the commit of a change, without a trial.
 
     This applies to jobs, because their next run may be a month away. It also applies to a job that becomes a service,
@@ -61,8 +60,8 @@ def is_agent_changed_without_trial(old: AgentSpec | None, new: AgentSpec) -> boo
     return old.job is not None or is_pinned or old.is_builtin_balancer != new.is_builtin_balancer
 
 
-def _build_interim_agent_spec(old: AgentSpec | None, new: AgentSpec | None) -> AgentSpec | None:
-    if new is None or is_agent_changed_without_trial(old, new):
+def _merge_agent(old: AgentSpec | None, new: AgentSpec | None) -> AgentSpec | None:
+    if new is None or skips_trial(old, new):
         return old
     if old is None:
         # Its failure fails the change, and must not stop the cluster.
@@ -84,7 +83,7 @@ def _build_interim_agent_spec(old: AgentSpec | None, new: AgentSpec | None) -> A
     )
 
 
-def _needs_new_balancer_before_commit(old: BalancerSpec | None, new: BalancerSpec | None) -> bool:
+def _needs_new_balancer(old: BalancerSpec | None, new: BalancerSpec | None) -> bool:
     """Return whether new members may need the new balancer to serve, or to be offered."""
     if old is None or new is None:
         return old is None

@@ -11,27 +11,24 @@ from collections.abc import Set as AbstractSet
 from enum import IntEnum
 from graphlib import TopologicalSorter
 
-from quaestor_actors.core.changes.conflicts import MemberConflict
+from quaestor_actors.core.changes.conflicts import Conflict
 from quaestor_actors.core.changes.verdict import ChangeStep, ChangeStepKind
 from quaestor_actors.core.spec import AgentSpec
 
 
-class AgentDowntimeRisk(IntEnum):
-    """The risk that an agent's trial poses to clients.
-
-    Agents with a lower risk come first.
-    """
+class Risk(IntEnum):
+    """What an agent's trial may cost its clients. Agents with a lower risk come first."""
 
     ONE_OFF = 0
     NONE = 1
     GAP = 2
 
 
-def build_ordered_change_steps(
+def order_steps(
     agents: Mapping[str, AgentSpec],
-    risks: Mapping[str, AgentDowntimeRisk],
+    risks: Mapping[str, Risk],
     replaced: AbstractSet[str],
-    conflicts: Sequence[MemberConflict],
+    conflicts: Sequence[Conflict],
     first: Sequence[str] = (),
 ) -> tuple[ChangeStep, ...]:
     """Return the steps of a change before its commit, in the order of the agents' dependencies.
@@ -45,25 +42,21 @@ def build_ordered_change_steps(
         conflicts: the members that stop early.
         first: the agents that come as early as the one-off steps.
     """
-    graph = build_dependency_graph(agents, risks)
-    urgent = collect_agents_and_dependencies(
-        graph, [name for name, risk in risks.items() if risk is AgentDowntimeRisk.ONE_OFF or name in first]
-    )
+    graph = build_graph(agents, risks)
+    urgent = with_dependencies(graph, [name for name, risk in risks.items() if risk is Risk.ONE_OFF or name in first])
     proofs = [
         ChangeStep(
-            kind=ChangeStepKind.RUN if risks[names[0]] is AgentDowntimeRisk.ONE_OFF else ChangeStepKind.PROVE,
+            kind=ChangeStepKind.RUN if risks[names[0]] is Risk.ONE_OFF else ChangeStepKind.PROVE,
             agents=names,
             released=tuple(dict.fromkeys(each.member for each in conflicts if each.agent in names)),
         )
-        for names in _group_agents_by_dependency_and_risk(
-            graph, {name: (name not in urgent, risk) for name, risk in risks.items()}
-        )
+        for names in _group(graph, {name: (name not in urgent, risk) for name, risk in risks.items()})
     ]
-    replacements = _group_agents_by_dependency_and_risk(graph, {name: (False, risks[name]) for name in replaced})
+    replacements = _group(graph, {name: (False, risks[name]) for name in replaced})
     return (*proofs, *(ChangeStep(kind=ChangeStepKind.REPLACE, agents=names) for names in replacements))
 
 
-def build_dependency_graph(agents: Mapping[str, AgentSpec], names: Iterable[str]) -> dict[str, list[str]]:
+def build_graph(agents: Mapping[str, AgentSpec], names: Iterable[str]) -> dict[str, list[str]]:
     """Return the dependencies among `agents` of the named ones and of all that these need, in the order of `agents`."""
     graph, left = {}, list(names)
     while left:
@@ -73,8 +66,7 @@ def build_dependency_graph(agents: Mapping[str, AgentSpec], names: Iterable[str]
     return {name: graph[name] for name in filter(graph.__contains__, agents)}
 
 
-def collect_agents_and_dependencies(graph: Mapping[str, list[str]], names: list[str]) -> set[str]:
-    """Return the named agents together with all their direct and indirect dependencies."""
+def with_dependencies(graph: Mapping[str, list[str]], names: list[str]) -> set[str]:
     found, left = set(names), list(names)
     while left:
         new = set(graph[left.pop()]) - found
@@ -83,9 +75,7 @@ def collect_agents_and_dependencies(graph: Mapping[str, list[str]], names: list[
     return found
 
 
-def _group_agents_by_dependency_and_risk(
-    graph: Mapping[str, list[str]], ranks: Mapping[str, tuple[bool, AgentDowntimeRisk]]
-) -> Iterator[tuple[str, ...]]:
+def _group(graph: Mapping[str, list[str]], ranks: Mapping[str, tuple[bool, Risk]]) -> Iterator[tuple[str, ...]]:
     """Yield groups of agents that can change together, each group after the agents that it depends on.
 
     Among the agents whose dependencies are done, those with the lowest value in `ranks` form the next group.
@@ -93,7 +83,7 @@ def _group_agents_by_dependency_and_risk(
     places = {name: place for place, name in enumerate(graph)}
     sorter = TopologicalSorter(graph)
     sorter.prepare()
-    ready: dict[tuple[bool, AgentDowntimeRisk], list[str]] = {}
+    ready: dict[tuple[bool, Risk], list[str]] = {}
     while sorter.is_active():
         while found := sorter.get_ready():
             for name in found:

@@ -19,14 +19,12 @@ from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.restart import Strategy
 from quaestor_actors.core.shared_agents import list_unshared_agents, share_equal_agents
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, BalancerSpec, ClusterSpec, ShutdownAction
-from quaestor_actors.core.states import (
-    PlanActionKind,
-)
+from quaestor_actors.core.states import PlanActionKind
 from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
-_IMMUTABLE_SETTINGS: Final = {
+_FIXED_SETTINGS: Final = {
     "host": "the name of this host",
     **{
         field: key.name
@@ -40,9 +38,7 @@ CANARY_ACTION_SUBJECT: Final = "canary"
 """The `PlanAction.subject` of the action that changes how many members are canaries."""
 
 _MAX_LISTED_MEMBERS: Final = 3
-"""The maximum number of members with the same change that a plan lists on separate lines."""
-
-_WHY_SETTING_CANNOT_CHANGE_TEXT: Final = "its actors were started with that; stop it on this host, and start it again"
+"""More members with the same change share one line."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,22 +46,21 @@ class PlanAction(WireMessage):
     """One action of a plan: what starts, stops, is replaced or changes."""
 
     subject: str
-    """The name of what the action affects: an agent, member, actor, the balancer, registry or cluster."""
+    """An agent, a member, an actor, the balancer, the registry or the cluster."""
     verb: str
-    """The kind of action, such as `start` or `replace`, as the value of a `PlanActionKind`."""
+    """The value of a `PlanActionKind`."""
     detail: str
-    """A readable description of the values that change. It goes into logs, so it contains no secrets."""
+    """The values that change, for people. It goes into logs, so it contains no secrets."""
     changes: tuple[ValueChange, ...] = ()
-    """The complete list of changed values in machine-readable form, with secrets masked."""
+    """All of them, for programs, with secrets masked."""
     step: int = 0
-    """The number of the step in which the action begins, from 1, or 0 if it happens at once."""
+    """The one in which the action begins, from 1, or 0 if it happens at once."""
     effect: str = ""
-    """A readable description of the action's impact on clients or data."""
+    """On clients or data."""
     has_gap: bool = False
-    """Whether the action causes downtime, because a serving process stops before the next one serves."""
+    """Whether a serving process stops before the next one serves."""
 
     def __str__(self) -> str:
-        """Return the action as one readable line."""
         remarks = ": ".join(filter(None, (f"step {self.step}" if self.step else "", self.effect)))
         return f"{self.verb:8} {self.subject}: {self.detail}{f' ({remarks})' if remarks else ''}"
 
@@ -76,9 +71,8 @@ class ChangePlan(WireMessage):
 
     actions: tuple[PlanAction, ...] = ()
     refusal: str | None = None
-    """The reason why the cluster refuses the plan, or None if it can execute the plan."""
     steps: tuple[str, ...] = ()
-    """The readable descriptions of the change's steps in order, or none if all actions happen at once."""
+    """Their titles, or none if all actions happen at once."""
     digest: str = ""
     """A digest of both configurations and all actions, or "" if the host runs an earlier version.
 
@@ -87,10 +81,9 @@ class ChangePlan(WireMessage):
 
 
 def build_plan(old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
-    """Return the changes from one specification to another."""
-    if (refusal := _explain_why_change_is_refused(old, new)) is not None:
+    if (refusal := _find_refusal(old, new)) is not None:
         return ChangePlan(refusal=refusal)
-    new = restore_env_variable_order(old, new)
+    new = keep_order(old, new)
     actions = []
     settings = diff_specs(old, new, without={"agents", "actors", "balancer", "static_agents", "stores"})
     if settings := (*settings, *_diff_agent_order(old, new)):
@@ -100,14 +93,11 @@ def build_plan(old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
         for agents in list_unshared_agents(old.agents, new.agents)
     )
     for name, agent in before.items():
-        actions.extend(_plan_removed_agent(agent) if name not in after else _plan_existing_agent(agent, after[name]))
+        actions.extend([_plan_removal(agent)] if name not in after else _plan_agent(agent, after[name]))
     for name, agent in after.items():
         if name not in before:
-            actions.append(
-                PlanAction(
-                    subject=name, verb=PlanActionKind.START.value, detail=f"{_describe_member_count(agent)}, added"
-                )
-            )
+            detail = f"{_describe_count(agent)}, added"
+            actions.append(PlanAction(subject=name, verb=PlanActionKind.START.value, detail=detail))
     actions.extend(_plan_actors(select_local_actors(old), select_local_actors(new)))
     actions.extend(_plan_balancer(old.balancer, new.balancer))
     if old.stores != new.stores:
@@ -118,7 +108,7 @@ def build_plan(old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
     return ChangePlan(actions=tuple(actions))
 
 
-def restore_env_variable_order(old: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
+def keep_order(old: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
     """Return the new specification with unchanged environment variables and rlimits in their old order.
 
     The order is part of a member's fingerprint, but no reason to replace the member. The result shares its unchanged
@@ -129,14 +119,14 @@ def restore_env_variable_order(old: ClusterSpec, new: ClusterSpec) -> ClusterSpe
     restored = {
         id(agent): each
         for agent in come
-        if (each := _restore_agent_env_variable_order(previous.get(agent.agent_type, agent), agent)) is not agent
+        if (each := _keep_agent_order(previous.get(agent.agent_type, agent), agent)) is not agent
     }
     if restored:
         new = replace(new, agents=tuple(restored.get(id(agent), agent) for agent in new.agents))
     return share_equal_agents(old.agents, new)
 
 
-def _restore_agent_env_variable_order(old: AgentSpec, new: AgentSpec) -> AgentSpec:
+def _keep_agent_order(old: AgentSpec, new: AgentSpec) -> AgentSpec:
     environment = old.environment if dict(old.environment) == dict(new.environment) else new.environment
     rlimits = old.rlimits if dict(old.rlimits) == dict(new.rlimits) else new.rlimits
     if (environment, rlimits) == (new.environment, new.rlimits):
@@ -153,11 +143,11 @@ def summarize_actions(actions: Iterable[PlanAction]) -> tuple[PlanAction, ...]:
     return tuple(
         each
         for (agent, *_), group in alike.items()
-        for each in ([_merge_member_actions(agent, group)] if len(group) > _MAX_LISTED_MEMBERS else group)
+        for each in ([_merge_actions(agent, group)] if len(group) > _MAX_LISTED_MEMBERS else group)
     )
 
 
-def _merge_member_actions(agent: str, group: Sequence[PlanAction]) -> PlanAction:
+def _merge_actions(agent: str, group: Sequence[PlanAction]) -> PlanAction:
     numbers = format_ranges(sorted(MemberName.parse(action.subject).number for action in group))
     return replace(group[0], subject=f"{agent}/{numbers} ({len(group)} members)")
 
@@ -165,13 +155,7 @@ def _merge_member_actions(agent: str, group: Sequence[PlanAction]) -> PlanAction
 def list_removed_agents(
     old: ClusterSpec, new: ClusterSpec, previous: Iterable[AgentSpec] = ()
 ) -> tuple[AgentSpec, ...]:
-    """Return the agents that are no longer configured, each with its shutdown action set to `KILL`.
-
-    Args:
-        old: the previous specification.
-        new: the current specification.
-        previous: the result of this function for the change before.
-    """
+    """Return the agents that are no longer configured, with the action `KILL`. `previous` is the last result."""
     gone, come = list_unshared_agents(old.agents, new.agents)
     known = {each.agent_type: each for each in (*previous, *gone) if not each.is_builtin_balancer}
     for each in come:
@@ -180,19 +164,18 @@ def list_removed_agents(
 
 
 def with_members_killed_at_shutdown(spec: ClusterSpec) -> ClusterSpec:
-    """Return a copy of the spec in which all members are killed when the cluster shuts down."""
     agents = tuple(replace(each, shutdown_action=ShutdownAction.KILL) for each in spec.agents)
     return replace(spec, agents=agents)
 
 
-def _explain_why_change_is_refused(old: ClusterSpec, new: ClusterSpec) -> str | None:
-    """Return why a running cluster cannot change to a new specification, or None if it can."""
+def _find_refusal(old: ClusterSpec, new: ClusterSpec) -> str | None:
     if old.name != new.name:
         return f"the cluster is called {old.name!r}, and its name cannot change to {new.name!r} while it runs"
-    if new.lacks and not are_added_prerequisites_available(old, new):
+    if new.lacks and not lacks_nothing_new(old, new):
         return "; ".join(new.lacks)
-    if fixed := _list_changed_immutable_settings(old, new):
-        return f"{' and '.join(fixed)} cannot change while the cluster runs, as {_WHY_SETTING_CANNOT_CHANGE_TEXT}"
+    if fixed := _list_fixed_changes(old, new):
+        why = "its actors were started with that; stop it on this host, and start it again"
+        return f"{' and '.join(fixed)} cannot change while the cluster runs, as {why}"
     if old.hosts or find_etcd_agent(old) is not None:
         from quaestor_actors.core.changes.etcd_refusals import check_etcd_change  # noqa: PLC0415 - only with etcd
 
@@ -214,33 +197,28 @@ def _check_floating_values(old: ClusterSpec, new: ClusterSpec) -> str | None:
     return None
 
 
-def _list_changed_immutable_settings(old: ClusterSpec, new: ClusterSpec) -> list[str]:
+def _list_fixed_changes(old: ClusterSpec, new: ClusterSpec) -> list[str]:
     if describe_tree_move(old, new):
         return []
-    fixed = [name for field, name in _IMMUTABLE_SETTINGS.items() if getattr(old, field) != getattr(new, field)]
+    fixed = [name for field, name in _FIXED_SETTINGS.items() if getattr(old, field) != getattr(new, field)]
     return fixed or (
         ["the address and adminPort of this host"] if find_own_endpoint(old) != find_own_endpoint(new) else []
     )
 
 
-def _describe_member_count(agent: AgentSpec) -> str:
+def _describe_count(agent: AgentSpec) -> str:
     if agent.job is not None:
         return f"a job, with the schedule {agent.job.schedule or 'manual'}"
     members = "1 member" if agent.process_count == 1 else f"{agent.process_count} members"
     return members if agent.floating is None else f"{members} on all hosts together"
 
 
-def _plan_removed_agent(agent: AgentSpec) -> list[PlanAction]:
-    return [
-        PlanAction(
-            subject=agent.agent_type,
-            verb=PlanActionKind.STOP.value,
-            detail=(f"{_describe_member_count(agent)}, no longer configured"),
-        )
-    ]
+def _plan_removal(agent: AgentSpec) -> PlanAction:
+    detail = f"{_describe_count(agent)}, no longer configured"
+    return PlanAction(subject=agent.agent_type, verb=PlanActionKind.STOP.value, detail=detail)
 
 
-def _plan_existing_agent(old: AgentSpec, new: AgentSpec) -> list[PlanAction]:
+def _plan_agent(old: AgentSpec, new: AgentSpec) -> list[PlanAction]:
     if old.floating is not None and new.floating is not None:
         # The coordinator decides which members run here; only the highest number comes from the configuration.
         numbers = tuple(number for number in old.numbers or () if number <= new.process_count)
@@ -259,10 +237,7 @@ def _plan_existing_agent(old: AgentSpec, new: AgentSpec) -> list[PlanAction]:
         _build_action(
             name,
             "replace" if new.job is None else "change",
-            (
-                *started_with,
-                *(ports if old.find_port(number) != new.find_port(number) else ()),
-            ),
+            (*started_with, *(ports if old.find_port(number) != new.find_port(number) else ())),
         )
         for name, number in new.members.items()
         if name in before and before[name] != after[name]
@@ -318,19 +293,15 @@ def _plan_balancer(old: BalancerSpec | None, new: BalancerSpec | None) -> list[P
     return [_build_action("balancer", "replace", diff_specs(old, new))]
 
 
-def are_added_prerequisites_available(running: ClusterSpec, changed: ClusterSpec) -> bool:
+def lacks_nothing_new(running: ClusterSpec, changed: ClusterSpec) -> bool:
     """Return whether a changed configuration adds no file, program or user that this machine lacks.
 
     A typing error in a changed file must not reach the running cluster. But a disk that is not mounted must not prevent
     all other changes.
-
-    Args:
-        running: the specification of the running cluster.
-        changed: the new specification. Its field `lacks` lists the files, programs and users that are missing.
     """
-    known = set(_list_prerequisite_names(running))
+    known = set(_list_needs(running))
     programs = {agent.executable for agent in running.agents}
-    fresh = {name for name in _list_prerequisite_names(changed) if name not in known}
+    fresh = {name for name in _list_needs(changed) if name not in known}
     for agent in changed.agents:
         # A program that is configured without a path may be in any of these places.
         if not programs & {agent.executable, *agent.places}:
@@ -338,11 +309,8 @@ def are_added_prerequisites_available(running: ClusterSpec, changed: ClusterSpec
     return not any(name in complaint for complaint in changed.lacks for name in fresh)
 
 
-def _list_prerequisite_names(spec: ClusterSpec) -> Iterator[str]:
-    """Yield the files, directories, users and modules that a specification needs on the machine.
-
-    The programs of agents are not included.
-    """
+def _list_needs(spec: ClusterSpec) -> Iterator[str]:
+    """Yield the files, directories, users and modules that it needs on the machine, but not the agents' programs."""
     found: list[str | None] = []
     for agent in (*spec.agents, *spec.static_agents):
         found += _list_agent_files(agent)

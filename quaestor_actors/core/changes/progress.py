@@ -29,49 +29,44 @@ from quaestor_actors.util.data_classes import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeProgress:
-    """The progress of a configuration change through its steps."""
-
     change: ConfigurationChange
-    started_step_count: int = 0
-    """The number of the change's steps that have begun."""
-    stage_by_agent: Mapping[str, TrialStage] = field(default_factory=lambda: MappingProxyType({}))
+    begun: int = 0
+    stages: Mapping[str, TrialStage] = field(default_factory=lambda: MappingProxyType({}))
     """How far each agent may go with the change, given the steps that have begun so far."""
-    members_stopped_for_conflict: frozenset[str] = frozenset()
+    released: frozenset[str] = frozenset()
     """The members that were stopped so far because other members need their ports or their data."""
-    one_off_steps_of_earlier_change: tuple[str, ...] = ()
+    awaited: tuple[str, ...] = ()
     """The one-off steps that still run for an earlier change. This change begins when they have ended."""
     is_finished: bool = False
     verdict: ChangeVerdict | None = None
 
     @property
     def failure_reason(self) -> str:
-        """The reason why the change has failed and no agent may continue with it, or "" if they may."""
+        """Why no agent may continue with the change, or "" if they may."""
         return self.change.failure_reason or ("" if self.verdict is None else self.verdict.error)
 
     @property
-    def step_description(self) -> str:
-        """A readable description of the change's current step, or "" if there is none."""
-        if self.one_off_steps_of_earlier_change:
-            return f"waiting for the previous run of {format_member_list(self.one_off_steps_of_earlier_change)}"
-        if not self.started_step_count or self.verdict is not None or self.failure_reason:
+    def step_title(self) -> str:
+        if self.awaited:
+            return f"waiting for the previous run of {format_member_list(self.awaited)}"
+        if not self.begun or self.verdict is not None or self.failure_reason:
             return ""
         titles = describe_steps(self.change.steps)
-        return f"step {self.started_step_count} of {len(titles)}: {titles[self.started_step_count - 1]}"
+        return f"step {self.begun} of {len(titles)}: {titles[self.begun - 1]}"
 
-    def get_agent_stage(self, agent: str) -> TrialStage:
-        """Return the stage up to which an agent may apply the change."""
-        if self.change.previous_spec is None or (self.is_finished and agent in self.stage_by_agent):
+    def stage_of(self, agent: str) -> TrialStage:
+        if self.change.previous_spec is None or (self.is_finished and agent in self.stages):
             return TrialStage.REPLACE
-        return self.stage_by_agent.get(agent, TrialStage.WAIT)
+        return self.stages.get(agent, TrialStage.WAIT)
 
 
-def select_agents_in_change(change: ConfigurationChange, running: ClusterSpec) -> dict[str, AgentSpec]:
+def select_agents(change: ConfigurationChange, running: ClusterSpec) -> dict[str, AgentSpec]:
     """Return the agents whose supervisors take part in a change, by name.
 
     `running` is the configuration that runs until the commit.
     """
     old, agents = change.previous_spec, running.agents
-    if old is not None and extract_settings_for_all_agents(old) == extract_settings_for_all_agents(running):
+    if old is not None and common_settings(old) == common_settings(running):
         before, after = list_unshared_agents(old.agents, running.agents)
         previous = {agent.agent_type: agent for agent in before}
         names = {agent.agent_type for agent in after if previous.get(agent.agent_type) != agent}
@@ -81,7 +76,7 @@ def select_agents_in_change(change: ConfigurationChange, running: ClusterSpec) -
     return {agent.agent_type: agent for agent in agents if not agent.is_builtin_balancer}
 
 
-def extract_settings_for_all_agents(spec: ClusterSpec) -> ClusterSpec:
+def common_settings(spec: ClusterSpec) -> ClusterSpec:
     """Return a specification without the settings that are known to have no effect on the rules of every member."""
     return replace(
         spec,
@@ -100,111 +95,103 @@ def extract_settings_for_all_agents(spec: ClusterSpec) -> ClusterSpec:
     )
 
 
-def start_or_continue_change_progress(
+def follow_change(
     before: ChangeProgress | None, change: ConfigurationChange | None, *, awaited_one_offs: tuple[str, ...]
 ) -> ChangeProgress | None:
     """Return the progress of the change that the launcher has sent: new, or `before` if it is the same."""
     if change is None:
         return None
     if awaited_one_offs:
-        return ChangeProgress(change=change, one_off_steps_of_earlier_change=awaited_one_offs)
-    if before is None or before.change.number != change.number or before.one_off_steps_of_earlier_change:
-        return _begin_next_step(ChangeProgress(change=change))
+        return ChangeProgress(change=change, awaited=awaited_one_offs)
+    if before is None or before.change.number != change.number or before.awaited:
+        return _next_step(ChangeProgress(change=change))
     if before.change.canary == change.canary or before.failure_reason:
         return replace(before, change=change)
     # Reports from before tell nothing about the new number of members: see `AgentReport.canary_count`.
     replacing = (at for at, step in enumerate(change.steps) if step.kind is ChangeStepKind.REPLACE)
-    first = min(next(replacing, len(change.steps)), before.started_step_count - 1)
-    stages = {name: min(stage, TrialStage.PROVE) for name, stage in before.stage_by_agent.items()}
-    return _begin_next_step(
+    first = min(next(replacing, len(change.steps)), before.begun - 1)
+    stages = {name: min(stage, TrialStage.PROVE) for name, stage in before.stages.items()}
+    return _next_step(
         ChangeProgress(
             change=change,
-            started_step_count=max(0, first),
-            stage_by_agent=stages,
-            members_stopped_for_conflict=before.members_stopped_for_conflict,
+            begun=max(0, first),
+            stages=stages,
+            released=before.released,
         )
     )
 
 
-def _begin_next_step(progress: ChangeProgress) -> ChangeProgress:
+def _next_step(progress: ChangeProgress) -> ChangeProgress:
     if progress.change.failure_reason:
         return progress
-    if progress.started_step_count == len(progress.change.steps):
+    if progress.begun == len(progress.change.steps):
         return replace(progress, is_finished=True)
-    step = progress.change.steps[progress.started_step_count]
-    stages = MappingProxyType(
-        {**progress.stage_by_agent, **dict.fromkeys(step.agents, _get_trial_stage_for_step(step))}
-    )
+    step = progress.change.steps[progress.begun]
+    stages = MappingProxyType({**progress.stages, **dict.fromkeys(step.agents, _stage_for(step))})
     return replace(
         progress,
-        started_step_count=progress.started_step_count + 1,
-        stage_by_agent=stages,
-        members_stopped_for_conflict=progress.members_stopped_for_conflict | {*step.released},
+        begun=progress.begun + 1,
+        stages=stages,
+        released=progress.released | {*step.released},
     )
 
 
-def _get_trial_stage_for_step(step: ChangeStep) -> TrialStage:
+def _stage_for(step: ChangeStep) -> TrialStage:
     return TrialStage.REPLACE if step.kind is ChangeStepKind.REPLACE else TrialStage.PROVE
 
 
-def advance_progress(
+def advance(
     progress: ChangeProgress, cluster: ClusterAgents, agents: dict[str, AgentSpec], unplaced_agents: Container[str]
 ) -> ChangeProgress:
-    """Return the change's progress, advanced according to the agents' latest reports.
+    """Go as far as the latest reports allow.
 
-    Args:
-        progress: the progress so far.
-        cluster: the last reports.
-        agents: the agents that take part in the change, by name.
-        unplaced_agents: floating agents that are about to get members on this host.
+    `agents` take part in the change. `unplaced_agents` float, and are about to get members on this host.
     """
     change = progress.change
-    if progress.failure_reason or progress.one_off_steps_of_earlier_change:
+    if progress.failure_reason or progress.awaited:
         return progress
 
-    def find_current_report(name: str) -> AgentReport | None:
+    def find_report(name: str) -> AgentReport | None:
         if name not in agents or name in unplaced_agents:
             return None
         report = cluster.agents[name].report
-        most = None if change.canary is None else change.canary.count_canaries_for_agent(agents[name])
+        most = None if change.canary is None else change.canary.count_for(agents[name])
         return report if (report.change, report.canary_count) == (change.number, most) else None
 
     def iter_unfinished(names: Iterable[str], stage: TrialStage) -> Iterator[str]:
-        return (name for name in names if (report := find_current_report(name)) is None or report.finished < stage)
+        return (name for name in names if (report := find_report(name)) is None or report.finished < stage)
 
-    stopped = (
-        find_current_report(each.spec.agent_type) for each in cluster.agents.select(_has_stopped_change) if each.spec
-    )
+    stopped = (find_report(each.spec.agent_type) for each in cluster.agents.select(_has_stopped_change) if each.spec)
     failure = next((report.change_stopped for report in stopped if report is not None), "")
     while not failure and not progress.is_finished:
-        step = change.steps[progress.started_step_count - 1]
-        stage = _get_trial_stage_for_step(step)
+        step = change.steps[progress.begun - 1]
+        stage = _stage_for(step)
         # Agents tend to finish in their order, so a search from the end is short.
         if any(iter_unfinished(reversed(step.agents), stage)):
             if cluster.agents.count(_is_stuck):
-                reporting = filter(find_current_report, iter_unfinished(step.agents, stage))
-                failure = next(_find_reasons_agents_are_stuck(cluster, reporting), "")
+                reporting = filter(find_report, iter_unfinished(step.agents, stage))
+                failure = next(_explain_stuck(cluster, reporting), "")
             break
-        progress = _begin_next_step(progress)
+        progress = _next_step(progress)
     if failure:
         return replace(progress, verdict=ChangeVerdict(number=change.number, error=failure))
-    awaited = agents if change.previous_spec is None else dict(progress.stage_by_agent)
+    awaited = agents if change.previous_spec is None else dict(progress.stages)
     if not progress.is_finished or any(iter_unfinished(reversed(awaited), TrialStage.REPLACE)):
         return progress
     verdict = ChangeVerdict(number=change.number, is_canary=change.canary is not None)
     return progress if verdict == progress.verdict else replace(progress, verdict=verdict)
 
 
-def find_agents_awaiting_stops(
+def find_holds(
     progress: ChangeProgress | None, agents: Mapping[str, AgentSpec], runs_old_process: Callable[[str], bool]
 ) -> dict[str, str]:
     """Return the agents that wait for the end of another agent's member, whose value or socket they get, and why.
 
     A start that needs only a port finds out by itself when that is free.
     """
-    if progress is None or progress.failure_reason or not progress.started_step_count:
+    if progress is None or progress.failure_reason or not progress.begun:
         return {}
-    step = progress.change.steps[progress.started_step_count - 1]
+    step = progress.change.steps[progress.begun - 1]
     return {
         name: f"{member} has not stopped"
         for member in filter(runs_old_process, step.released)
@@ -223,8 +210,7 @@ def _is_stuck(agent: TrackedAgent) -> bool:
     return bool(agent.report.missing_prerequisite or agent.report.member_needing_operator)
 
 
-def _find_reasons_agents_are_stuck(cluster: ClusterAgents, names: Iterable[str]) -> Iterator[str]:
-    """Yield why these agents are stuck, such as a missing prerequisite or a halted dependency."""
+def _explain_stuck(cluster: ClusterAgents, names: Iterable[str]) -> Iterator[str]:
     seen: set[str] = set()
     for name in names:
         if missing_prerequisite := cluster.agents[name].report.missing_prerequisite:

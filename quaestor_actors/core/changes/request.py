@@ -43,7 +43,6 @@ class ChangeRequest:
 
     @property
     def how(self) -> str:
-        """The origin as the history records it."""
         return f"{self.origin} {self.detail}".rstrip()
 
     @property

@@ -12,7 +12,7 @@ from quaestor_actors.core.states import ConfigurationOutcome
 Histories = Mapping[str, ConfigurationHistory]
 
 
-def _find_most_common(releases: Iterable[str]) -> str:
+def _most_common(releases: Iterable[str]) -> str:
     """Return the most frequent release, the first of equals, or an empty string if there is none."""
     return next((each for each, _ in Counter(releases).most_common() if each), "")
 
@@ -24,7 +24,7 @@ def find_base_release(histories: Histories, releases: Sequence[str]) -> str:
     wanted = releases[-1] if releases else ""
     returned = (each.release for each in ahead if each.has_rolled_back and each.release != wanted)
     left = (each.previous_release for each in ahead)
-    return _find_most_common(returned) or wanted or _find_most_common(left) or _find_most_common(running)
+    return _most_common(returned) or wanted or _most_common(left) or _most_common(running)
 
 
 def choose_rollback_release(histories: Histories, releases: Sequence[str]) -> str:
@@ -47,7 +47,7 @@ def choose_rollback_release(histories: Histories, releases: Sequence[str]) -> st
         return base
     previous = [each for each in previous if each != base]
     # A host that has caught up has skipped some releases.
-    return next((each for each in reversed(releases) if each in previous), "") or _find_most_common(previous)
+    return next((each for each in reversed(releases) if each in previous), "") or _most_common(previous)
 
 
 def has_gone_back(histories: Histories) -> bool:

@@ -6,22 +6,19 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from quaestor_actors.core.changes.plan import ChangePlan, build_plan
-from quaestor_actors.core.changes.verdict import ChangeStepKind, ConfigurationChange, apply_edit_to_last_good_spec
+from quaestor_actors.core.changes.verdict import ChangeStepKind, ConfigurationChange, edit_previous
 from quaestor_actors.core.spec import KEY_VALUE_STORE, MAX_MEMBERS, AgentSpec, ClusterSpec
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
 _MAX_LISTED_PORTS = 8
-"""The largest number of ports that an error message lists one by one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Unscalable(WireMessage):
-    """The reason why an agent cannot be scaled to a number of members."""
-
     reason: str
     is_unknown: bool = False
-    """Whether scaling is refused because the agent does not exist."""
+    """The agent does not exist."""
 
 
 class PlannedScaling(NamedTuple):
@@ -45,10 +42,10 @@ def plan_scaling(
     if change is not None and any(step.kind is ChangeStepKind.RUN and agent in step.agents for step in change.steps):
         reason: str | None = f"{agent} keeps its members, because the change needs its result"
     else:
-        reason = None if before is None else explain_scaling_refusal(before, count)
+        reason = None if before is None else _find_refusal(before, count)
     if reason:
         return Unscalable(reason=f"until the change is in force, {reason}")
-    change = apply_edit_to_last_good_spec(change, lambda previous: scale_agent_if_possible(previous, agent, count))
+    change = edit_previous(change, lambda previous: try_to_scale(previous, agent, count))
     old, new = last_good, None if change is None else change.previous_spec
     if old is None or new is None or old == new:
         old, new = spec, scaled
@@ -56,11 +53,10 @@ def plan_scaling(
 
 
 def scale_agent(spec: ClusterSpec, agent_type: str, count: int) -> ClusterSpec | Unscalable:
-    """Return the specification with this number of members of one agent, or why that is not possible."""
     found = next((agent for agent in spec.agents if agent.agent_type == agent_type), None)
     if found is None:
         return Unscalable(reason=f"there is no agent {agent_type!r}", is_unknown=True)
-    if (reason := explain_scaling_refusal(found, count)) is not None:
+    if (reason := _find_refusal(found, count)) is not None:
         return Unscalable(reason=reason)
     agents = tuple(replace(each, process_count=count) if each is found else each for each in spec.agents)
     configured = {agent_type: found.process_count, **dict(spec.scaled)}
@@ -80,8 +76,7 @@ def undo_scaling(spec: ClusterSpec) -> ClusterSpec:
     return replace(spec, agents=tuple(agents), scaled=())
 
 
-def scale_agent_if_possible(spec: ClusterSpec, agent_type: str, count: int) -> ClusterSpec:
-    """Return the specification with the agent scaled to `count`, or unchanged if that is not possible."""
+def try_to_scale(spec: ClusterSpec, agent_type: str, count: int) -> ClusterSpec:
     after = scale_agent(spec, agent_type, count)
     return spec if isinstance(after, Unscalable) else after
 
@@ -91,12 +86,11 @@ def keep_scaling(current: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
     scaled = dict(current.scaled)
     for agent in current.agents:
         if agent.agent_type in scaled:
-            new = scale_agent_if_possible(new, agent.agent_type, agent.process_count)
+            new = try_to_scale(new, agent.agent_type, agent.process_count)
     return new
 
 
-def explain_scaling_refusal(agent: AgentSpec, count: int) -> str | None:
-    """Return why an agent cannot have `count` members, or None if it can."""
+def _find_refusal(agent: AgentSpec, count: int) -> str | None:
     name = agent.agent_type
     if agent.is_builtin_balancer:
         return f"{name} is the balancer within the cluster; set `frontends` in its configuration instead"

@@ -8,11 +8,10 @@ from typing import Final
 from quaestor_actors.core.configuration import LOAD_BALANCER_FILE, Configuration, matches_glob, normalize_file_name
 
 FILE_REMOVAL_GRACE_S: Final = 10.0
-"""The seconds for which a file must be missing before it counts as removed."""
+"""So long a file must be missing before it counts as removed."""
 
 
 def find_emptied_file(before: Configuration, now: Configuration) -> str | None:
-    """Return a file that had content and is empty now, or None if there is none."""
     had = before.contents_with_env_files
     return next(
         (file for file, text in now.contents_with_env_files.items() if not text.strip() and had.get(file, b"").strip()),
@@ -25,10 +24,7 @@ def find_removed_files(before: Configuration, now: Configuration, *, has_balance
 
     If a link now points to a new release, none is returned: a release counts as complete.
 
-    Args:
-        before: the configuration in force.
-        now: the configuration that the files have now.
-        has_balancer: whether the cluster has the built-in balancer, whose file is read if there is one.
+    The file of the built-in balancer is read only if the cluster has that.
     """
     if now.links != before.links or now.is_equivalent_to(before):
         return ()
@@ -45,15 +41,12 @@ def _is_balancer_file(file: str) -> bool:
 
 
 def describe_open_file(file: str) -> str:
-    """Return the message that a configuration file is not used while it is being written."""
     return f"{file}: is being written; it is not used until its writer has closed it"
 
 
 def describe_emptied_file(file: str) -> str:
-    """Return the message that a configuration file is not used because it has become empty."""
     return f"{file}: has become empty; write it again, or run `quaestor apply` if it is meant to be empty"
 
 
 def describe_removed_file(file: str) -> str:
-    """Return the message that the removal of a configuration file takes effect only after a delay."""
     return f"{file}: was removed a moment ago; that counts after {FILE_REMOVAL_GRACE_S:g} s, or at `quaestor apply`"

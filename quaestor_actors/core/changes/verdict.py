@@ -13,8 +13,8 @@ from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
-_HUNDRED_PERCENT = 100
-_CANARY_PATTERN = re.compile(r"([0-9]{1,4}) ?(%?)")
+_ALL = 100
+_CANARY = re.compile(r"([0-9]{1,4}) ?(%?)")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,42 +27,33 @@ class Canary(WireMessage):
     count: int
     is_percent: bool = False
 
-    def count_canaries_for_agent(self, agent: AgentSpec) -> int:
-        """Return the number of an agent's members that are canaries, at least one."""
+    def count_for(self, agent: AgentSpec) -> int:
         return self.count_canaries_among(agent.process_count)
 
     def count_canaries_among(self, members: int) -> int:
-        """Return the number of canaries among a number of members, at least one."""
-        return max(1, ceil(members * self.count / _HUNDRED_PERCENT)) if self.is_percent else self.count
+        return max(1, ceil(members * self.count / _ALL)) if self.is_percent else self.count
 
     def __str__(self) -> str:
-        """Return the canary size as an operator types it, such as `2` or `25%`."""
+        """As an operator types it: `2` or `25%`."""
         return f"{self.count}%" if self.is_percent else str(self.count)
 
 
 def try_parse_canary(text: str) -> Canary | None:
-    """Parse a canary size such as `2` or `25%`, or return None if the text is invalid."""
-    found = _CANARY_PATTERN.fullmatch(text.strip())
+    found = _CANARY.fullmatch(text.strip())
     count = int(found[1]) if found else 0
-    if found is None or not count or (found[2] and count > _HUNDRED_PERCENT):
+    if found is None or not count or (found[2] and count > _ALL):
         return None
     return Canary(count=count, is_percent=bool(found[2]))
 
 
 def parse_canary(text: str) -> Canary:
-    """Parse a canary size such as `2` or `25%`.
-
-    Raises:
-        ValueError: the text is not a valid canary size.
-    """
+    """Raise a ValueError if the text is neither like `2` nor like `25%`."""
     if (canary := try_parse_canary(text)) is None:
         raise ValueError(f"{text!r} is neither a number of members, such as 1, nor a share of them, such as 25%")
     return canary
 
 
 class ChangeStepKind(StrEnum):
-    """The kind of work that the agents do in one step of a configuration change."""
-
     RUN = "run"
     """The step runs one-off agents, such as migrations, until they complete."""
     PROVE = "prove"
@@ -98,24 +89,23 @@ class ConfigurationChange:
     """A configuration on trial."""
 
     number: int
-    """The number of the change in the history."""
+    """In the history."""
     previous_spec: ClusterSpec | None
     """The last good configuration, with the current member counts, or None if there is none.
 
     Without one, no rollback is possible, and every member gets the new configuration.
     """
     canary: Canary | None = None
-    """The number of each agent's members that get the change as canaries, or None if all get it."""
+    """None if all members get the change."""
     steps: tuple[ChangeStep, ...] = ()
     failure_reason: str = ""
-    """The reason why the change has failed and is paused, or "" if it has not."""
+    """Why the change has failed and is paused, or "" if it has not."""
     is_rollback: bool = False
 
 
-def apply_edit_to_last_good_spec(
+def edit_previous(
     change: ConfigurationChange | None, edit: Callable[[ClusterSpec], ClusterSpec]
 ) -> ConfigurationChange | None:
-    """Return a copy of the change in which the function `edit` has been applied to `previous_spec`."""
     return (
         change
         if change is None or change.previous_spec is None
@@ -125,10 +115,8 @@ def apply_edit_to_last_good_spec(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeVerdict:
-    """The result of a configuration change's trial: good, or failed with an error."""
-
     number: int
     error: str = ""
-    """The reason why the change has failed, or "" if the configuration is good."""
+    """Empty if the configuration is good."""
     is_canary: bool = False
     """Whether only the canaries have proven the change."""

@@ -19,10 +19,7 @@ _OUTCOME_PHRASES: Final[dict[str, str]] = {
 
 
 def summarize_run(run: JobRun, *, with_output: bool = True) -> str:
-    """Return a one-line summary of a job's run.
-
-    An example is `run 7 failed after 2.1 s: exited with code 3 (last output: no space)`.
-    """
+    """Return a line such as `run 7 failed after 2.1 s: exited with code 3 (last output: no space)`."""
     if run.outcome == JobRunOutcome.RUNNING:
         return f"run {run.number}, {run.reason}"
     phrase = _OUTCOME_PHRASES.get(run.outcome, f"was {run.outcome}")
@@ -33,13 +30,7 @@ def summarize_run(run: JobRun, *, with_output: bool = True) -> str:
 
 
 def describe_idle_job(record: JobHistory, next_run: str, waits_for: tuple[str, ...] = ()) -> str:
-    """Return the status text of a job that is not running, with its next and its last run.
-
-    Args:
-        record: the record of the job.
-        next_run: the next time of its schedule, for people; empty: there is none.
-        waits_for: the dependencies that hold up a due run.
-    """
+    """Return the status of a job that is not running. `next_run` is the next time for people, or empty."""
     if waits_for:
         coming = f"a run waits for {', '.join(waits_for)}"
     elif record.due is not None or record.current_run is not None:
@@ -49,7 +40,7 @@ def describe_idle_job(record: JobHistory, next_run: str, waits_for: tuple[str, .
     else:
         coming = f"next run at {next_run}" if next_run else "runs with `quaestor run-now`"
     # A failure matters until a run succeeds, whatever was skipped or stopped since.
-    last = record.last_succeeded_or_failed_run
+    last = record.verdict
     if last is not None and last.has_failed:
         return f"{summarize_run(last)}; {coming}"
     ended = [run for run in record.runs if run.outcome not in {JobRunOutcome.SKIPPED, JobRunOutcome.RUNNING}]
@@ -57,7 +48,6 @@ def describe_idle_job(record: JobHistory, next_run: str, waits_for: tuple[str, .
 
 
 def build_run_event(run: JobRun, member_id: str, *, at: float, pid: int | None) -> Event:
-    """Return the event of a run that has begun or ended."""
     has_run = run.duration_s is not None or run.outcome in {JobRunOutcome.FAILED, JobRunOutcome.UNKNOWN}
     return Event(
         at=at,

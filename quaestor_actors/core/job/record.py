@@ -9,25 +9,28 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field, replace
 from enum import StrEnum
-from typing import Annotated, Final
+from typing import Final
 
-from quaestor_actors.core.job.coverage import HandledSchedulePeriods
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
-from quaestor_actors.util.records import Key
 
 RECORD_FORMAT_VERSION: Final = 1
 MAX_KEPT_RUNS: Final = 10
-"""The number of recent runs that a job's history keeps, and that its status shows.
+"""The events go further back."""
+LEAP_S: Final = 24 * 3600.0
+_MAX_PERIODS: Final = 8
 
-The events go further back.
+Periods = tuple[tuple[float, float], ...]
+"""The start and end of each period whose scheduled times were handled. The one that was extended last comes last.
+
+The latest handled time would be enough if clocks were only ever set back. But a clock that was briefly years ahead
+would then keep the job from running until that year. So a jump forward by more than `LEAP_S` begins a new period, and
+the skipped time does not count as handled.
 """
 
 
 class JobRunOutcome(StrEnum):
-    """How a run has turned out."""
-
     RUNNING = "running"
     SUCCEEDED = "succeeded"
     FAILED = "failed"
@@ -49,19 +52,16 @@ class JobRun(WireMessage):
     outcome: str
     """The value of a `JobRunOutcome`."""
     at: float
-    """The time at which the run started, or at which it was recorded as not started."""
+    """When the run started, or was recorded as not started."""
     due_at: float | None = None
-    """The scheduled time of the run, or None if an operator has requested it."""
+    """None if an operator has requested the run."""
     host: str = ""
     duration_s: float | None = None
-    """The duration of the run in seconds, or None if it has not ended, never ran, or ended unobserved."""
+    """None if the run has not ended, never ran, or ended unobserved."""
     exit_code: int | None = None
-    """The exit code of the run, or None if there is none or it is unknown.
-
-    After a signal it is 128 plus the number of the signal, as in a shell.
-    """
+    """After a signal it is 128 plus the number of the signal, as in a shell."""
     reason: str = ""
-    """A readable sentence that says why the run started, or how it has ended."""
+    """Why the run started, or how it has ended."""
     output: str = ""
     """The last line that the run wrote."""
 
@@ -81,7 +81,7 @@ class DueRun:
     """A run that has yet to start."""
 
     at: float | None
-    """The scheduled time of the run, or None if an operator has requested it."""
+    """None if an operator has requested the run."""
     reason: str
     is_patient: bool = False
     """Whether the run may start with any delay. If not, it counts as missed when it is a minute late."""
@@ -93,23 +93,40 @@ class JobHistory:
 
     schedule: str = ""
     """The cron expression and the time zone to which the handled periods apply."""
-    handled_schedule_periods: Annotated[HandledSchedulePeriods, Key("covered")] = ()
+    covered: Periods = ()
     runs: tuple[JobRun, ...] = ()
     """The last runs, the oldest first."""
     due: DueRun | None = None
     paused: str = ""
-    """The readable reason why the job is paused, or "" if it is not."""
-    last_succeeded_or_failed_run: Annotated[JobRun | None, Key("verdict")] = None
+    """Why the job is paused, or "" if it is not."""
+    verdict: JobRun | None = None
     """The last run that has succeeded, or of which `has_failed` is true."""
-    last_success_at: Annotated[float | None, Key("succeeded_at")] = None
+    succeeded_at: float | None = None
     """When the last successful run ended."""
     totals: Mapping[str, int] = field(default_factory=dict)
     """The number of all runs, by their outcome."""
 
     @property
     def current_run(self) -> JobRun | None:
-        """The run that has begun, and not ended."""
         return next((run for run in self.runs if run.outcome == JobRunOutcome.RUNNING), None)
+
+
+def find_handled(periods: Periods, now: float) -> float | None:
+    """Return the time up to which the schedule has been handled. If the clock was set back, it is in the future."""
+    return max((end for start, end in periods if start <= now), default=None)
+
+
+def mark_handled(periods: Periods, now: float, *, first_open: float | None = None) -> Periods:
+    """Extend the periods until `now`. `first_open` is the first scheduled time that was not handled yet."""
+    until = find_handled(periods, now)
+    if until is None:
+        return (*periods, (now, now))[-_MAX_PERIODS:]
+    if until >= now:
+        return periods
+    if first_open is not None and now - first_open > LEAP_S:
+        return (*periods, (now - LEAP_S, now))[-_MAX_PERIODS:]
+    start = min(start for start, end in periods if end == until)
+    return (*(each for each in periods if each != (start, until)), (start, now))
 
 
 def merge_restored_history(saved: JobHistory, current: JobHistory) -> JobHistory:
@@ -129,21 +146,16 @@ def merge_restored_history(saved: JobHistory, current: JobHistory) -> JobHistory
     return replace(
         saved,
         schedule=current.schedule,
-        handled_schedule_periods=current.handled_schedule_periods,
+        covered=current.covered,
         due=current.due,
         runs=tuple(runs),
     )
 
 
 def format_job_record(record: JobHistory) -> str:
-    """Return a job's history as JSON."""
     return records.dumps({"version": RECORD_FORMAT_VERSION, **records.encode(record)})
 
 
 def parse_job_record(text: str) -> JobHistory:
-    """Parse a job's history from JSON.
-
-    Raises:
-        ValueError: the text is damaged, or of another version.
-    """
+    """Raise a ValueError if the text is damaged, or of another version."""
     return records.load_version(JobHistory, text, RECORD_FORMAT_VERSION, what="record of a job")

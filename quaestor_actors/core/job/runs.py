@@ -25,8 +25,15 @@ from quaestor_actors.core.agent.state import (
     ToMember,
 )
 from quaestor_actors.core.agent.supervision import decide_agent
-from quaestor_actors.core.job import coverage
-from quaestor_actors.core.job.record import MAX_KEPT_RUNS, DueRun, JobHistory, JobRun, JobRunOutcome
+from quaestor_actors.core.job.record import (
+    MAX_KEPT_RUNS,
+    DueRun,
+    JobHistory,
+    JobRun,
+    JobRunOutcome,
+    find_handled,
+    mark_handled,
+)
 from quaestor_actors.core.job.schedule import find_next_scheduled_time
 from quaestor_actors.core.member.state import (
     LIVE_STATES,
@@ -43,15 +50,9 @@ from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.util.data_classes import dataclass
 
 MAX_START_DELAY_S: Final = 60.0
-"""The maximum seconds by which a scheduled run may start late.
-
-That is enough for a restart of the cluster, or a move to another host.
-"""
+"""So late a scheduled run may start. That is enough for a restart of the cluster, or a move to another host."""
 CLOCK_CHECK_INTERVAL_S: Final = 30.0
-"""The seconds between two comparisons of the wall clock with a job's schedule.
-
-Timers do not follow the clock when it is set, or when the machine sleeps.
-"""
+"""Timers do not follow the wall clock when it is set, or when the machine sleeps."""
 _MAX_OUTPUT_LENGTH: Final = 200
 
 
@@ -70,36 +71,28 @@ class JobRules:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class JobDecisionInputs:
-    """The current monotonic time, wall clock time and random number for one decision about a job."""
-
+class Moment:
     monotonic: float
     wall_time: float
-    """The wall clock time, in seconds since the epoch; this clock may be set."""
+    """In seconds since the epoch. This clock may be set."""
     random_number: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobState:
-    """The state of a job on this host: its history, its current run, and its next scheduled time."""
-
     history: JobHistory = field(default_factory=JobHistory)
-    run_stored_in_etcd: JobRun | None = None
+    stored_run: JobRun | None = None
     """The current run of a floating job as etcd has recorded it, or None if etcd has none."""
-    is_awaiting_process_start: bool = False
+    awaits_process: bool = False
     """Whether the job's current run is recorded in its history, but has no process yet."""
     started_at: float | None = None
-    """The monotonic time at which the run's process started, or None if there is none or it was adopted."""
-    cached_next_run_time: tuple[float, float | None] | None = None
-    """A cached pair of a moment and the job's next scheduled time after that moment.
-
-    The cache avoids computing that time at each check.
-    """
+    """By the monotonic clock. None if the run has no process, or that was adopted."""
+    next_time: tuple[float, float | None] | None = None
+    """A moment, and the first scheduled time after it. It saves computing that at each check."""
 
     @property
     def next_run_at(self) -> float | None:
-        """The job's next scheduled time, or None if there is none."""
-        return None if self.cached_next_run_time is None or self.history.paused else self.cached_next_run_time[1]
+        return None if self.next_time is None or self.history.paused else self.next_time[1]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -112,20 +105,20 @@ class JobTransition:
     job: JobState
     agent_state: AgentState
     effects: tuple[Effect, ...]
-    started_or_ended_runs: tuple[JobRun, ...]
-    """The runs that have begun or ended in this decision."""
+    changed_runs: tuple[JobRun, ...]
+    """Those that have begun or ended in this decision."""
     next_check_at: float | None
-    """The monotonic time at which the job must be checked again, or None if no timer is needed."""
+    """By the monotonic clock."""
 
 
 def decide_job(
-    job: JobState, group: AgentState, events: Iterable[Event], now: JobDecisionInputs, rules: JobRules
+    job: JobState, group: AgentState, events: Iterable[Event], now: Moment, rules: JobRules
 ) -> JobTransition:
     """Apply simultaneous events to a job and its agent, and start or stop the runs that are due.
 
     Without events, only time has passed.
     """
-    decision = _JobTransitionBuilder(job, group, now, rules)
+    decision = _Transition(job, group, now, rules)
     decision.handle_events(events)
     if decision.may_run_here:
         decision.check_schedule()
@@ -135,8 +128,8 @@ def decide_job(
         job=decision.job,
         agent_state=decision.agent_state,
         effects=tuple(decision.effects),
-        started_or_ended_runs=tuple(decision.started_or_ended_runs),
-        next_check_at=_find_next_deadline(decision.job, now, rules),
+        changed_runs=tuple(decision.changed_runs),
+        next_check_at=_next_check(decision.job, now, rules),
     )
 
 
@@ -147,11 +140,8 @@ def is_operator_command(event: Event) -> bool:
     return isinstance(event, JobRunDue | RestartMember | RollingRestartRequested)
 
 
-def _find_next_deadline(job: JobState, now: JobDecisionInputs, rules: JobRules) -> float | None:
-    """Return the monotonic time at which a job must next be checked, or None if there is no deadline.
-
-    `now` must be the time that `decide_job` has used. With a later time, a deadline between the two would be missed.
-    """
+def _next_check(job: JobState, now: Moment, rules: JobRules) -> float | None:
+    """`now` must be that of `decide_job`. With a later time, a deadline between the two would be missed."""
     due, limit_s = job.history.due, rules.spec.max_run_s
     waits_s = [] if job.next_run_at is None else [CLOCK_CHECK_INTERVAL_S, job.next_run_at - now.wall_time]
     if due is not None and due.at is not None and not due.is_patient:
@@ -161,21 +151,19 @@ def _find_next_deadline(job: JobState, now: JobDecisionInputs, rules: JobRules) 
     return min((now.monotonic + wait_s for wait_s in waits_s if wait_s > 0), default=None)
 
 
-def format_schedule_time(at: float, zone: tzinfo) -> str:
+def format_time(at: float, zone: tzinfo) -> str:
     """Format a scheduled time in a time zone, as in `2027-03-28 03:00 CEST`."""
     local = datetime.fromtimestamp(at, zone)
     return local.strftime("%Y-%m-%d %H:%M:%S %Z" if local.second else "%Y-%m-%d %H:%M %Z")
 
 
-class _JobTransitionBuilder:
-    """The mutable state while one decision about a job is made."""
-
-    def __init__(self, job: JobState, group: AgentState, now: JobDecisionInputs, rules: JobRules) -> None:
+class _Transition:
+    def __init__(self, job: JobState, group: AgentState, now: Moment, rules: JobRules) -> None:
         self.job = job
         self.agent_state = group
         self.effects: list[Effect] = []
-        self.started_or_ended_runs: list[JobRun] = []
-        self._inputs = now
+        self.changed_runs: list[JobRun] = []
+        self._now = now
         self._rules = rules
 
     @property
@@ -196,23 +184,22 @@ class _JobTransitionBuilder:
 
     @property
     def _handled_until(self) -> float | None:
-        periods = self._history.handled_schedule_periods
-        return coverage.find_time_schedule_is_handled_until(periods, self._inputs.wall_time)
+        return find_handled(self._history.covered, self._now.wall_time)
 
     @property
     def may_run_here(self) -> bool:
         agent = self.agent_state
         return self._rules.member_id in agent.configured and agent.phase is not AgentPhase.STOPPING
 
-    def _apply_events_to_agent_state(self, *events: Event) -> None:
-        now = self._inputs
+    def _decide_agent(self, *events: Event) -> None:
+        now = self._now
         self.agent_state, effects = decide_agent(
             self.agent_state, events, now.monotonic, self._rules.member_rules, now.random_number
         )
         self.effects += effects
 
     def _stop_member(self, reason: str) -> None:
-        self._apply_events_to_agent_state(ToMember(self._rules.member_id, StopRequested(reason)))
+        self._decide_agent(ToMember(self._rules.member_id, StopRequested(reason)))
 
     # Events
 
@@ -222,12 +209,12 @@ class _JobTransitionBuilder:
         for event in events:
             match event:
                 case JobRunDue():
-                    self._queue_or_skip_due_run(DueRun(at=None, reason=event.reason, is_patient=True))
+                    self._queue_run(DueRun(at=None, reason=event.reason, is_patient=True))
                 case ToMember(event=StopRequested(reason)):
                     if self._history.due is not None:
                         self._add_run(JobRunOutcome.STOPPED, self._history.due, f"{reason}, before it had started")
                     self._history = replace(self._history, paused=reason, due=None)
-                    self._cancel_pending_start(reason)
+                    self._cancel_start(reason)
                     passed.append(event)
                 case ToMember(event=StartRequested()) | RestartMember() | RollingRestartRequested():
                     # `restart all` must not run every job.
@@ -239,48 +226,44 @@ class _JobTransitionBuilder:
                     passed.append(event)
                 case _:
                     passed.append(event)
-        self._apply_events_to_agent_state(*passed)
+        self._decide_agent(*passed)
         if not self.may_run_here:
-            self._cancel_pending_start(self.agent_state.reason or "no longer placed on this host")
-        self._record_run_end(before, end)
+            self._cancel_start(self.agent_state.reason or "no longer placed on this host")
+        self._record_end(before, end)
 
     def _resume_schedule(self) -> None:
         if self._history.paused:
             self._history = replace(self._history, paused="")
-            self._mark_schedule_handled()
+            self._mark_handled()
 
-    def _mark_schedule_handled(self, first_open: float | None = None) -> None:
-        periods = coverage.mark_schedule_handled_until_now(
-            self._history.handled_schedule_periods, self._inputs.wall_time, first_open=first_open
-        )
-        self._history = replace(self._history, handled_schedule_periods=periods)
+    def _mark_handled(self, first_open: float | None = None) -> None:
+        covered = mark_handled(self._history.covered, self._now.wall_time, first_open=first_open)
+        self._history = replace(self._history, covered=covered)
 
-    def _cancel_pending_start(self, reason: str) -> None:
-        if self.job.is_awaiting_process_start and (run := self._history.current_run) is not None:
+    def _cancel_start(self, reason: str) -> None:
+        if self.job.awaits_process and (run := self._history.current_run) is not None:
             self._end_run(replace(run, outcome=JobRunOutcome.STOPPED, reason=f"{reason}, before it had started"))
 
-    def _record_run_end(self, before: Member | None, end: ProcessExited | None) -> None:
+    def _record_end(self, before: Member | None, end: ProcessExited | None) -> None:
         """Record the outcome of the current run if its process is gone."""
         run = self._history.current_run
-        if run is None or self.job.is_awaiting_process_start:
+        if run is None or self.job.awaits_process:
             return
         if self._has_live_process:
             if self.job.started_at is None:
-                self.job = replace(
-                    self.job, started_at=self._inputs.monotonic - max(0.0, self._inputs.wall_time - run.at)
-                )
+                self.job = replace(self.job, started_at=self._now.monotonic - max(0.0, self._now.wall_time - run.at))
             return
         if self.job.started_at is None:
-            self._end_run(self._set_outcome_of_unobserved_run(run))
+            self._end_run(self._judge_unseen(run))
             return
-        duration_s = self._inputs.monotonic - self.job.started_at
-        outcome, reason = self._classify_run_end(before, end, duration_s)
+        duration_s = self._now.monotonic - self.job.started_at
+        outcome, reason = self._judge_end(before, end, duration_s)
         code, output = (None, "") if end is None else (end.code, end.output[:_MAX_OUTPUT_LENGTH])
         self._end_run(
             replace(run, outcome=outcome, reason=reason, duration_s=duration_s, exit_code=code, output=output)
         )
 
-    def _set_outcome_of_unobserved_run(self, run: JobRun) -> JobRun:
+    def _judge_unseen(self, run: JobRun) -> JobRun:
         """Return a run with its outcome set, if it ended before this supervisor adopted the job."""
         member = self._member
         if run.host != self._rules.host:
@@ -289,7 +272,7 @@ class _JobTransitionBuilder:
             return replace(run, outcome=JobRunOutcome.FAILED, reason="lost when its host or the cluster went down")
         return replace(run, outcome=JobRunOutcome.UNKNOWN, reason="ended while no supervisor watched it")
 
-    def _classify_run_end(
+    def _judge_end(
         self, before: Member | None, end: ProcessExited | None, duration_s: float
     ) -> tuple[JobRunOutcome, str]:
         member, limit_s = self._member, self._rules.spec.max_run_s
@@ -312,51 +295,47 @@ class _JobTransitionBuilder:
         number = self._history.runs[-1].number + 1 if self._history.runs else 1
         host = self._rules.host
         run = JobRun(
-            number=number, outcome=outcome.value, at=self._inputs.wall_time, due_at=due.at, host=host, reason=reason
+            number=number, outcome=outcome.value, at=self._now.wall_time, due_at=due.at, host=host, reason=reason
         )
         runs = (*self._history.runs, run)
         old = {each.number for each in runs[:-MAX_KEPT_RUNS] if each.outcome != JobRunOutcome.RUNNING}
         self._history = replace(self._history, runs=tuple(each for each in runs if each.number not in old))
         if outcome is not JobRunOutcome.RUNNING:
-            self._update_run_statistics(run)
+            self._count_run(run)
 
     def _end_run(self, run: JobRun) -> None:
         run = replace(run, outcome=JobRunOutcome(run.outcome).value)
         runs = tuple(run if each.number == run.number else each for each in self._history.runs)
-        self.job = replace(
-            self.job, history=replace(self._history, runs=runs), is_awaiting_process_start=False, started_at=None
-        )
-        self._update_run_statistics(run)
+        self.job = replace(self.job, history=replace(self._history, runs=runs), awaits_process=False, started_at=None)
+        self._count_run(run)
 
-    def _update_run_statistics(self, run: JobRun) -> None:
+    def _count_run(self, run: JobRun) -> None:
         record, has_succeeded = self._history, run.outcome == JobRunOutcome.SUCCEEDED
         self._history = replace(
             record,
             totals={**record.totals, run.outcome: record.totals.get(run.outcome, 0) + 1},
-            last_succeeded_or_failed_run=run
-            if has_succeeded or run.has_failed
-            else record.last_succeeded_or_failed_run,
-            last_success_at=self._inputs.wall_time if has_succeeded else record.last_success_at,
+            verdict=run if has_succeeded or run.has_failed else record.verdict,
+            succeeded_at=self._now.wall_time if has_succeeded else record.succeeded_at,
         )
-        self.started_or_ended_runs.append(run)
+        self.changed_runs.append(run)
 
     # Time
 
     def check_schedule(self) -> None:
         """Queue a run for the scheduled times that have passed, or record them as missed."""
-        spec, now, record = self._rules.spec, self._inputs.wall_time, self._history
+        spec, now, record = self._rules.spec, self._now.wall_time, self._history
         if record.paused:
             return
         schedule = f"{spec.schedule} {self._rules.zone}"
         if record.schedule != schedule or self._handled_until is None:
             # A new schedule has missed nothing.
-            self.job = replace(self.job, history=replace(record, schedule=schedule), cached_next_run_time=None)
-            self._mark_schedule_handled()
-        first = self._update_next_run_time()
+            self.job = replace(self.job, history=replace(record, schedule=schedule), next_time=None)
+            self._mark_handled()
+        first = self._find_next()
         if spec.schedule is None or first is None or first > now:
             return
-        self._mark_schedule_handled(first_open=first)
-        self._update_next_run_time()
+        self._mark_handled(first_open=first)
+        self._find_next()
         recent = (
             first
             if first >= now - MAX_START_DELAY_S
@@ -368,26 +347,22 @@ class _JobTransitionBuilder:
             why = "the cluster did not run, or the clock has jumped"
             self._add_run(JobRunOutcome.MISSED, missed, f"did not run from {self._format_time(first)} on: {why}")
         if recent is not None and recent <= now:
-            self._queue_or_skip_due_run(
-                DueRun(at=recent, reason=f"due at {self._format_time(recent)}", is_patient=catches_up)
-            )
+            self._queue_run(DueRun(at=recent, reason=f"due at {self._format_time(recent)}", is_patient=catches_up))
         elif catches_up:
-            self._queue_or_skip_due_run(missed)
+            self._queue_run(missed)
 
-    def _update_next_run_time(self) -> float | None:
+    def _find_next(self) -> float | None:
         until, schedule = self._handled_until, self._rules.spec.schedule
         if until is None or schedule is None:
             return None
-        if self.job.cached_next_run_time is None or self.job.cached_next_run_time[0] != until:
-            self.job = replace(
-                self.job, cached_next_run_time=(until, find_next_scheduled_time(schedule, until, self._rules.zone))
-            )
-        return None if self.job.cached_next_run_time is None else self.job.cached_next_run_time[1]
+        if self.job.next_time is None or self.job.next_time[0] != until:
+            self.job = replace(self.job, next_time=(until, find_next_scheduled_time(schedule, until, self._rules.zone)))
+        return None if self.job.next_time is None else self.job.next_time[1]
 
     def _format_time(self, at: float) -> str:
-        return format_schedule_time(at, self._rules.zone)
+        return format_time(at, self._rules.zone)
 
-    def _queue_or_skip_due_run(self, due: DueRun) -> None:
+    def _queue_run(self, due: DueRun) -> None:
         """Queue a due run, according to the job's policy for overlapping runs.
 
         At most one run waits, and stands for all that become due meanwhile.
@@ -398,7 +373,7 @@ class _JobTransitionBuilder:
                     self._add_run(JobRunOutcome.SKIPPED, due, f"{due.reason}, but run {run.number} was not over")
                     return
                 case OverlappingRuns.REPLACE:
-                    self._cancel_pending_start("replaced by the next run")
+                    self._cancel_start("replaced by the next run")
                     self._stop_member("replaced by the next run")
                 case OverlappingRuns.QUEUE:
                     pass
@@ -411,7 +386,7 @@ class _JobTransitionBuilder:
 
     def stop_overdue_run(self) -> None:
         started_at, limit_s, member = self.job.started_at, self._rules.spec.max_run_s, self._member
-        is_over = started_at is not None and limit_s is not None and self._inputs.monotonic >= started_at + limit_s
+        is_over = started_at is not None and limit_s is not None and self._now.monotonic >= started_at + limit_s
         if limit_s is not None and is_over and member is not None and member.should_run:
             self._stop_member(describe_run_timeout(limit_s))
 
@@ -425,18 +400,18 @@ class _JobTransitionBuilder:
                 self._add_run(JobRunOutcome.SKIPPED, due, f"{due.reason}, but the host is drained")
                 self._history = replace(self._history, due=None)
         elif due is not None and self._history.current_run is None:
-            is_late = due.at is not None and not due.is_patient and self._inputs.wall_time >= due.at + MAX_START_DELAY_S
+            is_late = due.at is not None and not due.is_patient and self._now.wall_time >= due.at + MAX_START_DELAY_S
             if is_late:
                 why = self.agent_state.reason or f"it has waited for {', '.join(unmet) or 'its dependencies'}"
                 self._add_run(JobRunOutcome.MISSED, due, f"{due.reason}, but could not start: {why}")
             elif can_start and not unmet:
                 self._add_run(JobRunOutcome.RUNNING, due, due.reason)
-                self.job = replace(self.job, is_awaiting_process_start=True)
+                self.job = replace(self.job, awaits_process=True)
             if is_late or (can_start and not unmet):
                 self._history = replace(self._history, due=None)
         run = self._history.current_run
-        is_safe = not self._rules.is_floating or self.job.run_stored_in_etcd == run
-        if run is not None and self.job.is_awaiting_process_start and is_safe and can_start:
-            self._apply_events_to_agent_state(JobRunDue(reason=f"run {run.number}, {run.reason}"))
-            self.job = replace(self.job, is_awaiting_process_start=False, started_at=self._inputs.monotonic)
-            self.started_or_ended_runs.append(run)
+        is_safe = not self._rules.is_floating or self.job.stored_run == run
+        if run is not None and self.job.awaits_process and is_safe and can_start:
+            self._decide_agent(JobRunDue(reason=f"run {run.number}, {run.reason}"))
+            self.job = replace(self.job, awaits_process=False, started_at=self._now.monotonic)
+            self.changed_runs.append(run)

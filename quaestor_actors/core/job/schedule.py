@@ -17,10 +17,10 @@ from typing import Final
 from cronsim import CronSim
 
 CRON_FIELD_COUNT: Final = 5
-"""The number of fields in a cron expression, without the seconds that may come first."""
+"""Without the seconds that may come first."""
 _HOURS_PER_DAY: Final = 24
-_RANGE_TO_SUNDAY_PATTERN: Final = re.compile(r"\b([1-7]|mon|tue|wed|thu|fri|sat)-(?:0|sun)\b(?=\S*$)", re.IGNORECASE)
-"""The pattern of a range of weekdays such as `sat-sun`. cronsim takes it only with 7 for Sunday."""
+_TO_SUNDAY: Final = re.compile(r"\b([1-7]|mon|tue|wed|thu|fri|sat)-(?:0|sun)\b(?=\S*$)", re.IGNORECASE)
+"""A range of weekdays such as `sat-sun`. cronsim takes it only with 7 for Sunday."""
 
 
 def find_next_scheduled_time(schedule: str, after: float, zone: tzinfo) -> float | None:
@@ -31,17 +31,17 @@ def find_next_scheduled_time(schedule: str, after: float, zone: tzinfo) -> float
     """
     # With seconds, cronsim applies no rules of its own to daylight saving.
     expression = f"0 {schedule}" if len(schedule.split()) == CRON_FIELD_COUNT else schedule
-    expression = _RANGE_TO_SUNDAY_PATTERN.sub(r"\1-7", expression)
+    expression = _TO_SUNDAY.sub(r"\1-7", expression)
     start = datetime.fromtimestamp(int(after), zone)
     paced = CronSim(expression, start)
     if len(paced.hours) == _HOURS_PER_DAY:
         times = (each.timestamp() for each in paced)
     else:
-        times = (_resolve_local_time(each, zone) for each in CronSim(expression, start.replace(tzinfo=None)))
+        times = (_to_timestamp(each, zone) for each in CronSim(expression, start.replace(tzinfo=None)))
     return next((at for at in times if at > after), None)
 
 
-def _resolve_local_time(time_of_day: datetime, zone: tzinfo) -> float:
+def _to_timestamp(time_of_day: datetime, zone: tzinfo) -> float:
     """Convert a local time to a timestamp, taking the first one if daylight saving repeats or skips it.
 
     That is the first moment at which the clocks of the zone show this time or a later one.

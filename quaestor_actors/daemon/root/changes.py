@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping, Sequence
 
 from quaestor_actors.actors.messages.view import MemberView
-from quaestor_actors.core.changes import interim, late_runs, leaving, progress
+from quaestor_actors.core.changes import interim, leaving, progress
 from quaestor_actors.core.changes.progress import ChangeProgress
 from quaestor_actors.core.changes.verdict import (
     ChangeVerdict,
@@ -22,7 +22,7 @@ class Changes:
         """The members of the `removed` agents may still run from before the root's start."""
         self.progress: ChangeProgress | None = None
         self._leaving = leaving.RemovedAgents()
-        self.late_steps: late_runs.UnfinishedOneOffSteps = {}
+        self.late_steps: leaving.LateSteps = {}
         """The one-off steps of earlier changes that still run."""
         self._take(desired, change, removed)
         self.holds = self._find_holds(ClusterAgents(), {})
@@ -40,61 +40,61 @@ class Changes:
 
     @property
     def running_spec(self) -> ClusterSpec:
-        with_jobs = self._leaving.add_jobs_to_spec(self._interim)
-        return late_runs.add_agents_needed_by_running_steps(with_jobs, self.late_steps)
+        with_jobs = self._leaving.with_jobs(self._interim)
+        return leaving.with_late_steps(with_jobs, self.late_steps)
 
     def set_desired(self, desired: ClusterSpec, change: ConfigurationChange | None, cluster: ClusterAgents) -> None:
         if (before := self.progress) is not None and (change is None or change.number != before.change.number):
-            unfinished = late_runs.find_unfinished_one_off_steps(before, self.desired, cluster)
+            unfinished = leaving.find_late_steps(before, self.desired, cluster)
             self.late_steps = {**self.late_steps, **unfinished}
         self._take(desired, change, self.desired.agents, self._interim.agents)
 
     def _take(self, desired: ClusterSpec, change: ConfigurationChange | None, *previous: Sequence[AgentSpec]) -> None:
         self.desired = desired
-        self._interim = interim.build_spec_to_run_during_change(desired, change)
+        self._interim = interim.merge(desired, change)
         awaited = tuple(sorted(self.late_steps))
-        self.progress = progress.start_or_continue_change_progress(self.progress, change, awaited_one_offs=awaited)
+        self.progress = progress.follow_change(self.progress, change, awaited_one_offs=awaited)
         last_good_agents = () if change is None or change.previous_spec is None else change.previous_spec.agents
-        self.last_good_agents = interim.index_agents_by_type_name(last_good_agents)
-        self.agents_on_trial = {} if change is None else progress.select_agents_in_change(change, self._interim)
+        self.last_good_agents = interim.index_agents(last_good_agents)
+        self.agents_on_trial = {} if change is None else progress.select_agents(change, self._interim)
         """The supervisors of the others never hear of the change."""
         for agents in filter(None, (*previous, last_good_agents)):
-            self._leaving = leaving.update_removed_agents(self._leaving, agents, self._interim, desired)
+            self._leaving = leaving.update(self._leaving, agents, self._interim, desired)
 
     def advance(self, cluster: ClusterAgents, unplaced: Container[str]) -> tuple[set[str], ChangeVerdict | None]:
         """Follow the last reports. Return the agents that need a new plan, and the verdict if it is new."""
         if (before := self.progress) is None:
             return set(), None
-        after = self.progress = progress.advance_progress(before, cluster, self.agents_on_trial, unplaced)
+        after = self.progress = progress.advance(before, cluster, self.agents_on_trial, unplaced)
         if after is before:
             return set(), None
         verdict = after.verdict if after.verdict != before.verdict else None
         if after.failure_reason:
             return set(self.agents_on_trial), verdict
-        staged = {name for name in after.stage_by_agent if after.get_agent_stage(name) != before.get_agent_stage(name)}
-        stopped = after.members_stopped_for_conflict - before.members_stopped_for_conflict
+        staged = {name for name in after.stages if after.stage_of(name) != before.stage_of(name)}
+        stopped = after.released - before.released
         return staged | {MemberName.parse(member).agent for member in stopped}, verdict
 
     def describe_step(self, number: int) -> str | None:
         """Return None unless the change with this number is on trial."""
         if self.progress is None or self.progress.change.number != number:
             return None
-        return self.progress.step_description
+        return self.progress.step_title
 
     def forget_finished_runs(self, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:
         """Forget the removed jobs and the late steps whose last runs have ended, and return whether any have."""
         jobs = {job.agent_type for job in self._leaving.jobs if _has_finished(job.agent_type, cluster, members)}
         if jobs:
-            self._leaving = leaving.forget_finished_removed_jobs(self._leaving, jobs)
-        before, self.late_steps = self.late_steps, late_runs.select_running_one_off_steps(self.late_steps, cluster)
+            self._leaving = leaving.forget_jobs(self._leaving, jobs)
+        before, self.late_steps = self.late_steps, leaving.forget_steps(self.late_steps, cluster)
         return bool(jobs) or len(before) != len(self.late_steps)
 
     def update_holds(
         self, cluster: ClusterAgents, supervised: Iterable[str], members: Mapping[str, MemberView]
     ) -> set[str]:
         """Return the agents whose hold has changed."""
-        if self._leaving.possibly_renamed_agent_pairs:
-            self._leaving = leaving.forget_completed_agent_renames(self._leaving, set(supervised))
+        if self._leaving.renamed:
+            self._leaving = leaving.forget_renames(self._leaving, set(supervised))
         before, self.holds = self.holds, self._find_holds(cluster, members)
         return {name for name, _ in before.items() ^ self.holds.items()}
 
@@ -106,10 +106,10 @@ class Changes:
             agent = cluster.agents.get(MemberName.parse(name).agent)
             return agent is None or agent.report.has_processes is None
 
-        by_stop = progress.find_agents_awaiting_stops(self.progress, self.agents_on_trial, runs_old_process)
-        awaited = leaving.find_blockers_of_renamed_agents(self._leaving, cluster).items()
+        by_stop = progress.find_holds(self.progress, self.agents_on_trial, runs_old_process)
+        awaited = leaving.find_blockers(self._leaving, cluster).items()
         by_data = {name: f"{other} has not stopped, and may use the same data" for name, other in awaited}
-        return by_stop | by_data | late_runs.find_agents_blocked_by_running_steps(self.late_steps)
+        return by_stop | by_data | leaving.find_holds(self.late_steps)
 
 
 def _has_finished(job: str, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:

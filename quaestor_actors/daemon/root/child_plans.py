@@ -39,7 +39,7 @@ from quaestor_actors.core.agent.one_off import StepHold
 from quaestor_actors.core.agent.rules import build_member_rules
 from quaestor_actors.core.agent.state import Dependencies, MovedMemberState
 from quaestor_actors.core.alerts.links import list_page_addresses
-from quaestor_actors.core.changes.progress import ChangeProgress, extract_settings_for_all_agents
+from quaestor_actors.core.changes.progress import ChangeProgress, common_settings
 from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.etcd.agent import derive_quota_settings, find_managed_etcd
 from quaestor_actors.core.hosts.grants import HostRelease, MemberMove, OneOffRunPermission
@@ -134,7 +134,7 @@ class ChildPlans:
     def set_spec(self, spec: ClusterSpec) -> None:
         before, self.spec = self.spec, spec
         plane_before, self._control_plane = self._control_plane, _find_control_plane(spec)
-        has_new_settings = extract_settings_for_all_agents(before) != extract_settings_for_all_agents(spec)
+        has_new_settings = common_settings(before) != common_settings(spec)
         if has_new_settings or plane_before != self._control_plane:
             self._update_agents(before.agents, spec.agents)
         else:
@@ -354,7 +354,7 @@ class ChildPlans:
 
     def _add_trial(self, plan: AgentPlan, progress: ChangeProgress) -> AgentPlan:
         agent, change = plan.spec, progress.change
-        canaries = None if change.canary is None else change.canary.count_canaries_for_agent(agent)
+        canaries = None if change.canary is None else change.canary.count_for(agent)
         if change.previous_spec is None or agent.job is not None:
             return replace(plan, change=change.number, max_members=canaries)
         rules, stopped = plan.previous_rules, plan.released
@@ -365,7 +365,7 @@ class ChildPlans:
             previous = replace(previous, numbers=() if is_unplaced else agent.numbers, tokens=agent.tokens)
         if previous is not None:
             rules = build_member_rules(previous, change.previous_spec, cpu_count=os.cpu_count() or 1)
-            stopped = progress.members_stopped_for_conflict.intersection(previous.members)
+            stopped = progress.released.intersection(previous.members)
         return replace(
             plan,
             change=change.number,
@@ -375,7 +375,7 @@ class ChildPlans:
             released=stopped,
             is_new=previous is None,
             is_rollback=change.is_rollback,
-            stage=progress.get_agent_stage(agent.agent_type),
+            stage=progress.stage_of(agent.agent_type),
             stop_reason=progress.failure_reason,
         )
 

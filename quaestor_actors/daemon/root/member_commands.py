@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from quaestor_actors.actors.messages.agent import MemberCommand, MemberCommandMessage
 from quaestor_actors.actors.messages.operator import CommandReply, CommandRequest
-from quaestor_actors.core.changes.interim import index_agents_by_type_name
-from quaestor_actors.core.changes.order import build_dependency_graph
+from quaestor_actors.core.changes.interim import index_agents
+from quaestor_actors.core.changes.order import build_graph
 from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME
 from quaestor_actors.core.hosts import selector
 from quaestor_actors.core.member_name import MemberName
@@ -82,7 +82,7 @@ class MemberCommands:
                 self._send(agent, self._restarts[agent])
         new: RestartOrder = {}
         if len(messages) > 1 and command in _RESTARTS:
-            graph = build_dependency_graph(index_agents_by_type_name(self._root.plans.spec.agents), messages)
+            graph = build_graph(index_agents(self._root.plans.spec.agents), messages)
             new = cluster_agents.plan_restart(graph, messages, is_rolling=command is MemberCommand.RESTART_ROLLING)
         self._order = {**{agent: each for agent, each in self._order.items() if agent not in messages}, **new}
         self._restarts |= {agent: messages[agent] for agent in new}

@@ -21,7 +21,7 @@ from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.alerts.links import list_page_addresses
 from quaestor_actors.core.changes.plan import build_plan, with_members_killed_at_shutdown
 from quaestor_actors.core.changes.planning import plan_change
-from quaestor_actors.core.changes.verdict import ConfigurationChange, apply_edit_to_last_good_spec
+from quaestor_actors.core.changes.verdict import ConfigurationChange, edit_previous
 from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME, find_managed_etcd
 from quaestor_actors.core.spec import ClusterSpec
@@ -111,7 +111,7 @@ class Reconfigurer:
         return PlanReply(request_id=request.request_id, plan=planned.plan)
 
     def include_all_members_in_stop(self) -> None:
-        change = apply_edit_to_last_good_spec(self._root.changes.change, with_members_killed_at_shutdown)
+        change = edit_previous(self._root.changes.change, with_members_killed_at_shutdown)
         self._apply(with_members_killed_at_shutdown(self._root.changes.desired), change)
 
     def _apply(self, desired: ClusterSpec, change: ConfigurationChange | None, *, scaled_by: str = "") -> None:

@@ -10,7 +10,7 @@ from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.adapters.members.launching import look_up_account
 from quaestor_actors.adapters.members.sockets import read_settings_text
 from quaestor_actors.core.agent.launch import build_launch_spec
-from quaestor_actors.core.changes.interim import index_agents_by_type_name
+from quaestor_actors.core.changes.interim import index_agents
 from quaestor_actors.core.changes.planning import RunningMember
 from quaestor_actors.core.member.socket_files import SocketFile, find_named_socket
 from quaestor_actors.core.member.state import HEALTHY_STATES
@@ -30,7 +30,7 @@ def describe_members(
     processes: ProcessOperations,
 ) -> Mapping[str, RunningMember]:
     """Return a mapping that examines a member only when it is first looked up. `is_completed` takes an agent."""
-    agents = index_agents_by_type_name(agent for agent in new_spec.agents if agent.ports)
+    agents = index_agents(agent for agent in new_spec.agents if agent.ports)
 
     @cache
     def read_settings() -> Mapping[str, str]:

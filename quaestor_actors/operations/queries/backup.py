@@ -134,7 +134,7 @@ def _build_history(job: JobView) -> JobHistory:
     return JobHistory(
         runs=job.runs,
         paused="stopped before the backup" if job.paused else "",
-        last_succeeded_or_failed_run=job.verdict,
-        last_success_at=job.succeeded_at,
+        verdict=job.verdict,
+        succeeded_at=job.succeeded_at,
         totals=dict(job.totals),
     )

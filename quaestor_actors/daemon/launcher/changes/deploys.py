@@ -28,7 +28,7 @@ from quaestor_actors.core.changes import host_list, interim, plan, scaling
 from quaestor_actors.core.changes.confirmation import explain_digest_mismatch
 from quaestor_actors.core.changes.planning import PlannedChange, RunningMember, plan_change, plan_rollback
 from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
-from quaestor_actors.core.changes.verdict import apply_edit_to_last_good_spec, try_parse_canary
+from quaestor_actors.core.changes.verdict import edit_previous, try_parse_canary
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.member.state import HEALTHY_STATES
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
@@ -98,7 +98,7 @@ class Deploys:
     def start(self, running_agents: Collection[str]) -> None:
         """Choose between the files and an earlier configuration. `running_agents` have members from before."""
         self.spec = self.trials.choose_start(self.spec, self.queue.read_past, has_members=bool(running_agents))
-        self.running_spec = interim.build_spec_to_run_during_change(self.spec, self.trials.change)
+        self.running_spec = interim.merge(self.spec, self.trials.change)
         # The last launcher may have been killed between a verdict and the stops that follow from it.
         if unknown := set(running_agents) - {agent.agent_type for agent in self.running_spec.agents}:
             for other in self.trials.read_recent(self.queue.read_past):
@@ -108,7 +108,7 @@ class Deploys:
 
     def edit_specs(self, edit: Callable[[ClusterSpec], ClusterSpec]) -> None:
         """Edit the specification and the one to roll back to, without telling the root."""
-        self.trials.change = apply_edit_to_last_good_spec(self.trials.change, edit)
+        self.trials.change = edit_previous(self.trials.change, edit)
         self._set_spec(edit(self.spec))
 
     def forget_agents(self, names: Collection[str]) -> None:
@@ -294,7 +294,7 @@ class Deploys:
         """Return the specification to run for one in which a command has edited the list of hosts, and its plan."""
         if self._is_stopping:
             raise OperationError("the cluster is stopping")
-        spec = plan.restore_env_variable_order(self.spec, scaling.keep_scaling(self.spec, spec))
+        spec = plan.keep_order(self.spec, scaling.keep_scaling(self.spec, spec))
         members = self._describe_members(spec)
         change = self.trials.choose_fallback(is_any_serving=self._is_any_serving)
         return spec, plan_change(host_list.with_new_etcd_hosts(self.spec, spec), change, spec, members)
@@ -307,7 +307,7 @@ class Deploys:
 
     def _apply(self, spec: ClusterSpec, request: ChangeRequest, planned: PlannedChange | None = None) -> None:
         """Apply a newly read configuration, unless it is refused or must be applied manually."""
-        spec = plan.restore_env_variable_order(self.spec, spec)
+        spec = plan.keep_order(self.spec, spec)
         if spec.origin is not None and not request.is_from_history:
             self.watcher.watch_patterns(spec.origin.watched)
         is_saved_again = request.origin is ChangeOrigin.WATCHER and spec == scaling.undo_scaling(self.spec)
@@ -330,7 +330,7 @@ class Deploys:
         else:
             is_new = self.trials.begin(spec, self.spec, request, planned, is_any_serving=self._is_any_serving)
             if not is_new and not is_saved_again:
-                self.trials.change = apply_edit_to_last_good_spec(self.trials.change, scaling.undo_scaling)
+                self.trials.change = edit_previous(self.trials.change, scaling.undo_scaling)
             self._set_spec(spec)
             self._send_spec(planned.plan)
 
@@ -355,7 +355,7 @@ class Deploys:
 
     def _set_spec(self, spec: ClusterSpec) -> None:
         # If the tree is lost now, the next one ends the agents that only the previous specification has.
-        running_spec = interim.build_spec_to_run_during_change(spec, self.trials.change)
+        running_spec = interim.merge(spec, self.trials.change)
         self.removed_agents = plan.list_removed_agents(self.running_spec, running_spec, self.removed_agents)
         self.spec, self.running_spec = spec, running_spec
         self.source.set_current_agents(spec.agents)

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from quaestor_actors.adapters.machine.file_watch import FileChangeDetector
-from quaestor_actors.core.changes.plan import are_added_prerequisites_available
+from quaestor_actors.core.changes.plan import lacks_nothing_new
 from quaestor_actors.core.changes.request import ChangeRequest
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
@@ -182,7 +182,7 @@ class ChangeQueue:
         if spec is None:
             return _refuse(outcome)
         if isinstance(outcome, ConfigError):
-            if not are_added_prerequisites_available(running, spec):
+            if not lacks_nothing_new(running, spec):
                 return _refuse(outcome)
             remark = f"; this machine still lacks something:\n{outcome}"
             spec = replace(spec, origin=outcome.configuration)

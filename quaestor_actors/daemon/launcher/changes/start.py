@@ -19,7 +19,7 @@ from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
 from quaestor_actors.adapters.records import history, kept_secrets, runtime_directory
 from quaestor_actors.adapters.records.launchers import BALANCER_ONLY_CLUSTER_NAME_PATTERN
 from quaestor_actors.core.changes import unfinished_files
-from quaestor_actors.core.changes.plan import are_added_prerequisites_available
+from quaestor_actors.core.changes.plan import lacks_nothing_new
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, Configuration, normalize_file_name
 from quaestor_actors.daemon.launcher.listening_ports import check_new_balancer_ports
 from quaestor_actors.errors import ConfigError, ConfigNotFoundError, ConflictError, OperationError
@@ -180,9 +180,7 @@ class LaunchCommand:
             return unfinished_files.describe_emptied_file(emptied)
         # A tolerant reading has a remark for each thing that this machine lacks.
         strict = self._read(is_tolerant=False) if files.warnings else files
-        if isinstance(strict, ConfigError) and not (
-            strict.spec and are_added_prerequisites_available(in_force.spec, strict.spec)
-        ):
+        if isinstance(strict, ConfigError) and not (strict.spec and lacks_nothing_new(in_force.spec, strict.spec)):
             return str(strict)
         try:
             check_new_balancer_ports(in_force.spec, files.spec)

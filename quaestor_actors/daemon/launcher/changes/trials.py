@@ -14,9 +14,9 @@ from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.adapters.records.history import ConfigurationHistoryStore
 from quaestor_actors.core.changes import plan, scaling
 from quaestor_actors.core.changes.conflicts import map_fixed_ports
-from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry, explain_unapplied_files
+from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry, explain_unapplied
 from quaestor_actors.core.changes.host_list import have_same_hosts
-from quaestor_actors.core.changes.planning import PlannedChange, RunningMember, plan_change_from_last_good_spec
+from quaestor_actors.core.changes.planning import PlannedChange, RunningMember, plan_from_good
 from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.changes.verdict import ChangeVerdict, ConfigurationChange
 from quaestor_actors.core.configuration import Configuration
@@ -38,9 +38,7 @@ def _plan_launch(
     if previous is None:
         return PlannedChange(plan=plan.ChangePlan())
     ports = {} if unfinished is None else map_fixed_ports(unfinished.agents)
-    return plan_change_from_last_good_spec(
-        previous, spec, {name: RunningMember(port=port) for name, port in ports.items()}
-    )
+    return plan_from_good(previous, spec, {name: RunningMember(port=port) for name, port in ports.items()})
 
 
 def _may_stand_in(first: ClusterSpec, second: ClusterSpec) -> bool:
@@ -76,7 +74,7 @@ class Trials:
     @property
     def why_unapplied(self) -> str:
         """Why the configuration files are not in force, or empty if they are."""
-        return self._waiting or explain_unapplied_files(self.history)
+        return self._waiting or explain_unapplied(self.history)
 
     # The start of the launcher
 

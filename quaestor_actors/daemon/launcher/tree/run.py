@@ -16,7 +16,7 @@ from quaestor_actors.adapters.records.runtime_directory import (
     ACTOR_SYSTEM_PID_FILE_NAME,
     format_actor_system_pid_file,
 )
-from quaestor_actors.core.changes.verdict import apply_edit_to_last_good_spec
+from quaestor_actors.core.changes.verdict import edit_previous
 from quaestor_actors.core.restart import Backoff
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.daemon.launcher.callbacks import Callbacks
@@ -85,7 +85,7 @@ class TreeRunner:
             state_directory=self._setup.directories.agents,
             log_directory=self._setup.directories.logs,
             removed_agents_to_stop=deploys.removed_agents,
-            change=apply_edit_to_last_good_spec(deploys.trials.change, drop_files),
+            change=edit_previous(deploys.trials.change, drop_files),
             configuration=deploys.trials.view,
         )
 

@@ -43,7 +43,7 @@ def take_scaling(directory: Path) -> Callable[[ClusterSpec], ClusterSpec]:
     def rescale(spec: ClusterSpec) -> ClusterSpec:
         counts = next((each.counts for each in parts if each is not None and each.digest == spec.digest), {})
         for agent, count in counts.items():
-            spec = scaling.scale_agent_if_possible(spec, agent, count)
+            spec = scaling.try_to_scale(spec, agent, count)
         return spec
 
     return rescale

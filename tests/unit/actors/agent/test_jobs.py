@@ -148,7 +148,7 @@ def test__host_that_takes_over_with_a_slow_clock__repeats_no_time_and_reports_th
     tree.pass_time(3)
     due_at, before = tree.shown(JOB).job.next_at, stored(tree)
     run = JobRun(number=1, outcome="running", at=due_at, due_at=due_at, host="a2")
-    of_other = JobHistory(schedule=before.schedule, handled_schedule_periods=((due_at - 100, due_at),), runs=(run,))
+    of_other = JobHistory(schedule=before.schedule, covered=((due_at - 100, due_at),), runs=(run,))
     lose_lease(tree)
     in_store(tree, lambda store: store.transact([Put(key=RECORD_KEY, value=format_job_record(of_other))]))
     tree.pass_time(15)

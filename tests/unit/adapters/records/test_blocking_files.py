@@ -40,7 +40,7 @@ from quaestor_actors.adapters.records.history import ConfigurationHistoryStore
 from quaestor_actors.adapters.records.job_file import JobHistoryFile
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
 from quaestor_actors.core.agent.launch import build_launch_spec
-from quaestor_actors.core.changes.plan import are_added_prerequisites_available
+from quaestor_actors.core.changes.plan import lacks_nothing_new
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.state import Health
@@ -327,7 +327,7 @@ def test__tokens_and_many_directories_that_do_not_answer__prevent_no_change(tmp_
     running = load_cluster(tmp_path, environ={}).spec
     with unresponsive(share), pytest.raises(ConfigError, match="tokens does not answer") as raised:
         load_cluster(tmp_path, environ={})
-    assert are_added_prerequisites_available(running, raised.value.spec)
+    assert lacks_nothing_new(running, raised.value.spec)
 
 
 def test__alert_program__leaves_a_current_directory_that_does_not_answer(tmp_path, monkeypatch):

@@ -49,13 +49,9 @@ def test__job_on_another_host__takes_a_paused_record_first():
 
 def test__restored_record__starts_no_run_and_keeps_the_present_one():
     old, new = JobRun(number=7, outcome="running", at=10.0), JobRun(number=1, outcome="running", at=900.0)
-    saved = JobHistory(
-        schedule="old", handled_schedule_periods=((0.0, 10.0),), runs=(old,), due=DueRun(at=None, reason="by hand")
-    )
-    restored = merge_restored_history(
-        saved, JobHistory(schedule="new", handled_schedule_periods=((800.0, 900.0),), runs=(new,))
-    )
-    assert (restored.schedule, restored.handled_schedule_periods, restored.due) == ("new", ((800.0, 900.0),), None)
+    saved = JobHistory(schedule="old", covered=((0.0, 10.0),), runs=(old,), due=DueRun(at=None, reason="by hand"))
+    restored = merge_restored_history(saved, JobHistory(schedule="new", covered=((800.0, 900.0),), runs=(new,)))
+    assert (restored.schedule, restored.covered, restored.due) == ("new", ((800.0, 900.0),), None)
     assert (restored.runs[0].outcome, restored.current_run) == ("unknown", replace(new, number=8))
     assert merge_restored_history(saved, saved).runs == (old,)
 

@@ -168,7 +168,7 @@ def test__diff__another_order_of_variables_and_limits__is_no_change() -> None:
     old = replace(WORKER, environment=(("A", "1"), ("B", "2")), rlimits=(("core", 0), ("nofile", 10)))
     new = replace(old, environment=old.environment[::-1], rlimits=old.rlimits[::-1])
     assert lines(with_worker(new), with_worker(old)) == []
-    assert plan.restore_env_variable_order(with_worker(old), with_worker(new)) == with_worker(old)
+    assert plan.keep_order(with_worker(old), with_worker(new)) == with_worker(old)
     assert lines(with_worker(replace(new, startup_deadline_s=1.0)), with_worker(old)) == [
         "change   Worker: startupWaitSeconds: 8 -> 1"
     ]
@@ -339,12 +339,12 @@ def lacking(*agents: AgentSpec, complaints: tuple[str, ...]) -> ClusterSpec:
 
 def test__missing_disk__does_not_prevent_other_changes() -> None:
     other = AgentSpec(agent_type="New", executable="/bin/sleep")
-    assert plan.are_added_prerequisites_available(
+    assert plan.lacks_nothing_new(
         OLD_WITH_FILES, lacking(replace(WITH_FILES, process_count=3), BARE, other, complaints=AWAY)
     )
     places = ("/etc/quaestor/tool", "/usr/bin/tool", "/opt/bin/tool")
     unfound = replace(BARE, executable=places[0], places=places)
-    assert plan.are_added_prerequisites_available(
+    assert plan.lacks_nothing_new(
         OLD_WITH_FILES,
         lacking(WITH_FILES, unfound, complaints=(f"no such program; looked for {places[0]} and in PATH",)),
     )
@@ -360,5 +360,5 @@ def test__missing_disk__does_not_prevent_other_changes() -> None:
 )
 def test__typing_error_in_a_changed_file__is_refused(changes: dict[str, str], complaint: str) -> None:
     changed = lacking(replace(WITH_FILES, **changes), BARE, complaints=(*AWAY, complaint))
-    assert not plan.are_added_prerequisites_available(OLD_WITH_FILES, changed)
+    assert not plan.lacks_nothing_new(OLD_WITH_FILES, changed)
     assert plan.build_plan(OLD_WITH_FILES, changed).refusal == "; ".join(changed.lacks)

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from quaestor_actors.core.changes import interim, leaving
-from quaestor_actors.core.changes.planning import NO_UNDO_IMPACT_TEXT, OVERLAP_IMPACT_TEXT, RunningMember, plan_change
+from quaestor_actors.core.changes.planning import NO_UNDO, OVERLAP, RunningMember, plan_change
 from quaestor_actors.core.changes.verdict import Canary, ConfigurationChange
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import RestartType
@@ -96,7 +96,7 @@ def test__migration_that_has_not_completed__runs_in_the_next_change():
 def test__rollback__runs_no_migration__and_says_so():
     plan = plan_of(release(SHOP), SHOP, {"Migrate/1": RunningMember(has_completed=True)}, is_rollback=True)
     assert not any(each.startswith("run") for each in plan.steps)
-    assert effects(plan)["Migrate/1"] == f"it does not run; {NO_UNDO_IMPACT_TEXT}"
+    assert effects(plan)["Migrate/1"] == f"it does not run; {NO_UNDO}"
 
 
 def test__removals_and_jobs__belong_to_the_commit():
@@ -113,8 +113,8 @@ def test__removals_and_jobs__belong_to_the_commit():
 @pytest.mark.parametrize(
     ("values", "member", "effect"),
     [
-        ({}, RunningMember(), OVERLAP_IMPACT_TEXT),
-        ({"ports": (80,)}, RunningMember(can_share_port=True), OVERLAP_IMPACT_TEXT),
+        ({}, RunningMember(), OVERLAP),
+        ({"ports": (80,)}, RunningMember(can_share_port=True), OVERLAP),
         (
             {"ports": (80,)},
             RunningMember(),
@@ -130,7 +130,7 @@ def test__removals_and_jobs__belong_to_the_commit():
 def test__replacement__says_whether_two_processes_run_or_none(values, member, effect):
     old = cluster(server("Web", **values))
     action = plan_of(old, release(old), {"Web/1": member}).actions[0]
-    assert (action.effect, action.has_gap) == (effect, effect != OVERLAP_IMPACT_TEXT)
+    assert (action.effect, action.has_gap) == (effect, effect != OVERLAP)
 
 
 @pytest.mark.parametrize(
@@ -179,9 +179,9 @@ def test__until_the_commit__actors_and_the_balancer_stay__unless_new_members_may
         ConfigurationChange(number=2, previous_spec=old),
         cluster(server("Web", essential=True), balancer=BalancerSpec(port=1)),
     )
-    assert interim.build_spec_to_run_during_change(new, change) == replace(old, agents=(server("Web"),))
+    assert interim.merge(new, change) == replace(old, agents=(server("Web"),))
     with_xds = BalancerSpec(xds=XdsSpec(port=2))
-    assert interim.build_spec_to_run_during_change(replace(new, balancer=with_xds), change).balancer == with_xds
+    assert interim.merge(replace(new, balancer=with_xds), change).balancer == with_xds
 
 
 def test__port_that_a_member_has_from_an_unfinished_change__means_a_gap():
@@ -192,12 +192,7 @@ def test__port_that_a_member_has_from_an_unfinished_change__means_a_gap():
 
 def test__agent_that_awaits_several_others__always_names_the_same_one():
     renamed = frozenset(("New", f"Old{number:02}") for number in range(100))
-    assert (
-        leaving.find_blockers_of_renamed_agents(
-            leaving.RemovedAgents(possibly_renamed_agent_pairs=renamed), ClusterAgents()
-        )["New"]
-        == "Old99"
-    )
+    assert leaving.find_blockers(leaving.RemovedAgents(renamed=renamed), ClusterAgents())["New"] == "Old99"
 
 
 def test__changed_balancer__announces_its_gap():

@@ -7,7 +7,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from quaestor_actors.core.job import coverage
+from quaestor_actors.core.job.record import find_handled, mark_handled
 from quaestor_actors.core.job.schedule import find_next_scheduled_time
 
 BERLIN = ZoneInfo("Europe/Berlin")
@@ -63,9 +63,9 @@ def test__daily_job__runs_once_for_each_day_of_a_year(zone, hour, minute):
 def test__leaps_of_the_clock__keep_a_few_periods():
     periods = ()
     for year in range(20):
-        periods = coverage.mark_schedule_handled_until_now(periods, year * 3e7, first_open=(year - 1) * 3e7)
+        periods = mark_handled(periods, year * 3e7, first_open=(year - 1) * 3e7)
     assert len(periods) == 8
-    assert coverage.find_time_schedule_is_handled_until(periods, 19 * 3e7 - 3600) == 19 * 3e7
+    assert find_handled(periods, 19 * 3e7 - 3600) == 19 * 3e7
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from unit.daemon.launcher.test_changes import build_tracker
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, ConfigurationHistoryStore
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
-from quaestor_actors.core.changes.planning import plan_change_from_last_good_spec
+from quaestor_actors.core.changes.planning import plan_from_good
 from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.changes.verdict import ChangeVerdict
 from quaestor_actors.core.configuration import Configuration
@@ -56,7 +56,7 @@ class Machine:
 
     def apply(self) -> None:
         spec = self.read()
-        planned = plan_change_from_last_good_spec(self.running, spec, {})
+        planned = plan_from_good(self.running, spec, {})
         self.changes.begin(
             spec,
             self.running,

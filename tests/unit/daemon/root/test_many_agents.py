@@ -53,15 +53,15 @@ def start_and_stop_supervisors(spec: ClusterSpec) -> None:
 
 def prove_first_configuration(spec: ClusterSpec) -> None:
     cluster, change = cluster_agents.create_cluster_agents(spec), ConfigurationChange(number=1, previous_spec=None)
-    state = progress.start_or_continue_change_progress(None, change, awaited_one_offs=())
-    agents = progress.select_agents_in_change(change, spec)
+    state = progress.follow_change(None, change, awaited_one_offs=())
+    agents = progress.select_agents(change, spec)
     report = AgentReport(
         phase=AgentPhase.RUNNING, met_conditions=frozenset(Condition), change=1, finished=max(progress.TrialStage)
     )
     for name in agents:
         assert state.verdict is None
         cluster, _ = cluster_agents.decide(cluster, cluster_agents.AgentReported(agent=name, report=report), 0.0)
-        state = progress.advance_progress(state, cluster, agents, ())
+        state = progress.advance(state, cluster, agents, ())
     assert state.verdict is not None
 
 
