@@ -21,19 +21,14 @@ from quaestor_actors.transport import settings
 from quaestor_actors.transport.transport import SealedTCPTransport
 from quaestor_actors.util.data_classes import dataclass
 
-ADMIN_ANSWER_TIMEOUT = timedelta(seconds=10)
-"""The time that Thespian's administrator process may take to answer on a busy machine."""
+ADMIN_TIMEOUT = timedelta(seconds=10)
+"""Enough for a busy machine."""
 
 ADMIN_POLL_INTERVAL = timedelta(seconds=2)
-"""The interval at which a connecting client checks whether Thespian's administrator has rejected it.
-
-The administrator rejects a client by closing its connections without an answer. The client then gives up.
-"""
+"""The admin rejects a client by closing its connections without an answer. So often a client looks for that."""
 
 
 class SealedTCPBase(multiprocTCPBase.ActorSystemBase):  # type: ignore[misc]  # Thespian has no type information
-    """Thespian's `multiprocTCPBase` system base, using `SealedTCPTransport`."""
-
     transportType = SealedTCPTransport  # noqa: N815 - Thespian's name
 
 
@@ -41,11 +36,10 @@ class ConnectionRejectedError(NotRunningError):
     """An actor system closed a connection without answering, because it has another cookie or is stopping."""
 
 
-class AttachOnlySystemBase(SealedTCPBase):
-    """The system base for a process that talks to a running actor system, and never starts one."""
+class _AttachingBase(SealedTCPBase):
+    """For a process that talks to a running actor system, and never starts one."""
 
     def __init__(self, system: Any) -> None:
-        """Attach to the running actor system, or raise NotRunningError and leave nothing open."""
         try:
             super().__init__(system)
         except NotRunningError:
@@ -59,11 +53,11 @@ class AttachOnlySystemBase(SealedTCPBase):
     def _verifyAdminRunning(self) -> bool:  # noqa: N802 - Thespian's name
         """Return True when the administrator answers, and raise if it is silent or rejects this process."""
         sending = self._tx_to_admin(QueryExists())
-        for _ in range(ADMIN_ANSWER_TIMEOUT // ADMIN_POLL_INTERVAL):
+        for _ in range(ADMIN_TIMEOUT // ADMIN_POLL_INTERVAL):
             envelope = self._run_transport(ADMIN_POLL_INTERVAL)
             answer = getattr(envelope, "message", None)
             if isinstance(answer, QueryAck) and not answer.inShutdown:
-                self.transport.enable_routing_if_offered(envelope.sender)
+                self.transport.accept_routing(envelope.sender)
                 return True
             if answer is not None or sending.failed or self.transport.is_turned_away:
                 break
@@ -108,20 +102,14 @@ def start_system(admin_port: int, *, peers: tuple[str, ...] = (), host: str = ""
 
 
 def attach_to_actor_system(admin_port: int) -> ActorSystem:
-    """Attach to a running actor system, and return a handle to it.
-
-    Raises:
-        NotRunningError: no system runs on this port, or it has another cookie.
-    """
+    """Raise a NotRunningError if no system runs on this port, or it has another cookie."""
     capabilities = _build_capabilities(admin_port)
-    base = AttachOnlySystemBase(SimpleNamespace(capabilities=capabilities))
+    base = _AttachingBase(SimpleNamespace(capabilities=capabilities))
     return ActorSystem(systemBase=base, capabilities=capabilities, transientUnique=True)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReadableDescriptors:
-    """The result of `receive` when some of the watched descriptors are readable."""
-
     fds: tuple[int, ...]
 
 
@@ -132,11 +120,10 @@ class ActorSystemConnection:
     """
 
     def __init__(self, system: ActorSystem) -> None:
-        """Wrap an actor system that this process has started or attached to."""
-        self._thespian_system_base = system._systemBase  # noqa: SLF001 - Thespian's public calls cannot watch descriptors
+        self._base = system._systemBase  # noqa: SLF001 - Thespian's public calls cannot watch descriptors
 
     def send(self, address: ActorAddress, message: object) -> None:
-        """Send a message, and wait until it is delivered or `thespian_patches.THESPIAN_OPERATION_TIMEOUT` has passed.
+        """Send a message, and wait until it is delivered or `thespian_patches.OPERATION_TIMEOUT` has passed.
 
         After a timeout the message stays queued, and later calls of `receive` deliver it once the actor responds.
 
@@ -144,7 +131,7 @@ class ActorSystemConnection:
             NotRunningError: the actor at the address has ended.
         """
         try:
-            self._thespian_system_base.tell(address, message)
+            self._base.tell(address, message)
         except ActorSystemException as error:
             raise NotRunningError(f"the actor at {format_address(address)} has ended") from error
 
@@ -154,46 +141,38 @@ class ActorSystemConnection:
         Returns:
             A function that returns True when it is certain that the actor has ended, and did not get the message.
         """
-        track = self._thespian_system_base._tx_to_actor(address, message)  # noqa: SLF001 - `tell` waits, however silent the actor is
+        track = self._base._tx_to_actor(address, message)  # noqa: SLF001 - `tell` waits, however silent the actor is
         return lambda: track.failure == SendStatus.DeadTarget
 
     def ping_admin(self) -> None:
         """Start sending a ping to the administrator; `receive` continues the transmission while it waits."""
-        self._thespian_system_base._tx_to_admin(QueryExists())  # noqa: SLF001 - its public methods wait for the answer
+        self._base._tx_to_admin(QueryExists())  # noqa: SLF001 - its public methods wait for the answer
 
     @property
     def is_admin_send_pending(self) -> bool:
-        """Whether a message to the actor system's administrator is still being sent."""
-        return bool(self._thespian_system_base.transport.has_pending_message(self._thespian_system_base.adminAddr))
+        return bool(self._base.transport.has_pending_message(self._base.adminAddr))
 
     def create_actor(self, actor_class: type) -> ActorAddress:
-        """Create an actor directly below the administrator.
-
-        Raises:
-            NotRunningError: the actor system ended meanwhile, or did not answer.
-        """
+        """Create an actor directly below the admin. Raise a NotRunningError if that has ended, or does not answer."""
         try:
-            return self._thespian_system_base.newPrimaryActor(actor_class, None, None)
+            return self._base.newPrimaryActor(actor_class, None, None)
         except ActorSystemException as error:
             raise NotRunningError(f"the actor system did not create {actor_class.__name__}: {error}") from error
 
     def receive(self, timeout_s: float | None, *, watch_fds: Iterable[int] = ()) -> Any:
-        """Return the next message, `ReadableDescriptors` if a watched descriptor is readable, or None on timeout.
-
-        If `timeout_s` is None, there is no timeout.
-        """
+        """Return the next message, `ReadableDescriptors`, or None after the timeout, if there is one."""
         deadline = None if timeout_s is None else time.monotonic() + timeout_s
-        self._thespian_system_base.transport.set_watch(list(watch_fds))
+        self._base.transport.set_watch(list(watch_fds))
         try:
             return self._receive_next(deadline)
         finally:
             # Otherwise the descriptors would wake Thespian's own exchanges, such as a shutdown.
-            self._thespian_system_base.transport.set_watch([])
+            self._base.transport.set_watch([])
 
     def _receive_next(self, deadline: float | None) -> Any:
         while True:
             remaining = None if deadline is None else timedelta(seconds=max(0.0, deadline - time.monotonic()))
-            envelope = self._thespian_system_base._run_transport(remaining)  # noqa: SLF001 - see above
+            envelope = self._base._run_transport(remaining)  # noqa: SLF001 - see above
             if isinstance(envelope, ReceiveEnvelope):
                 message = envelope.message
                 if isinstance(message, WatchMessage):
@@ -205,12 +184,10 @@ class ActorSystemConnection:
 
     @staticmethod
     def parse_address(text: str) -> ActorAddress:
-        """Parse an address that `format_address` wrote."""
         return SealedTCPTransport.getAddressFromString(text)
 
     def close(self) -> None:
-        """Close this process's connection to the actor system."""
-        self._thespian_system_base.transport.close()
+        self._base.transport.close()
 
 
 def format_address(address: ActorAddress) -> str:

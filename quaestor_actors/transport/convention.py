@@ -2,10 +2,10 @@
 
 This replaces Thespian's "convention", its protocol for several hosts. There, hosts know each other only through one
 leader, and with several possible leaders they switch between them as leaders come and go. Here there is no leader:
+each host's admin sends the others a registration as its heartbeat, and drops hosts that are silent for a while.
 
-each host's administrator process sends the others a registration as its heartbeat, and drops hosts that are silent
-for a while. Actors that have called `Actor.notifyOnSystemRegistrationChanges` are notified when a host joins, leaves,
-or changes its capabilities. Each heartbeat has its sender's capabilities, so `createActor` with requirements works.
+Actors that have called `Actor.notifyOnSystemRegistrationChanges` are notified when a host joins, leaves, or changes
+its capabilities. Each heartbeat has its sender's capabilities, so `createActor` with requirements works.
 """
 
 from __future__ import annotations
@@ -32,92 +32,72 @@ from quaestor_actors.core.hosts.capabilities import (
 from quaestor_actors.transport import settings
 
 START_ID_CAPABILITY = "Quaestor Start"
-"""The name of the Thespian capability whose value differs between two starts of the same host."""
+"""Its value differs between two starts of the same host."""
 
 HEARTBEAT_INTERVAL = timedelta(seconds=0.5)
-"""The interval at which each host sends a heartbeat (a registration) to every other host."""
-
 HEARTBEAT_TIMEOUT = timedelta(seconds=1.6)
-"""The time without heartbeats after which a host counts as lost.
-
-It is three heartbeat intervals and a tenth of a second.
-
-All hosts must know of a loss within two seconds. This leaves 0.4 s for a busy machine.
-"""
+"""Three intervals and a tenth of a second. All hosts must know of a loss within two seconds, also on a busy machine."""
 
 STALL_THRESHOLD_S = 0.25
-"""The seconds by which the periodic check of heartbeats may run late before this host counts as stalled.
+"""This host has stalled if its check of the heartbeats is so late.
 
 After a stall, other hosts may seem silent only because this host has not read their latest heartbeats yet.
 """
 
 STALL_GRACE_PERIOD = 2 * HEARTBEAT_INTERVAL
-"""The extra time that silent hosts get to send a heartbeat after this host has stalled: two intervals.
+"""Silent hosts get this extra time after a stall, whose cause may have delayed them, too."""
 
-Whatever stalled this host may have delayed the other hosts, too.
-"""
-
-EXCUSED_SHARE_OF_CPU_WAITS = 0.8
+EXCUSED_WAITS = 0.8
 """The share of this process's waits for a CPU that does not count as the silence of other hosts.
 
 It can neither read nor acknowledge their heartbeats meanwhile. With less than 1, even a starved host notices a loss.
 """
 
-REJECTED_HEARTBEATS_THRESHOLD = 3
-"""The number of consecutive rejected heartbeats after which another host counts as refusing this host.
-
-A host that is stopping may reject a single one.
-"""
+MAX_REJECTIONS = 3
+"""After so many heartbeats in a row, a host counts as refusing this one. A host that is stopping may reject one."""
 
 
 class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian has no type information
-    """Tracks which other hosts are alive, in place of Thespian's own convention state.
-
-    Its methods return the messages to send.
-    """
+    """It takes the place of Thespian's own state. Its methods return the messages to send."""
 
     def __init__(self, address: ActorAddress, capabilities: Capabilities, *arguments: Any) -> None:
-        """Start with no known hosts. The arguments are Thespian's."""
         super().__init__(address, capabilities, *arguments)
         self._conventionAddress = [None]
         # The administrator sleeps until this timer expires, and reads it again only then.
         self._conventionRegistration = ExpirationTimer(HEARTBEAT_INTERVAL)
-        self._heartbeats_checked_at = currentTime()
-        self._waited_for_cpu_s = _read_own_cpu_wait_s()
-        self._rejected_heartbeats_by_host: dict[str, int] = {}
+        self._checked_at = currentTime()
+        self._waited_s = _read_cpu_wait_s()
+        self._rejections: dict[str, int] = {}
         """The number of heartbeats in a row that each other host has rejected."""
-        self._unsent_rejection_notifications: list[ActorSystemConventionUpdate] = []
-        """The queued notifications for subscribed actors that a host rejects our heartbeats, or no longer does."""
+        self._notices: list[ActorSystemConventionUpdate] = []
+        """For subscribed actors: a host rejects our heartbeats, or no longer does."""
 
     @property
-    def _peer_addresses(self) -> list[ActorAddress]:
+    def _peers(self) -> list[ActorAddress]:
         return [each for each in _parse_addresses(settings.get_access().peer_admin_addresses) if each != self.myAddress]
 
     def isConventionLeader(self) -> bool:  # noqa: N802 - Thespian's name
-        """Return True, because every host acts as its own convention leader."""
+        """Every host is its own leader."""
         return True
 
     def setup_convention(self, activation: bool = False) -> list[TransmitIntent]:  # noqa: FBT001, FBT002 - Thespian's signature
         """Send a heartbeat to every other host. Thespian also calls this when our capabilities have changed."""
         self._has_been_activated |= activation
         self._conventionRegistration = ExpirationTimer(HEARTBEAT_INTERVAL)
-        for removed in self._rejected_heartbeats_by_host.keys() - map(str, self._peer_addresses):
-            del self._rejected_heartbeats_by_host[removed]
-        return [
-            self._build_heartbeat(peer, first=self._conventionMembers.find(peer) is None)
-            for peer in self._peer_addresses
-        ]
+        for removed in self._rejections.keys() - map(str, self._peers):
+            del self._rejections[removed]
+        return [self._build_heartbeat(peer, first=self._conventionMembers.find(peer) is None) for peer in self._peers]
 
     def got_convention_register(self, message: ConventionRegister) -> list[Any]:
         """Handle another host's heartbeat, and answer at once if that host does not know this one yet."""
         peer, answers = message.adminAddress, []
-        if peer not in self._peer_addresses:
+        if peer not in self._peers:
             # The other host's configuration has this host, but ours does not have the other one.
             return []
         known = self._conventionMembers.find(peer)
         # A restarted host may have received our heartbeat before it sent its own. Then `firstTime` is not set, although
         # the host has started again.
-        if known is not None and _get_start_id(known.remoteCapabilities) != _get_start_id(message.capabilities):
+        if known is not None and _start_id(known.remoteCapabilities) != _start_id(message.capabilities):
             answers += self._remote_system_cleanup(peer)
             known = None
         has_changed = known is None or known.remoteCapabilities != message.capabilities
@@ -142,25 +122,25 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
 
     def check_convention(self) -> list[Any]:
         """Drop silent hosts, and send heartbeats to the others when they are due."""
-        self._add_own_cpu_waits_to_deadlines()
+        self._excuse_cpu_waits()
         now = currentTime()
-        if now - self._heartbeats_checked_at > HEARTBEAT_INTERVAL.total_seconds() + STALL_THRESHOLD_S:
-            self._extend_heartbeat_deadlines(now)
-        self._heartbeats_checked_at = now
+        if now - self._checked_at > HEARTBEAT_INTERVAL.total_seconds() + STALL_THRESHOLD_S:
+            self._pardon(now)
+        self._checked_at = now
         sends = self._convention_leader_checks(now)
         if self._conventionRegistration.view(now).expired():
             sends = [*sends, *self.setup_convention()]
-        refusals, self._unsent_rejection_notifications = self._unsent_rejection_notifications, []
+        refusals, self._notices = self._notices, []
         unknown = (each for each in refusals if self._conventionMembers.find(each.remoteAdminAddress) is None)
         return [*sends, *(intent for each in unknown for intent in self._notifications_of(each))]
 
-    def _add_own_cpu_waits_to_deadlines(self) -> None:
-        before_s, self._waited_for_cpu_s = self._waited_for_cpu_s, _read_own_cpu_wait_s()
-        excused_s = EXCUSED_SHARE_OF_CPU_WAITS * (self._waited_for_cpu_s - before_s)
+    def _excuse_cpu_waits(self) -> None:
+        before_s, self._waited_s = self._waited_s, _read_cpu_wait_s()
+        excused_s = EXCUSED_WAITS * (self._waited_s - before_s)
         for member in self._conventionMembers.values():
             member.registryValid._time_to_quit += excused_s  # noqa: SLF001 - no public way
 
-    def _extend_heartbeat_deadlines(self, now: float) -> None:
+    def _pardon(self, now: float) -> None:
         """Give each host with an overdue heartbeat more time, once, because this host itself has stalled."""
         for member in self._conventionMembers.values():
             if member.registryValid.view(now).expired() and not member.is_pardoned:
@@ -173,7 +153,6 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         return min([self._conventionRegistration.view(now), *ends])
 
     def exit_convention(self) -> list[TransmitIntent]:
-        """Send a deregistration to all known hosts."""
         farewell = ConventionDeRegister(self.myAddress)
         known = [member.remoteAddress for member in self._conventionMembers.values()]
         return [TransmitIntent(peer, farewell, maxPeriod=HEARTBEAT_INTERVAL) for peer in known]
@@ -181,37 +160,25 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
     def _build_heartbeat(self, peer: ActorAddress, *, first: bool) -> TransmitIntent:
         # A heartbeat that cannot be delivered is useless when the next one is due, so it expires.
         message = ConventionRegister(self.myAddress, dict(self.capabilities), first)
-        return TransmitIntent(
-            peer,
-            message,
-            self._track_heartbeat_rejections,
-            self._track_heartbeat_rejections,
-            maxPeriod=HEARTBEAT_INTERVAL,
-        )
+        return TransmitIntent(peer, message, self._on_sent, self._on_sent, maxPeriod=HEARTBEAT_INTERVAL)
 
-    def _track_heartbeat_rejections(self, result: Any, heartbeat: TransmitIntent) -> None:
+    def _on_sent(self, result: Any, heartbeat: TransmitIntent) -> None:
         """Count the heartbeats in a row that a host has rejected, and queue a notification from the threshold on.
 
         Every further rejection is notified too, because an actor may have subscribed since the last one. So is the
         first heartbeat that is not rejected.
         """
         peer = heartbeat.targetAddr
-        before = self._rejected_heartbeats_by_host.get(str(peer), 0)
+        before = self._rejections.get(str(peer), 0)
         is_turned_away = result != SendStatus.Sent and getattr(heartbeat, "is_turned_away", False)
-        count = self._rejected_heartbeats_by_host[str(peer)] = before + 1 if is_turned_away else 0
-        if max(before, count) >= REJECTED_HEARTBEATS_THRESHOLD:
-            self._unsent_rejection_notifications.append(
+        count = self._rejections[str(peer)] = before + 1 if is_turned_away else 0
+        if max(before, count) >= MAX_REJECTIONS:
+            self._notices.append(
                 ActorSystemConventionUpdate(peer, {CONNECTION_REFUSED_CAPABILITY: is_turned_away}, False)  # noqa: FBT003 - Thespian's signature
             )
 
 
 def build_capabilities(*, start_id: str, host: str) -> Capabilities:
-    """Return the Thespian capabilities that an administrator needs to connect to the other hosts.
-
-    Args:
-        start_id: A value that differs between two starts of the same host.
-        host: The name of this host.
-    """
     return {
         START_ID_CAPABILITY: start_id,
         HOST_NAME_CAPABILITY: host,
@@ -224,7 +191,7 @@ def install() -> None:
     stock.LocalConventionState = Convention
 
 
-def _read_own_cpu_wait_s() -> float:
+def _read_cpu_wait_s() -> float:
     return proc_stat.read_time_waiting_for_cpu_s("/proc/self")
 
 
@@ -233,5 +200,5 @@ def _parse_addresses(texts: tuple[str, ...]) -> tuple[ActorAddress, ...]:
     return tuple(map(TCPTransport.getAddressFromString, texts))
 
 
-def _get_start_id(capabilities: Capabilities) -> object:
+def _start_id(capabilities: Capabilities) -> object:
     return capabilities.get(START_ID_CAPABILITY)

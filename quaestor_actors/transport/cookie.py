@@ -19,16 +19,15 @@ from quaestor_actors.util.secret_file import ALLOW_ALL_FLAWS_RULES, load_secret
 
 __all__ = ["COOKIE_BYTES", "is_cookie_incomplete", "load_cookie", "load_or_create_cookie"]
 
-_NO_SPACE_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
+_NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 
 
 def load_or_create_cookie(path: Path) -> bytes:
     """Return the cookie, creating a random one if neither its file nor its environment variable exists.
 
-    An incomplete file, as left by a full disk or a power failure, counts as missing. As soon as a
-    process can have read a complete cookie, the file does not change any more, however many processes call this
-    function at once. If the disk has no space for the file, the new cookie is returned unsaved; the caller saves it
-    when that is possible.
+    An incomplete file, as left by a full disk or a power failure, counts as missing. As soon as a process can have read
+    a complete cookie, the file does not change any more, however many processes call this function at once. If the
+    disk has no space for the file, the new cookie is returned unsaved; the caller saves it when that is possible.
 
     Raises:
         OperationError: the cookie cannot be used; the message names the file and the remedy.
@@ -37,20 +36,17 @@ def load_or_create_cookie(path: Path) -> bytes:
         return load_cookie(path)
     created = os.urandom(COOKIE_BYTES)
     try:
-        while not _is_cookie_file_complete(path):
-            _replace_incomplete_file(path, created)
+        while not _must_stay(path):
+            _replace(path, created)
     except OSError as error:
-        if error.errno in _NO_SPACE_ERRNOS:
+        if error.errno in _NO_SPACE:
             return created
         raise OperationError(f"cannot write the cluster's cookie {path}: {error.strerror}") from error
     return load_cookie(path)
 
 
-def _is_cookie_file_complete(path: Path) -> bool:
-    """Return whether the cookie file must be left as it is, because it is neither missing nor incomplete.
-
-    The result is also True for a symbolic link or an unreadable file, which only the user may correct.
-    """
+def _must_stay(path: Path) -> bool:
+    """Return True for a complete file, and for a link or an unreadable file, which only the user may correct."""
     try:
         return not is_cookie_incomplete(load_secret(path, ALLOW_ALL_FLAWS_RULES)) or path.is_symlink()
     except FileNotFoundError:
@@ -59,13 +55,13 @@ def _is_cookie_file_complete(path: Path) -> bool:
         return True
 
 
-def _replace_incomplete_file(path: Path, cookie: bytes) -> None:
+def _replace(path: Path, cookie: bytes) -> None:
     """Write the cookie over an incomplete or missing file, unless another process has just done so."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
     with os.fdopen(descriptor, "rb") as torn:
         # Another process may have replaced the file while this one waited for the lock.
         fcntl.flock(torn, fcntl.LOCK_EX)
-        if is_cookie_incomplete(torn.read()) and _is_open_file_still_at_path(torn, path):
+        if is_cookie_incomplete(torn.read()) and _is_at(torn, path):
             try:
                 write_atomically(path, cookie, is_synced=True)
             except OSError:
@@ -73,7 +69,7 @@ def _replace_incomplete_file(path: Path, cookie: bytes) -> None:
                 raise
 
 
-def _is_open_file_still_at_path(file: IO[bytes], path: Path) -> bool:
+def _is_at(file: IO[bytes], path: Path) -> bool:
     try:
         return os.path.samestat(os.fstat(file.fileno()), path.lstat())
     except FileNotFoundError:
@@ -81,17 +77,13 @@ def _is_open_file_still_at_path(file: IO[bytes], path: Path) -> bool:
 
 
 def load_cookie(path: Path) -> bytes:
-    """Return the cookie of an existing cluster.
-
-    Raises:
-        OperationError: the cookie is missing, or cannot be used; the message names the file and the remedy.
-    """
+    """Return the cookie of an existing cluster, or raise an OperationError that names the file and the remedy."""
     if (digits := os.environ.pop(COOKIE_VARIABLE, None)) is not None:
-        return _parse_hex_cookie(digits)
+        return _parse_hex(digits)
     return read_cookie(path, remedy="stop the cluster and delete it")
 
 
-def _parse_hex_cookie(digits: str) -> bytes:
+def _parse_hex(digits: str) -> bytes:
     try:
         cookie = bytes.fromhex(digits)
     except ValueError:

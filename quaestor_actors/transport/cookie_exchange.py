@@ -17,7 +17,7 @@ from quaestor_actors.errors import OperationError
 
 _KEY_BYTES = 32
 _NONCE = bytes(12)
-"""The nonce of AES-GCM. It can be constant, because each key encrypts one message."""
+"""It can be constant, because each key encrypts one message."""
 
 
 class CookieReceiver:

@@ -9,14 +9,13 @@ from itertools import pairwise
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.parent_process import die_when_launcher_dies, die_with_parent
-from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
+from quaestor_actors.adapters.machine.proc_stat import identify_self
 from quaestor_actors.adapters.output.output_file import open_quaestor_process_log
 from quaestor_actors.transport.settings import TransportSettings
 from quaestor_actors.util.atomic_file import write_atomically
 
 
 def set_up_process(settings: TransportSettings, *, is_admin: bool, kept_fds: Iterable[int]) -> None:
-    """Prepare this freshly forked process to run an actor or Thespian's administrator."""
     # The child does not need the parent's descriptors: endpoints, pidfds, locked files. An inherited listening socket
     # would keep its port taken after its owner's death.
     for kept, next_kept in pairwise((2, *sorted(kept_fds), os.sysconf("SC_OPEN_MAX"))):
@@ -26,26 +25,27 @@ def set_up_process(settings: TransportSettings, *, is_admin: bool, kept_fds: Ite
         return
     if settings.launcher_pid is not None:
         die_when_launcher_dies(settings.launcher_pid)
-    if settings.admin_startup_check is not None and not settings.admin_startup_check():
+    if settings.sign_in is not None and not settings.sign_in():
         os._exit(1)
     if settings.log_path is not None:
         # No process below may hold on to the terminal of the launcher.
-        _redirect_descriptor(0, os.open(os.devnull, os.O_RDONLY))
+        _redirect(0, os.open(os.devnull, os.O_RDONLY))
         output = open_quaestor_process_log(settings.log_path)
         os.dup2(output, 1)
-        _redirect_descriptor(2, output)
+        _redirect(2, output)
     if settings.pid_path is not None:
         _write_pid(settings.pid_path)
 
 
 def _write_pid(path: Path) -> None:
+    own = identify_self()
     try:
-        write_atomically(path, f"{os.getpid()} {read_start_ticks(os.getpid())}")
+        write_atomically(path, f"{own.pid} {own.start_ticks}")
     except OSError as error:
         # Only the launcher that follows a killed one needs the file. Members without supervisors would be worse.
         logging.getLogger("transport").warning("cannot write %s: %s", path, error.strerror or error)
 
 
-def _redirect_descriptor(target: int, descriptor: int) -> None:
+def _redirect(target: int, descriptor: int) -> None:
     os.dup2(descriptor, target)
     os.close(descriptor)

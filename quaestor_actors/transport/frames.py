@@ -7,7 +7,7 @@ from __future__ import annotations
 
 MAX_FRAME_BYTES = 4 * 1024 * 1024
 MAX_LENGTH_DIGITS = 7
-_LENGTH_SEPARATOR = ord(">")
+_SEPARATOR = ord(">")
 
 
 class MalformedFrameError(Exception):
@@ -15,51 +15,38 @@ class MalformedFrameError(Exception):
 
 
 def to_wire(frame: bytes) -> bytes:
-    """Return a frame with its length in front.
-
-    Raises:
-        MalformedFrameError: the frame is too long for any receiver.
-    """
+    """Put the length in front. Raise a MalformedFrameError if the frame is too long for any receiver."""
     if len(frame) > MAX_FRAME_BYTES:
         raise MalformedFrameError(f"a message of {len(frame)} bytes is over the limit of {MAX_FRAME_BYTES}")
     return b"%d>%b" % (len(frame), frame)
 
 
 def from_wire(wire: bytes) -> bytes:
-    """Return the frame inside a complete `to_wire` result, without its length prefix."""
     return wire[wire.index(b">") + 1 :]
 
 
 class FrameBuffer:
-    """A buffer that collects one frame from a TCP stream.
-
-    It has the interface of Thespian's ReceiveBuffer, but never deserialises.
-    """
+    """Collects one frame. It has the interface of Thespian's ReceiveBuffer, but never deserialises."""
 
     def __init__(self, _deserialize: object = None) -> None:
-        """Create an empty buffer, ignoring the deserialiser that Thespian passes."""
         self._header = bytearray()
         self._body = bytearray()
-        self._expected_body_bytes: int | None = None
-        self._trailing_bytes = b""
+        self._size: int | None = None
+        self._extra = b""
 
     def addMore(self, data: bytes) -> None:  # noqa: N802 - Thespian's name
-        """Append the next bytes of the stream.
-
-        Raises:
-            MalformedFrameError: they cannot belong to a frame.
-        """
-        if self._expected_body_bytes is None:
+        """Raise a MalformedFrameError if the bytes cannot belong to a frame."""
+        if self._size is None:
             data = self._consume_header(data)
-        if self._expected_body_bytes is None:
+        if self._size is None:
             return
-        missing = self._expected_body_bytes - len(self._body)
+        missing = self._size - len(self._body)
         self._body += data[:missing]
-        self._trailing_bytes += data[missing:]
+        self._extra += data[missing:]
 
     def _consume_header(self, data: bytes) -> bytes:
         for position, byte in enumerate(data):
-            if byte == _LENGTH_SEPARATOR:
+            if byte == _SEPARATOR:
                 self._finish_header()
                 return data[position + 1 :]
             if not 0x30 <= byte <= 0x39 or len(self._header) >= MAX_LENGTH_DIGITS:  # noqa: PLR2004 - '0' to '9'
@@ -71,26 +58,21 @@ class FrameBuffer:
         size = int(self._header) if self._header else 0
         if not 0 < size <= MAX_FRAME_BYTES:
             raise MalformedFrameError("its length is impossible")
-        self._expected_body_bytes = size
+        self._size = size
 
     def is_empty(self) -> bool:
-        """Return whether no byte has come yet."""
         return not self._header
 
     def remainingAmount(self) -> int:  # noqa: N802 - Thespian's name
         """Return the maximum number of bytes to read next."""
-        return (
-            MAX_LENGTH_DIGITS + 1 if self._expected_body_bytes is None else self._expected_body_bytes - len(self._body)
-        )
+        return MAX_LENGTH_DIGITS + 1 if self._size is None else self._size - len(self._body)
 
     def isDone(self) -> bool:  # noqa: N802 - Thespian's name
-        """Return whether the frame is complete."""
-        return self._expected_body_bytes is not None and len(self._body) == self._expected_body_bytes
+        return self._size is not None and len(self._body) == self._size
 
     def removeExtra(self) -> None:  # noqa: N802 - Thespian's name
-        """Discard the bytes that follow the frame."""
-        self._trailing_bytes = b""
+        self._extra = b""
 
     def completed(self) -> tuple[bytes, bytes] | None:
         """Return the sealed frame and the bytes that follow it, or None if the frame is incomplete."""
-        return (bytes(self._body), self._trailing_bytes) if self.isDone() else None
+        return (bytes(self._body), self._extra) if self.isDone() else None

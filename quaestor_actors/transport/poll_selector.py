@@ -20,7 +20,7 @@ from quaestor_actors.adapters.machine.heartbeat import Heartbeat
 EVENT_READ = 1
 EVENT_WRITE = 2
 
-_heartbeats_by_listener: dict[int, Heartbeat] = {}
+_heartbeats: dict[int, Heartbeat] = {}
 
 
 def start_heartbeat(heartbeat: Heartbeat, *, listener: int) -> None:
@@ -28,49 +28,38 @@ def start_heartbeat(heartbeat: Heartbeat, *, listener: int) -> None:
 
     Thespian leaves that socket out while it only sends, and handles no messages.
     """
-    _heartbeats_by_listener[listener] = heartbeat
+    _heartbeats[listener] = heartbeat
 
 
 def stop_heartbeat() -> None:
-    """Beat no more."""
-    _heartbeats_by_listener.clear()
+    _heartbeats.clear()
 
 
 class SelectorKey(NamedTuple):
-    """A registered file descriptor, like `selectors.SelectorKey`."""
-
     fd: int
 
 
 class DefaultSelector:
-    """A single-use selector that waits for many file descriptors with one `poll` call."""
+    """For a single use."""
 
     def __init__(self) -> None:
-        """Begin without descriptors."""
         self._poll = select.poll()
-        self._event_masks_by_descriptor: dict[int, int] = {}
+        self._events: dict[int, int] = {}
 
     def register(self, descriptor: int, event: int) -> None:
-        """Register a descriptor to be watched for readability or writability."""
         self._poll.register(descriptor, select.POLLIN if event == EVENT_READ else select.POLLOUT)
-        self._event_masks_by_descriptor[descriptor] = event
+        self._events[descriptor] = event
 
     def select(self, timeout_s: float | None) -> list[tuple[SelectorKey, int]]:
-        """Wait up to `timeout_s`, and return the descriptors that are ready or whose other end is closed.
-
-        If `timeout_s` is None, there is no timeout.
-
-        Raises:
-            OSError: one of the descriptors is closed.
-        """
+        """Return the descriptors that are ready, or whose other end is closed. Raise an OSError for a closed one."""
         found = self._wait(timeout_s)
         if any(events & select.POLLNVAL for _, events in found):
             raise OSError(errno.EBADF, os.strerror(errno.EBADF))
-        return [(SelectorKey(descriptor), self._event_masks_by_descriptor[descriptor]) for descriptor, _ in found]
+        return [(SelectorKey(descriptor), self._events[descriptor]) for descriptor, _ in found]
 
     def _wait(self, timeout_s: float | None) -> list[tuple[int, int]]:
-        for listener, heartbeat in _heartbeats_by_listener.items():
-            if listener in self._event_masks_by_descriptor:
+        for listener, heartbeat in _heartbeats.items():
+            if listener in self._events:
                 return self._wait_and_beat(math.inf if timeout_s is None else timeout_s, heartbeat)
         return self._poll.poll(None if timeout_s is None else _to_milliseconds(timeout_s))
 

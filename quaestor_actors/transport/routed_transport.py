@@ -40,19 +40,19 @@ class RoutedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
             else:
                 self.socket, own.router_port = routing.ListenerPair(self.socket, routed), admin[1]
 
-    def enable_routing_if_offered(self, admin: ActorAddress) -> None:
+    def accept_routing(self, admin: ActorAddress) -> None:
         """Enable routing in a client program, if the address from which the administrator has answered offers it."""
         if hasattr(admin.addressDetails, "router_uid"):
             self.enable_routing(admin.addressDetails.router_uid)
 
     @abstractmethod
-    def _log_rejected_frame(self, connection: Any, error: Exception) -> None:
+    def _log_refusal(self, connection: Any, error: Exception) -> None:
         """Log that a connection was refused."""
 
     # The administrator
 
     def _handleReadableIncoming(self, incoming: Any, has_exclusive_flag: Any = False) -> Any:  # noqa: N802, FBT002 - Thespian's signature
-        if not (self._is_router and _is_routing_request(incoming)):
+        if not (self._is_router and _asks_for_route(incoming)):
             return super()._handleReadableIncoming(incoming, has_exclusive_flag)
         try:
             # The sender waits for the answer, so nothing follows the line.
@@ -62,7 +62,7 @@ class RoutedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
                 return incoming
             routing.route_connection(incoming.socket, request)
         except OSError as error:
-            self._log_rejected_frame(incoming.socket, error)
+            self._log_refusal(incoming.socket, error)
         incoming.socket.close()
         return None
 
@@ -96,7 +96,7 @@ class RoutedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         try:
             intent.socket.send(routing.format_request(str(intent.targetAddr.addressDetails.sockname[1])))
         except OSError as error:
-            return self._handle_routing_error(intent, error)
+            return self._on_route_error(intent, error)
         # Thespian's loop waits for input only at this stage.
         intent.stage = self._XMITStepWaitForAck
         return True
@@ -108,14 +108,14 @@ class RoutedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         try:
             answer = intent.socket.recv(1)
         except OSError as error:
-            return self._handle_routing_error(intent, error)
+            return self._on_route_error(intent, error)
         if answer == routing.NO_LISTENER:
             return self._finishIntent(intent, SendStatus.DeadTarget)
         intent.awaits_route = False
         intent.stage = self._XMITStepSendData if answer == routing.ROUTED else self._XMITStepRetry
         return self._nextTransmitStep(intent)
 
-    def _handle_routing_error(self, intent: Any, error: OSError) -> Any:
+    def _on_route_error(self, intent: Any, error: OSError) -> Any:
         if isinstance(error, BlockingIOError):
             return True
         if isinstance(error, ConnectionRefusedError):
@@ -125,7 +125,7 @@ class RoutedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         return self._nextTransmitStep(intent)
 
 
-def _is_routing_request(incoming: Any) -> bool:
+def _asks_for_route(incoming: Any) -> bool:
     """Return whether a connection begins with a request line, and not with a frame."""
     if hasattr(incoming, "routing_request"):
         return True

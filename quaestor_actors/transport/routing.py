@@ -19,12 +19,11 @@ REQUEST_PREFIX = b"@"
 """The first byte of a request line. A frame begins with a digit."""
 MAX_REQUEST_BYTES = 32
 ROUTED = b"+"
-"""The administrator's answer when it passes the connection on."""
+"""The admin's answer when it passes the connection on."""
 NO_LISTENER = b"-"
-"""The administrator's answer when no process listens under the name."""
 
 DESCRIPTOR_TIMEOUT_S = 0.5
-"""The seconds that a listener waits for the descriptor, which the administrator sends right after it has connected."""
+"""How long a listener waits for the descriptor, which the admin sends right after it has connected."""
 
 _REQUEST = re.compile(rb"@([a-z0-9-]+)\n")
 
@@ -38,7 +37,7 @@ def format_request(name: str) -> bytes:
     return REQUEST_PREFIX + name.encode() + b"\n"
 
 
-def _derive_socket_address(admin: tuple[str, int], name: str) -> str:
+def _socket_address(admin: tuple[str, int], name: str) -> str:
     """Return an abstract address, which belongs to the network namespace like a port, and ends with its process."""
     return f"\0quaestor-route/{admin[0]}:{admin[1]}/{name}"
 
@@ -84,7 +83,7 @@ def route_connection(connection: socket.socket, request: bytes) -> None:
         raise ConnectionError("it names no listener")
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as listener:
         try:
-            listener.connect(_derive_socket_address(connection.getsockname(), match[1].decode()))
+            listener.connect(_socket_address(connection.getsockname(), match[1].decode()))
         except ConnectionRefusedError:
             connection.send(NO_LISTENER)
             return
@@ -111,7 +110,7 @@ class RoutedListener:
         self._admin_uid = os.geteuid() if admin_uid is None else admin_uid
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         try:
-            self._socket.bind(_derive_socket_address(admin, name))
+            self._socket.bind(_socket_address(admin, name))
             self._socket.listen(socket.SOMAXCONN)
         except OSError:
             self._socket.close()
@@ -143,7 +142,6 @@ class RoutedListener:
         return connection, peer
 
     def close(self) -> None:
-        """Stop listening."""
         self._socket.close()
 
 
@@ -151,7 +149,6 @@ class ListenerPair:
     """An endpoint's TCP socket and its `RoutedListener`, as the one listening socket that Thespian's loop expects."""
 
     def __init__(self, direct: socket.socket, routed: RoutedListener) -> None:
-        """Take over both listeners."""
         self._listeners: dict[int, socket.socket | RoutedListener] = {direct.fileno(): direct, routed.fileno(): routed}
         self._epoll = select.epoll()
         for descriptor in self._listeners:
@@ -162,17 +159,11 @@ class ListenerPair:
         return self._epoll.fileno()
 
     def accept(self) -> tuple[socket.socket, tuple[str, int]]:
-        """Return the next connection, and the address that it comes from.
-
-        Raises:
-            OSError: none can be accepted.
-        """
         for descriptor, _ in self._epoll.poll(0, 1):
             return self._listeners[descriptor].accept()
         raise BlockingIOError("no connection waits")
 
     def close(self) -> None:
-        """Close both listeners."""
         self._epoll.close()
         for listener in self._listeners.values():
             listener.close()

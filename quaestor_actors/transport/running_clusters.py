@@ -26,10 +26,7 @@ from quaestor_actors.transport import cookie
 from quaestor_actors.util.data_classes import dataclass
 
 DIRECTORY_RESTORE_TIMEOUT_S = 3.0
-"""The seconds to wait for a launcher to recreate its runtime directory after someone has deleted it.
-
-The launcher checks the directory every second.
-"""
+"""How long a launcher gets to create its runtime directory again. It checks that every second."""
 POLL_INTERVAL_S = 0.05
 
 
@@ -44,8 +41,7 @@ def list_running_clusters(base: Path) -> list[Path]:
     except PermissionError as error:
         raise OperationError(
             f"cannot read {base}: {error.strerror}; ask as {get_owner_name(base)}, who runs clusters there, "
-            "or name another "
-            "directory in QUAESTOR_RUNTIME_DIR"
+            "or name another directory in QUAESTOR_RUNTIME_DIR"
         ) from error
     return [
         directory
@@ -63,7 +59,6 @@ def is_cluster_directory_readable(directory: Path) -> bool:
 
 
 def get_owner_name(path: Path) -> str:
-    """Return the name of a directory's owner."""
     import pwd  # noqa: PLC0415 - only error messages need it
 
     try:
@@ -72,20 +67,10 @@ def get_owner_name(path: Path) -> str:
         return "the user"
 
 
-def _describe_unreadable_clusters(base: Path, name: str | None) -> str:
-    """Return the part of an error message that lists the clusters that this user cannot read.
-
-    These clusters may or may not be running.
-    """
-    closed = (
-        [
-            each
-            for each in _filter_directories_by_cluster_name(base.iterdir(), name)
-            if each.is_dir() and not is_cluster_directory_readable(each)
-        ]
-        if base.is_dir()
-        else []
-    )
+def _describe_unreadable(base: Path, name: str | None) -> str:
+    """Return the end of an error message. These clusters may or may not be running."""
+    found = _with_name(base.iterdir(), name) if base.is_dir() else []
+    closed = [each for each in found if each.is_dir() and not is_cluster_directory_readable(each)]
     return "".join(f"; {each.name} is {get_owner_name(each)}'s: ask as that user" for each in sorted(closed))
 
 
@@ -96,34 +81,29 @@ def find_cluster(base: Path, name: str | None) -> Path:
         NotRunningError: no cluster of this name runs, or its directory was removed, and cannot be restored.
         OperationError: several clusters run, and `name` is None.
     """
-    running = _filter_directories_by_cluster_name(list_running_clusters(base), name)
+    running = _with_name(list_running_clusters(base), name)
     if not running:
         if lost := find_unreachable_clusters(base, name):
             raise NotRunningError("; ".join(f"{each.problem}; {each.remedy}" for each in lost))
         # The directory may have come back between the two checks.
-        running = _filter_directories_by_cluster_name(list_running_clusters(base), name)
+        running = _with_name(list_running_clusters(base), name)
     if not running:
         left = {each: members for each, members in find_orphans_under(base).items() if name in {None, each}}
-        raise NotRunningError(
-            _describe_no_running_cluster(base, name, left, remedy="; start one with: quaestor cluster")
-        )
+        raise NotRunningError(_describe_none(base, name, left, remedy="; start one with: quaestor cluster"))
     meant = select_default_cluster_candidates([directory.name for directory in running])
     if len(meant) > 1:
         raise OperationError(f"several clusters run here: {', '.join(meant)}; name one with --cluster")
     return base / meant[0]
 
 
-def _describe_no_running_cluster(
-    base: Path, name: str | None, orphans: Mapping[str, Mapping[int, str]], *, remedy: str = ""
-) -> str:
-    """Return the error message that no cluster runs here, listing any orphaned members."""
+def _describe_none(base: Path, name: str | None, orphans: Mapping[str, Mapping[int, str]], *, remedy: str = "") -> str:
     from quaestor_actors.core.diagnosis.problems import describe_leftover_members  # noqa: PLC0415 - only this error message needs it
 
     what = "no cluster is running" if name is None else f"no cluster {name!r} is running"
     others = "".join(
         f"; of {cluster} {describe_leftover_members(members, cluster)}" for cluster, members in orphans.items()
     )
-    return f"{what} here (looked in {base}){remedy}{others}{_describe_unreadable_clusters(base, name)}"
+    return f"{what} here (looked in {base}){remedy}{others}{_describe_unreadable(base, name)}"
 
 
 def format_command(command: str, base: Path, name: str) -> str:
@@ -167,18 +147,13 @@ def is_cluster_alive(directory: Path) -> bool:
 
 def find_orphans_of_cluster(environ: Mapping[str, str], name: str) -> dict[int, str] | None:
     """Return a cluster's orphaned members by pid, or None if the cluster is still running."""
-    if any(is_cluster_alive(place / name) for place in _list_base_directories(environ)):
+    if any(is_cluster_alive(place / name) for place in _list_bases(environ)):
         return None
     return find_orphans(environ, name).get(name, {})
 
 
 def find_orphans(environ: Mapping[str, str], name: str | None) -> dict[str, dict[int, str]]:
-    """Return the members that run without their cluster, by cluster name and pid.
-
-    Args:
-        environ: the environment of a command, which names the directory of the running clusters.
-        name: the cluster's name; None: all clusters of this user.
-    """
+    """Return the members that run without their cluster, by its name and their pid. None names all of this user."""
     found: dict[str, dict[int, str]] = {}
     for directory, members in find_orphans_by_runtime_directory(environ, name).items():
         found[directory.name] = found.get(directory.name, {}) | members
@@ -189,7 +164,7 @@ def find_orphans_by_runtime_directory(environ: Mapping[str, str], name: str | No
     """Return the members that run without their cluster, by the cluster's runtime directory and pid."""
     return {
         place / cluster: members
-        for place in _list_base_directories(environ)
+        for place in _list_bases(environ)
         for cluster, members in find_orphans_under(place).items()
         if name in {None, cluster}
     }
@@ -197,7 +172,7 @@ def find_orphans_by_runtime_directory(environ: Mapping[str, str], name: str | No
 
 def list_stopped_clusters(environ: Mapping[str, str], name: str | None) -> list[Path]:
     """Return the runtime directories of this user's clusters that do not run, but still have state files."""
-    directories = {each.parent for place in _list_base_directories(environ) for each in place.glob("*/agents")}
+    directories = {each.parent for place in _list_bases(environ) for each in place.glob("*/agents")}
     readable = (each for each in directories if name in {None, each.name} and is_cluster_directory_readable(each))
     # The files come last, because a running cluster may have thousands.
     return sorted(each for each in readable if not is_cluster_alive(each) and any(each.glob("agents/*.json")))
@@ -208,7 +183,7 @@ def find_all_orphans(environ: Mapping[str, str]) -> dict[str, dict[int, str]]:
     return find_orphans(environ, None) if list_stopped_clusters(environ, None) else {}
 
 
-def _list_base_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
+def _list_bases(environ: Mapping[str, str]) -> tuple[Path, ...]:
     return (
         runtime_directory.find_runtime_base_directory(environ),
         *runtime_directory.list_alternative_runtime_base_dirs(environ),
@@ -246,9 +221,9 @@ def find_cluster_of_user(environ: Mapping[str, str], name: str | None) -> Path:
         NotRunningError: no cluster of this name runs.
         OperationError: several clusters run, and `name` is None.
     """
-    places = _list_readable_base_directories(environ)
+    places = _list_readable_bases(environ)
     left = (each for each in places if any(name in {None, cluster} for cluster in find_orphans_under(each)))
-    return find_cluster(next(chain(_iter_bases_with_cluster(places, name), left), places[0]), name)
+    return find_cluster(next(chain(_bases_with(places, name), left), places[0]), name)
 
 
 def find_cluster_if_running(environ: Mapping[str, str], name: str | None) -> Path | None:
@@ -257,21 +232,21 @@ def find_cluster_if_running(environ: Mapping[str, str], name: str | None) -> Pat
     Raises:
         OperationError: several clusters run, and `name` is None.
     """
-    base = next(_iter_bases_with_cluster(_list_readable_base_directories(environ), name), None)
+    base = next(_bases_with(_list_readable_bases(environ), name), None)
     try:
         return None if base is None else find_cluster(base, name)
     except NotRunningError:
         return None
 
 
-def _list_readable_base_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
-    usual, *others = _list_base_directories(environ)
+def _list_readable_bases(environ: Mapping[str, str]) -> tuple[Path, ...]:
+    usual, *others = _list_bases(environ)
     return usual, *(each for each in others if is_cluster_directory_readable(each) or not each.exists())
 
 
-def _iter_bases_with_cluster(places: tuple[Path, ...], name: str | None) -> Iterator[Path]:
-    yield from (each for each in places if _filter_directories_by_cluster_name(list_running_clusters(each), name))
-    yield from (each for each in places if _find_actor_systems_without_pid_file(each, name))
+def _bases_with(places: tuple[Path, ...], name: str | None) -> Iterator[Path]:
+    yield from (each for each in places if _with_name(list_running_clusters(each), name))
+    yield from (each for each in places if _find_unrecorded(each, name))
 
 
 def find_live_cluster(environ: Mapping[str, str], name: str | None) -> Path:
@@ -286,18 +261,18 @@ def find_live_cluster(environ: Mapping[str, str], name: str | None) -> Path:
     try:
         return find_cluster_of_user(environ, name)
     except NotRunningError:
-        living = _list_live_clusters(environ, name)
+        living = _list_live(environ, name)
         if not living:
             base = runtime_directory.find_runtime_base_directory(environ)
-            raise NotRunningError(_describe_no_running_cluster(base, name, find_orphans(environ, name))) from None
+            raise NotRunningError(_describe_none(base, name, find_orphans(environ, name))) from None
     meant = select_default_cluster_candidates(sorted({directory.name for directory in living}))
     if len(meant) > 1:
         raise OperationError(f"several clusters run here: {', '.join(meant)}; name one with --cluster")
     return next(directory for directory in living if directory.name == meant[0])
 
 
-def _list_live_clusters(environ: Mapping[str, str], name: str | None) -> list[Path]:
-    places = [place.absolute() for place in _list_base_directories(environ) if os.access(place, os.R_OK | os.X_OK)]
+def _list_live(environ: Mapping[str, str], name: str | None) -> list[Path]:
+    places = [place.absolute() for place in _list_bases(environ) if os.access(place, os.R_OK | os.X_OK)]
     marked = {
         directory
         for role in (ProcessRole.LAUNCHER, ProcessRole.ACTOR_SYSTEM)
@@ -306,10 +281,10 @@ def _list_live_clusters(environ: Mapping[str, str], name: str | None) -> list[Pa
     marked |= {directory for place in places for directory in process_locks.find_launchers_without_lock(place)}
     there = {directory for place in places for directory in place.iterdir() if directory.is_dir()}
     found = (each for each in marked | there if each.parent in places)
-    return [directory for directory in _filter_directories_by_cluster_name(found, name) if is_cluster_alive(directory)]
+    return [directory for directory in _with_name(found, name) if is_cluster_alive(directory)]
 
 
-def _filter_directories_by_cluster_name(directories: Iterable[Path], name: str | None) -> list[Path]:
+def _with_name(directories: Iterable[Path], name: str | None) -> list[Path]:
     return [directory for directory in directories if name is None or directory.name == name]
 
 
@@ -328,27 +303,24 @@ def find_unreachable_clusters(base: Path, name: str | None = None) -> list[Unrea
     If `name` is given, only that cluster is considered.
     """
     give_up_at = time.monotonic() + DIRECTORY_RESTORE_TIMEOUT_S
-    while (lost := _find_actor_systems_without_pid_file(base, name)) and time.monotonic() < give_up_at:
+    while (lost := _find_unrecorded(base, name)) and time.monotonic() < give_up_at:
         time.sleep(POLL_INTERVAL_S)
     earlier = process_locks.find_launchers_without_lock(base)
-    of_earlier = [
-        _explain_unreachable_legacy_cluster(directory, earlier[directory])
-        for directory in _filter_directories_by_cluster_name(earlier, name)
-    ]
-    return [_explain_unreachable_cluster(directory, actors) for directory, actors in lost.items()] + of_earlier
+    of_earlier = [_explain_earlier(directory, earlier[directory]) for directory in _with_name(earlier, name)]
+    return [_explain(directory, actors) for directory, actors in lost.items()] + of_earlier
 
 
-def _find_actor_systems_without_pid_file(base: Path, name: str | None) -> dict[Path, ProcessId]:
+def _find_unrecorded(base: Path, name: str | None) -> dict[Path, ProcessId]:
     """Return the running actor systems whose process is not recorded in their runtime directory, by directory."""
     marked = process_locks.find_lock_holders(ProcessRole.ACTOR_SYSTEM)
     return {
         directory: marked[directory]
-        for directory in _filter_directories_by_cluster_name(marked, name)
+        for directory in _with_name(marked, name)
         if directory.parent == base.absolute() and runtime_directory.read_actor_system_process(directory) is None
     }
 
 
-def _explain_unreachable_cluster(directory: Path, actors: ProcessId) -> UnreachableCluster:
+def _explain(directory: Path, actors: ProcessId) -> UnreachableCluster:
     name, launcher = directory.name, runtime_directory.find_launcher_pid(directory)
     if launcher is None:
         problem = f"{name} runs without its launcher (actor system pid {actors.pid}), and {directory} was removed"
@@ -363,18 +335,14 @@ def _explain_unreachable_cluster(directory: Path, actors: ProcessId) -> Unreacha
     return UnreachableCluster(directory=directory, problem=problem, remedy=remedy)
 
 
-def _explain_unreachable_legacy_cluster(directory: Path, launcher: int) -> UnreachableCluster:
+def _explain_earlier(directory: Path, launcher: int) -> UnreachableCluster:
     end = shlex.join(("quaestor", "down", "--cluster", directory.name))
     problem = f"{directory.name} runs (launcher pid {launcher}, of an earlier version), but {directory} was removed"
     return UnreachableCluster(directory=directory, problem=problem, remedy=f"stop it, and start it again: {end}")
 
 
 def require_system_record(directory: Path) -> ActorSystemRecord:
-    """Return the record by which commands reach a running cluster.
-
-    Raises:
-        NotRunningError: the cluster has stopped.
-    """
+    """Raise a NotRunningError if the cluster has stopped."""
     record = runtime_directory.read_system_record(directory)
     if record is None:
         raise NotRunningError(f"the cluster {directory.name!r} has just stopped")
@@ -382,11 +350,7 @@ def require_system_record(directory: Path) -> ActorSystemRecord:
 
 
 def load_cluster_cookie(directory: Path, record: ActorSystemRecord) -> bytes:
-    """Return a running cluster's cookie.
-
-    Raises:
-        OperationError: the cookie cannot be used.
-    """
+    """Raise an OperationError if it cannot be used."""
     # `load_cookie` removes the variable, which may be needed again.
     digits = os.environ.get(COOKIE_VARIABLE)
     try:
@@ -400,11 +364,7 @@ class ClusterCookies:
     """The cookies of a running cluster for a program that connects to it, which follow a change of the cookie."""
 
     def __init__(self, directory: Path, record: ActorSystemRecord) -> None:
-        """Load the cookies.
-
-        Raises:
-            OperationError: they cannot be used.
-        """
+        """Raise an OperationError if they cannot be used."""
         self._directory, self._record = directory, record
         self._accepted_file = directory / ACCEPTED_COOKIES_FILE_NAME
         self._signature = self._read_signature()

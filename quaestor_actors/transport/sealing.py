@@ -30,41 +30,30 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.util.data_classes import dataclass
 
-FRAME_FORMAT_VERSION = b"\x02"
+VERSION = b"\x02"
 NONCE_BYTES = 12
-AUTHENTICATION_TAG_BYTES = 16
+TAG_BYTES = 16
 SENDER_ID_BYTES = 16
-_FRAME_HEADER = struct.Struct(f">B{SENDER_ID_BYTES}sQd")
-OVERHEAD_BYTES = len(FRAME_FORMAT_VERSION) + NONCE_BYTES + _FRAME_HEADER.size + AUTHENTICATION_TAG_BYTES
+_HEADER = struct.Struct(f">B{SENDER_ID_BYTES}sQd")
+OVERHEAD_BYTES = len(VERSION) + NONCE_BYTES + _HEADER.size + TAG_BYTES
 
 MAX_FRAME_AGE_S = 330.0
-"""The age in seconds above which a receiver refuses a frame, to limit replays.
-
-It exceeds five minutes, because Thespian resends the same bytes for that long.
-"""
+"""It limits replays. It exceeds five minutes, because Thespian resends the same bytes for that long."""
 
 CLOCK_SKEW_S = 1.0
-"""The default tolerance, in seconds, for differences between a sender's and a receiver's clock.
+"""By default, a frame's time may be this far in the receiver's future, or this long before the receiver started."""
 
-A frame's timestamp may be this far in the receiver's future, or this long before the receiver started.
-"""
+WINDOW_FRAMES = 4096
+"""A receiver tracks so many of a sender's latest frames. An older one counts as already received."""
 
-REPLAY_DETECTION_WINDOW_FRAMES = 4096
-"""The number of a sender's latest frames that a receiver tracks to detect replays.
+MAX_SENDERS = 4096
+"""Beyond that, a receiver forgets the one that was silent longest."""
 
-An older frame counts as already received.
-"""
-
-MAX_TRACKED_SENDERS = 4096
-"""The number of senders that a receiver remembers. Beyond that, it forgets the one that was silent longest."""
-
-MAX_TRACKED_CLOCK_OFFSETS = 4096
-"""The number of receivers' clock offsets that a sender remembers. Beyond that, it forgets the oldest."""
+MAX_OFFSETS = 4096
+"""Beyond that, a sender forgets the oldest of its receivers' clocks."""
 
 
 class FrameKind(IntEnum):
-    """The kind of a frame's payload."""
-
     DATA = 1
     ACK = 2
     """An acknowledgement, whose payload is the authentication tag of the accepted frame."""
@@ -81,15 +70,13 @@ _FRAME_KINDS = frozenset(FrameKind)
 
 
 @dataclass(frozen=True, slots=True)
-class DecryptedFrame:
-    """The decrypted content of an authentic frame."""
-
+class OpenedFrame:
     kind: FrameKind
     payload: bytes
-    authentication_tag: bytes
-    """The authentication tag, which identifies the frame in an answer."""
-    encrypted_at: float
-    """The time at which the frame was sealed, by the sender's estimate of the receiver's clock."""
+    tag: bytes
+    """It identifies the frame in an answer."""
+    sealed_at: float
+    """By the sender's estimate of the receiver's clock."""
     is_duplicate: bool
     """Whether the frame was accepted before and was resent because the answer was lost.
 
@@ -104,65 +91,60 @@ class RejectedFrameError(Exception):
     """
 
 
-class FrameTimestampError(RejectedFrameError):
+class LateFrameError(RejectedFrameError):
     """A frame is authentic, but its timestamp is too old or too new by this receiver's clock."""
 
     def __init__(self, payload: bytes, tag: bytes) -> None:
-        """Store the late frame's payload and authentication tag.
-
-        The payload has the sender's name, and the tag identifies the frame in the answer.
-        """
+        """The payload has the sender's name."""
         super().__init__("it is too old, from before the start of this endpoint, or from the future")
         self.payload = payload
-        self.authentication_tag = tag
+        self.tag = tag
 
 
-class NonDecreasingWallClock:
+class ForwardClock:
     """A clock of seconds since the epoch that follows the wall clock, but never goes backwards.
 
     A forked process inherits this clock from its parent. So the actors of a tree agree, even if the wall clock is set.
     """
 
     def __init__(self, wall: Callable[[], float] = time.time, boot: Callable[[], float] = read_boot_clock) -> None:
-        """Start at the current wall-clock time."""
         self._wall_clock = wall
         self._boot_clock = boot
         self._booted_at = wall() - boot()
 
     def __call__(self) -> float:
-        """Return the current time in seconds since the epoch."""
         self._booted_at = max(self._booted_at, self._wall_clock() - self._boot_clock())
         return self._booted_at + self._boot_clock()
 
 
-_epoch_clock = NonDecreasingWallClock()
+_epoch_clock = ForwardClock()
 
 
-class _ReplayDetectionWindow:
-    """A sliding window of the frame counters accepted from one sender, for detecting replayed frames.
+class _Window:
+    """The counters of the frames that were accepted from one sender.
 
-    It holds the highest counter, and a bit for each of the last `REPLAY_DETECTION_WINDOW_FRAMES` counters.
+    It holds the highest counter, and a bit for each of the last `WINDOW_FRAMES` counters.
     """
 
-    __slots__ = ("highest_counter", "last_received_at", "seen_bitmap")
+    __slots__ = ("heard_at", "highest", "seen")
 
     def __init__(self, now: float) -> None:
-        self.highest_counter = 0
-        self.seen_bitmap = 0
-        self.last_received_at = now
+        self.highest = 0
+        self.seen = 0
+        self.heard_at = now
 
-    def record_counter(self, counter: int) -> bool:
-        """Record a frame's sequence number; return True if it is new, and False if it may be a replay."""
-        if counter > self.highest_counter:
+    def add(self, counter: int) -> bool:
+        """Return True if the counter is new, and False if the frame may be a replay."""
+        if counter > self.highest:
             # A sender counts its frames for all receivers, so a new receiver may get a counter in the millions.
-            ahead = min(counter - self.highest_counter, REPLAY_DETECTION_WINDOW_FRAMES)
-            self.seen_bitmap = ((self.seen_bitmap << ahead) | 1) & ((1 << REPLAY_DETECTION_WINDOW_FRAMES) - 1)
-            self.highest_counter = counter
+            ahead = min(counter - self.highest, WINDOW_FRAMES)
+            self.seen = ((self.seen << ahead) | 1) & ((1 << WINDOW_FRAMES) - 1)
+            self.highest = counter
             return True
-        bit = 1 << (self.highest_counter - counter)
-        if bit >> REPLAY_DETECTION_WINDOW_FRAMES or self.seen_bitmap & bit:
+        bit = 1 << (self.highest - counter)
+        if bit >> WINDOW_FRAMES or self.seen & bit:
             return False
-        self.seen_bitmap |= bit
+        self.seen |= bit
         return True
 
 
@@ -200,27 +182,23 @@ class FrameCipher:
         self.last_cookie = b""
         """The cookie with which the last frame was sealed."""
         self._clock = clock
-        self._max_clock_skew_s = clock_skew_s
+        self._skew_s = clock_skew_s
         self._created_at = clock()
         self._sender_id = os.urandom(SENDER_ID_BYTES)
-        self._frame_counter = 0
-        self._windows_by_sender: OrderedDict[bytes, _ReplayDetectionWindow] = OrderedDict()
+        self._counter = 0
+        self._windows: OrderedDict[bytes, _Window] = OrderedDict()
         self._clock_offsets: dict[bytes, float] = {}
         """The seconds by which each known destination's clock is ahead of this process's clock."""
 
     def seal(self, kind: FrameKind, payload: bytes, destination: bytes, *, at: float | None = None) -> bytes:
-        """Encrypt a payload into a frame that only the destination accepts, and only once.
+        """Return a frame that only the destination accepts, and only once.
 
-        Args:
-            kind: the kind of the payload.
-            payload: the content.
-            destination: the name of the receiving endpoint.
-            at: the time by the destination's clock, or None for the estimate of this endpoint.
+        `at` is the time by the destination's clock, or None for the estimate of this endpoint.
         """
-        self._frame_counter += 1
+        self._counter += 1
         if at is None:
             at = self._clock() + self._clock_offsets.get(destination, 0.0)
-        head = _FRAME_HEADER.pack(kind, self._sender_id, self._frame_counter, at)
+        head = _HEADER.pack(kind, self._sender_id, self._counter, at)
         return self._encrypt(head + payload, destination)
 
     def seal_again(self, frame: bytes, destination: bytes, cookie: bytes) -> bytes:
@@ -234,74 +212,68 @@ class FrameCipher:
         self.last_cookie = self._get_cookies()[0]
         cipher = _derive_cipher(self.last_cookie)
         nonce = os.urandom(NONCE_BYTES)
-        return b"".join((FRAME_FORMAT_VERSION, nonce, cipher.encrypt(nonce, plain, destination)))
+        return b"".join((VERSION, nonce, cipher.encrypt(nonce, plain, destination)))
 
-    def seal_answer(self, kind: FrameKind, opened: DecryptedFrame, destination: bytes) -> bytes:
+    def seal_answer(self, kind: FrameKind, opened: OpenedFrame, destination: bytes) -> bytes:
         """Return a sealed ACK or NAK frame for the sender of a received frame."""
         # The answer has the time of the frame, so it is fresh for the sender, whatever its clock shows.
-        return self.seal(kind, opened.authentication_tag, destination, at=opened.encrypted_at)
+        return self.seal(kind, opened.tag, destination, at=opened.sealed_at)
 
-    def seal_timestamp_rejection(self, late: FrameTimestampError, destination: bytes) -> bytes:
+    def seal_late(self, late: LateFrameError, destination: bytes) -> bytes:
         """Return a sealed `LATE` frame that tells the sender of a late frame this endpoint's time."""
-        return self.seal(FrameKind.LATE, late.authentication_tag, destination, at=self._clock())
+        return self.seal(FrameKind.LATE, late.tag, destination, at=self._clock())
 
-    def learn_clock_offset(self, refusal: DecryptedFrame, destination: bytes) -> None:
+    def learn_offset(self, refusal: OpenedFrame, destination: bytes) -> None:
         """Store how far a receiver's clock is from ours, as its `LATE` answer shows, to adjust later timestamps."""
         self._clock_offsets.pop(destination, None)
-        if len(self._clock_offsets) >= MAX_TRACKED_CLOCK_OFFSETS:
+        if len(self._clock_offsets) >= MAX_OFFSETS:
             del self._clock_offsets[next(iter(self._clock_offsets))]
-        self._clock_offsets[destination] = refusal.encrypted_at - self._clock()
+        self._clock_offsets[destination] = refusal.sealed_at - self._clock()
 
-    def open(self, frame: bytes, own_name: bytes, *, awaited_tag: bytes | None = None) -> DecryptedFrame:
+    def open(self, frame: bytes, own_name: bytes, *, awaited_tag: bytes | None = None) -> OpenedFrame:
         """Decrypt and verify a frame that was sealed for `own_name`, and return its content.
 
-        Args:
-            frame: the received frame.
-            own_name: the name of this endpoint.
-            awaited_tag: the tag of the frame whose answer is awaited. An answer with this tag is always fresh.
+        An answer that has the `awaited_tag` is always fresh.
 
         Raises:
-            FrameTimestampError: the frame is genuine, and not fresh.
+            LateFrameError: the frame is genuine, and not fresh.
             RejectedFrameError: the frame is not genuine, or not for `own_name`.
         """
-        if len(frame) < OVERHEAD_BYTES or frame[:1] != FRAME_FORMAT_VERSION:
+        if len(frame) < OVERHEAD_BYTES or frame[:1] != VERSION:
             raise RejectedFrameError("it has another version")
         plain = _decrypt(frame, own_name, self._get_cookies())
-        kind, sender, counter, sealed_at = _FRAME_HEADER.unpack_from(plain)
+        kind, sender, counter, sealed_at = _HEADER.unpack_from(plain)
         if kind not in _FRAME_KINDS:
             raise RejectedFrameError("it has an unknown kind")
-        payload, tag = plain[_FRAME_HEADER.size :], frame[-AUTHENTICATION_TAG_BYTES:]
+        payload, tag = plain[_HEADER.size :], frame[-TAG_BYTES:]
         now = self._clock()
-        oldest = max(now - MAX_FRAME_AGE_S, self._created_at - self._max_clock_skew_s)
+        oldest = max(now - MAX_FRAME_AGE_S, self._created_at - self._skew_s)
         is_answer = kind != FrameKind.DATA and payload == awaited_tag
-        if not is_answer and not oldest <= sealed_at <= now + self._max_clock_skew_s:
-            raise FrameTimestampError(payload, tag)
-        return DecryptedFrame(
+        if not is_answer and not oldest <= sealed_at <= now + self._skew_s:
+            raise LateFrameError(payload, tag)
+        return OpenedFrame(
             kind=FrameKind(kind),
             payload=payload,
-            authentication_tag=tag,
-            encrypted_at=sealed_at,
+            tag=tag,
+            sealed_at=sealed_at,
             # Answers overtake their sender's queued messages, and would push those out of the window. An answer names
             # the frame that it is for, so its replay has no effect.
-            is_duplicate=kind == FrameKind.DATA and not self._record_frame_counter_if_new(sender, counter, now),
+            is_duplicate=kind == FrameKind.DATA and not self._is_new(sender, counter, now),
         )
 
-    def _record_frame_counter_if_new(self, sender: bytes, counter: int, now: float) -> bool:
-        window = self._windows_by_sender.get(sender)
+    def _is_new(self, sender: bytes, counter: int, now: float) -> bool:
+        window = self._windows.get(sender)
         if window is None:
-            self._forget_inactive_senders(now)
-            window = self._windows_by_sender[sender] = _ReplayDetectionWindow(now)
-        window.last_received_at = now
-        self._windows_by_sender.move_to_end(sender)
-        return window.record_counter(counter)
+            self._forget_senders(now)
+            window = self._windows[sender] = _Window(now)
+        window.heard_at = now
+        self._windows.move_to_end(sender)
+        return window.add(counter)
 
-    def _forget_inactive_senders(self, now: float) -> None:
+    def _forget_senders(self, now: float) -> None:
         """Forget the senders whose frames are all too old, and the least recent sender if there are too many."""
-        while self._windows_by_sender:
-            oldest = next(iter(self._windows_by_sender.values()))
-            if (
-                len(self._windows_by_sender) < MAX_TRACKED_SENDERS
-                and oldest.last_received_at > now - MAX_FRAME_AGE_S - self._max_clock_skew_s
-            ):
+        while self._windows:
+            oldest = next(iter(self._windows.values()))
+            if len(self._windows) < MAX_SENDERS and oldest.heard_at > now - MAX_FRAME_AGE_S - self._skew_s:
                 return
-            self._windows_by_sender.popitem(last=False)
+            self._windows.popitem(last=False)

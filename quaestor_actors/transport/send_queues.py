@@ -11,24 +11,15 @@ from typing import Any
 
 
 class SendQueues:
-    """The unsent messages of one endpoint, in one queue per target.
-
-    The first message of each queue is being sent.
-    """
-
     def __init__(self) -> None:
-        """Begin without messages."""
         self._queues: dict[Any, OrderedDict[Any, None]] = {}
-        """The queue of each target. The inner dictionaries are ordered sets, oldest first."""
-        self._targets_by_message: dict[Any, Any] = {}
-        """The address to which each queued message was first sent, by message.
-
-        It is kept here because Thespian overwrites the address in a message to a dead actor.
-        """
+        """By target. The inner dictionaries are ordered sets. The first message of each is being sent."""
+        self._targets: dict[Any, Any] = {}
+        """Thespian overwrites the address in a message to a dead actor, so the first one is kept here."""
 
     def add(self, intent: Any) -> bool:
         """Append a message to its target's queue, and return whether it is first and must be sent now."""
-        target = self._targets_by_message[intent] = _get_target_key(intent.targetAddr)
+        target = self._targets[intent] = _target_of(intent.targetAddr)
         queue = self._queues.setdefault(target, OrderedDict())
         queue[intent] = None
         return len(queue) == 1
@@ -38,7 +29,7 @@ class SendQueues:
 
         The result is None if the finished message was not the first of its queue.
         """
-        target = self._targets_by_message.pop(intent)
+        target = self._targets.pop(intent)
         queue = self._queues[target]
         was_first = next(iter(queue)) is intent
         del queue[intent]
@@ -48,17 +39,16 @@ class SendQueues:
         return next(iter(queue)) if was_first else None
 
     def has_pending(self, address: Any) -> bool:
-        """Return whether a message to this address is queued or being sent."""
-        return _get_target_key(address) in self._queues
+        return _target_of(address) in self._queues
 
-    def list_messages_queued_for_target(self, address: Any) -> list[Any]:
+    def waiting_for(self, address: Any) -> list[Any]:
         """Return the messages to one target that are queued behind the one being sent."""
-        return list(self._queues.get(_get_target_key(address), ()))[1:]
+        return list(self._queues.get(_target_of(address), ()))[1:]
 
-    def list_waiting_messages(self) -> list[Any]:
+    def all_waiting(self) -> list[Any]:
         """Return the messages to all targets that are queued behind one being sent."""
         return [intent for queue in self._queues.values() if len(queue) > 1 for intent in list(queue)[1:]]
 
 
-def _get_target_key(address: Any) -> Any:
+def _target_of(address: Any) -> Any:
     return address.addressDetails.sockname

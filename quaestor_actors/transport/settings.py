@@ -1,56 +1,97 @@
 """The global transport settings of this process and its forked children: cookie, address, titles and log.
 
 Thespian creates endpoints itself, in forked processes, and passes no arguments of ours. So the settings are global.
+
+Who may talk to the actors changes while they run. The launcher writes that into memory that it shares with all of them.
+So a change needs no message, and reaches an actor that is busy, or is being created.
 """
 
 from __future__ import annotations
 
 import logging
+import mmap
 import os
+import pickle
+import struct
+import zlib
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import field, replace
 from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
 from typing import Any
 
 from thespian.system.utilis import thesplog_control
 
-from quaestor_actors.transport.access import SharedAccess, TransportAccess
 from quaestor_actors.transport.sealing import CLOCK_SKEW_S
 from quaestor_actors.util.data_classes import dataclass
 
 LOOPBACK = "127.0.0.1"
 
+_HEADER = struct.Struct("=QII")
+"""The number of the change, and the length and checksum of the value that follows."""
+
+_CAPACITY_BYTES = 16 * 1024 * 1024
+"""Room for far more hosts than a configuration file can list. Only the used pages take memory."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Access:
+    cookies: tuple[bytes, ...] = field(repr=False)
+    """The first cookie seals frames, and each of them opens frames."""
+    allowed_networks: tuple[IPv4Network | IPv6Network, ...] = ()
+    """Without any, all may connect."""
+    peer_admin_addresses: tuple[str, ...] = ()
+    """Of the other hosts, each as `host:port`."""
+
+
+class SharedAccess:
+    """An `Access` that one process writes, and the processes that were forked from it read."""
+
+    def __init__(self, access: Access) -> None:
+        # No other process can open anonymous memory.
+        self._memory = mmap.mmap(-1, _CAPACITY_BYTES)
+        self._number, self._access = 0, access
+
+    def write(self, access: Access) -> None:
+        content = pickle.dumps(access)
+        self._number, self._access = self._number + 1, access
+        self._memory[_HEADER.size : _HEADER.size + len(content)] = content
+        self._memory[: _HEADER.size] = _HEADER.pack(self._number, len(content), zlib.crc32(content))
+
+    def read(self) -> Access:
+        """Return the current value, or the previous one during a write. A lock could be left by a killed writer."""
+        number, length, checksum = _HEADER.unpack_from(self._memory)
+        if number != self._number:
+            content = self._memory[_HEADER.size : _HEADER.size + length]
+            if content and zlib.crc32(content) == checksum:
+                self._access, self._number = pickle.loads(content), number  # noqa: S301 - from our own launcher
+        return self._access
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NetworkInterface:
-    """The address that this host's endpoints listen on, and the networks that may connect."""
-
     address: str = LOOPBACK
     allowed_networks: tuple[IPv4Network | IPv6Network, ...] = ()
-    """The networks that may connect at the start, or an empty tuple to allow all networks."""
+    """Those of the `Access` at the start."""
     clock_skew_s: float = CLOCK_SKEW_S
-    """The maximum difference between the clocks of different hosts, in seconds."""
+    """The most by which the clocks of two hosts may differ."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TransportSettings:
-    """The process-wide settings of the actor transport, as set by `configure_transport`."""
-
     access: SharedAccess
     read_cookies: Callable[[], tuple[bytes, ...]]
-    """The function that returns the cookies that open frames at this moment. The first one seals."""
+    """Returns those that open frames at this moment. The first one seals."""
     process_title: str
     log_path: Path | None
     pid_path: Path | None
     launcher_pid: int | None
     """The pid of the launcher whose exit also ends the actor system, or None if that keeps running."""
-    admin_startup_check: Callable[[], bool] | None
+    sign_in: Callable[[], bool] | None
     interface: NetworkInterface
 
     @property
     def cookie(self) -> bytes:
-        """The cookie that seals frames at this moment."""
         return self.read_cookies()[0]
 
 
@@ -83,7 +124,7 @@ def configure_transport(
     global _settings  # noqa: PLW0603 - see the module's docstring
     interface = interface or NetworkInterface()
     cookies = cookie() if callable(cookie) else (cookie,)
-    access = SharedAccess(TransportAccess(cookies=cookies, allowed_networks=interface.allowed_networks))
+    access = SharedAccess(Access(cookies=cookies, allowed_networks=interface.allowed_networks))
     _settings = TransportSettings(
         access=access,
         read_cookies=cookie if callable(cookie) else lambda: access.read().cookies,
@@ -91,7 +132,7 @@ def configure_transport(
         log_path=log_path,
         pid_path=pid_path,
         launcher_pid=None if outlives_launcher else os.getpid(),
-        admin_startup_check=sign_in,
+        sign_in=sign_in,
         interface=interface,
     )
     # Thespian reads this variable before it inspects the routes to find "its" address.
@@ -104,21 +145,15 @@ def configure_transport(
 
 
 def get_settings() -> TransportSettings:
-    """Return the process-wide transport settings.
-
-    Raises:
-        RuntimeError: `configure_transport` was not called.
-    """
     if _settings is None:
         raise RuntimeError("call configure() before the first endpoint opens")
     return _settings
 
 
-def get_access() -> TransportAccess:
-    """Return the current cookies, allowed networks and other hosts."""
+def get_access() -> Access:
     return get_settings().access.read()
 
 
 def update_access(**fields: Any) -> None:
-    """Change fields of the `TransportAccess` in this process, and in all that were forked from it."""
+    """Change fields of the `Access` in this process, and in all that were forked from it."""
     get_settings().access.write(replace(get_access(), **fields))

@@ -22,13 +22,8 @@ from quaestor_actors.adapters.machine.call_stack import with_preallocated_call_s
 from quaestor_actors.transport import poll_selector, settings
 from quaestor_actors.transport.frames import FrameBuffer
 
-THESPIAN_OPERATION_TIMEOUT = timedelta(seconds=3)
-"""The timeout for Thespian's basic operations, such as creating an actor or delivering a message.
-
-It also limits the start and the shutdown of an administrator.
-
-These operations take milliseconds.
-"""
+OPERATION_TIMEOUT = timedelta(seconds=3)
+"""For creating an actor, delivering a message, and the start and the end of an admin. These take milliseconds."""
 
 FRAME_TIMEOUT = timedelta(seconds=5)
 """The time within which a frame must arrive completely."""
@@ -39,23 +34,23 @@ SHUTDOWN_DRAIN_TIMEOUT = timedelta(seconds=60)
 Its parent kills it if that takes too long.
 """
 
-MAX_CONCURRENT_SEND_TARGETS = 500
-"""The maximum number of actors to which an endpoint sends at the same time."""
+MAX_TARGETS = 500
+"""To so many actors an endpoint sends at the same time."""
 
-_MIN_SEND_RETRY_DELAY = timedelta(microseconds=1)
+_MIN_RETRY_DELAY = timedelta(microseconds=1)
 
 
 def apply_patches() -> None:
     """Patch Thespian. Call it once in a process, before the first endpoint opens."""
     _patch_connections()
     _patch_retries()
-    _patch_thespian_admin_logging()
+    _patch_logging()
     _patch_timeouts()
     _patch_core_limit()
     # Thespian formats every message for its log each time that it sends or receives one, although the log is off.
     ReceiveEnvelope.identify = TransmitIntent.identify = _identify_message
     # Users look in ps for the project's name, and for what a process does.
-    multiprocCommon.setProcName = logdirector.setProcName = _set_process_title
+    multiprocCommon.setProcName = logdirector.setProcName = _set_title
     # Everything that an actor does happens below this call.
     multiprocCommon.MultiProcManager.run = with_preallocated_call_stack(multiprocCommon.MultiProcManager.run)
 
@@ -73,7 +68,7 @@ def _patch_connections() -> None:
     TCPTransport.selectors = poll_selector
     # `send_queues` sends one message at a time to each target, so this limits targets. Stock allows only 20, so 20
     # actors that hang would block all others.
-    asyncTransportBase.MAX_PENDING_TRANSMITS = MAX_CONCURRENT_SEND_TARGETS
+    asyncTransportBase.MAX_PENDING_TRANSMITS = MAX_TARGETS
 
 
 def _patch_retries() -> None:
@@ -84,7 +79,7 @@ def _patch_retries() -> None:
     def delay(self: Any, current_time: float | None = None) -> timedelta:
         # Stock takes "no time left" for "nothing to wait for", and sleeps until something else happens. If a process
         # stands still while an intent becomes due, the intent is left lying.
-        return max(_MIN_SEND_RETRY_DELAY, stock_delay(self, current_time))
+        return max(_MIN_RETRY_DELAY, stock_delay(self, current_time))
 
     def time_to_retry(self: Any, socketAvail: bool = False) -> bool:  # noqa: ARG001, FBT001, FBT002, N803 - Thespian's signature
         # Stock takes an intent for due whenever there is an idle connection to its target. An intent that waits for its
@@ -95,19 +90,19 @@ def _patch_retries() -> None:
     TransmitIntent.timeToRetry = time_to_retry
 
 
-def _patch_thespian_admin_logging() -> None:
+def _patch_logging() -> None:
     # Stock starts a process that writes the log of all others. Here each process writes its own, and the administrator
     # writes the few records that Thespian's code sends from a new actor.
-    multiprocCommon._startLogger = _start_admin_without_log_process  # noqa: SLF001 - no public way
-    multiprocCommon.MultiProcAdmin.h_LogRecord = _write_forwarded_log_record
-    multiprocCommon.MultiProcAdmin._cleanupAdmin = _call_admin_shutdown_callback  # noqa: SLF001 - likewise
+    multiprocCommon._startLogger = _skip_logger  # noqa: SLF001 - no public way
+    multiprocCommon.MultiProcAdmin.h_LogRecord = _write_record
+    multiprocCommon.MultiProcAdmin._cleanupAdmin = lambda _admin, finish: finish()  # noqa: SLF001 - likewise
 
 
 def _patch_timeouts() -> None:
     # Stock waits up to a minute, in which the launcher would ignore signals.
-    systemBase.MAX_CHILD_ACTOR_CREATE_DELAY = THESPIAN_OPERATION_TIMEOUT
-    systemBase.MAX_SYSTEM_SHUTDOWN_DELAY = THESPIAN_OPERATION_TIMEOUT
-    systemBase.MAX_TELL_PERIOD = THESPIAN_OPERATION_TIMEOUT
+    systemBase.MAX_CHILD_ACTOR_CREATE_DELAY = OPERATION_TIMEOUT
+    systemBase.MAX_SYSTEM_SHUTDOWN_DELAY = OPERATION_TIMEOUT
+    systemBase.MAX_TELL_PERIOD = OPERATION_TIMEOUT
     # Stock ends an actor after seven seconds, whether its last messages are accepted or not.
     systemCommon.MAX_SHUTDOWN_DRAIN_PERIOD = SHUTDOWN_DRAIN_TIMEOUT
 
@@ -131,7 +126,7 @@ def _identify_message(self: Any) -> str:
     return f"{type(self).__name__}({type(self.message).__name__})"
 
 
-def _start_admin_without_log_process(_transport_class: Any, transport: Any, admin: Any, *_others: Any) -> None:
+def _skip_logger(_transport_class: Any, transport: Any, admin: Any, *_others: Any) -> None:
     """Finish the administrator's start without the logger process that stock Thespian waits for."""
     # Only the administrator needs this module here, and has it since its fork. A command would load it for nothing.
     from quaestor_actors.actors.environment import log_to_stderr  # noqa: PLC0415
@@ -144,15 +139,11 @@ def _start_admin_without_log_process(_transport_class: Any, transport: Any, admi
     admin._activate()  # noqa: SLF001 - no public way
 
 
-def _write_forwarded_log_record(_admin: Any, envelope: Any) -> bool:
+def _write_record(_admin: Any, envelope: Any) -> bool:
     record = envelope.message
     logging.getLogger(record.name).handle(record)
     return True
 
 
-def _call_admin_shutdown_callback(_admin: Any, finish: Callable[[], None]) -> None:
-    finish()
-
-
-def _set_process_title(name: str, _address: ActorAddress) -> None:
+def _set_title(name: str, _address: ActorAddress) -> None:
     setproctitle(f"{settings.get_settings().process_title}: {'actor system' if name == 'MultiProcAdmin' else name}")

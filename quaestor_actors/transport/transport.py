@@ -28,17 +28,17 @@ from quaestor_actors.transport import forked_process, poll_selector, settings, t
 from quaestor_actors.transport.frames import FrameBuffer, MalformedFrameError, from_wire, to_wire
 from quaestor_actors.transport.routed_transport import RoutedTCPTransport
 from quaestor_actors.transport.sealing import (
-    AUTHENTICATION_TAG_BYTES,
-    DecryptedFrame,
+    TAG_BYTES,
     FrameCipher,
     FrameKind,
-    FrameTimestampError,
+    LateFrameError,
+    OpenedFrame,
     RejectedFrameError,
 )
 from quaestor_actors.transport.send_queues import SendQueues
 
-MAX_UNFINISHED_CONNECTIONS = 64
-"""The limit of connections that have not delivered a complete frame. Beyond it, the oldest is closed."""
+MAX_UNFINISHED = 64
+"""With more connections that have not delivered a complete frame, the oldest is closed."""
 
 REMOTE_SEND_TIMEOUT = timedelta(seconds=3)
 """The time after which an undelivered message to another host fails, so that it stops blocking later ones.
@@ -57,15 +57,14 @@ It is short because later messages to the same target wait too, and because a se
 endpoints that connect to each other at the same moment may both close their connections.
 """
 
-SEND_RETRY_DELAY_INCREMENT = timedelta(milliseconds=250)
-"""The amount by which the delay grows from one retry of a failed send to the next.
+RETRY_STEP = timedelta(milliseconds=250)
+"""The delay is twice this before the second retry, three times before the third, and so on.
 
-The delay is twice this before the second retry, three times before the third, and so on. Thespian gives up after
-
-21 retries. So a receiver that closes every connection, as it does when it is flooded, is tried for a minute.
+Thespian gives up after 21 retries. So a receiver that closes every connection, as it does when it is flooded, is tried
+for a minute.
 """
 
-_SENDER_NAME_SEPARATOR = b" "
+_SEPARATOR = b" "
 
 _IP_BIND_ADDRESS_NO_PORT = 24
 """A socket option of ip(7) that makes the kernel choose the port at `connect`, as for an unbound socket.
@@ -78,7 +77,7 @@ log = logging.getLogger("transport")
 thespian_patches.apply_patches()
 
 
-def _format_endpoint_name(address: ActorAddress) -> bytes:
+def _name_of(address: ActorAddress) -> bytes:
     """Return an endpoint's name, `host:port` in bytes, which is authenticated in every frame sent to it."""
     host, port = address.addressDetails.sockname[:2]
     return f"{host}:{port}".encode()
@@ -97,19 +96,19 @@ class SealedTCPTransport(RoutedTCPTransport):
             forked_process.set_up_process(
                 own, is_admin=kind.args[1] is not None, kept_fds=(each.fd for each in heartbeats)
             )
-        self._frame_cipher = FrameCipher(own.read_cookies, clock_skew_s=own.interface.clock_skew_s)
+        self._cipher = FrameCipher(own.read_cookies, clock_skew_s=own.interface.clock_skew_s)
         self._access = own.access
         self._read_cookies = own.read_cookies
-        self._own_ip_address = own.interface.address
-        self._rejection_logged_at = 0.0
+        self._address = own.interface.address
+        self._logged_at = 0.0
         self._queues = SendQueues()
-        self._messages_to_send_next: deque[Any] = deque()
-        """The messages that have just reached the front of their send queues, and are to be sent next."""
+        self._next: deque[Any] = deque()
+        """The messages that have just reached the front of their queues."""
         self.is_turned_away = False
         """Whether a peer has closed a connection without answering, as it does when the cookies differ."""
         self.run_time = ExpirationTimer(None)
         super().__init__(kind, *args)
-        self._own_endpoint_name = _format_endpoint_name(self.myAddress)
+        self._name = _name_of(self.myAddress)
         if heartbeats:
             poll_selector.start_heartbeat(heartbeats[0], listener=self.socket.fileno())
         self._has_heartbeat = bool(heartbeats)
@@ -147,15 +146,15 @@ class SealedTCPTransport(RoutedTCPTransport):
     def serializer(self, intent: Any) -> bytes:
         """Return the bytes to send for a message: pickled, sealed for its destination, and framed."""
         is_for_other_host = (
-            bool(self._allowed_networks) and intent.targetAddr.addressDetails.sockname[0] != self._own_ip_address
+            bool(self._allowed_networks) and intent.targetAddr.addressDetails.sockname[0] != self._address
         )
         if is_for_other_host and intent._quitTime.view().remaining() > REMOTE_SEND_TIMEOUT:  # noqa: SLF001 - no public way
             intent._quitTime = ExpirationTimer(REMOTE_SEND_TIMEOUT)  # noqa: SLF001 - likewise
         # The sender's name comes first: a receiver that cannot unpickle the rest can still answer.
-        target = _format_endpoint_name(intent.targetAddr)
-        payload = self._own_endpoint_name + _SENDER_NAME_SEPARATOR + wire.dumps((self.myAddress, intent.message))
-        frame = self._frame_cipher.seal(FrameKind.DATA, payload, target)
-        intent.cookie = self._frame_cipher.last_cookie
+        target = _name_of(intent.targetAddr)
+        payload = self._name + _SEPARATOR + wire.dumps((self.myAddress, intent.message))
+        frame = self._cipher.seal(FrameKind.DATA, payload, target)
+        intent.cookie = self._cipher.last_cookie
         intent.accepted_cookies = self._read_cookies()
         return to_wire(frame)
 
@@ -163,7 +162,7 @@ class SealedTCPTransport(RoutedTCPTransport):
 
     def _acceptNewIncoming(self) -> None:  # noqa: N802 - Thespian's name
         unfinished = self._incomingSockets
-        while len(unfinished) >= MAX_UNFINISHED_CONNECTIONS:
+        while len(unfinished) >= MAX_UNFINISHED:
             oldest = min(unfinished, key=lambda fileno: unfinished[fileno]._expires._time_to_quit)  # noqa: SLF001 - no public way
             unfinished.pop(oldest).close()
         known = set(unfinished)
@@ -173,11 +172,11 @@ class SealedTCPTransport(RoutedTCPTransport):
             each for each in self._incomingEnvelopes if not isinstance(each, Thespian__UpdateWork)
         ]
         for fileno in set(unfinished) - known:
-            if not self._is_from_allowed_network(unfinished[fileno].socket):
-                self._log_rejected_frame(unfinished[fileno].socket, RejectedFrameError("its network is not allowed"))
+            if not self._is_allowed(unfinished[fileno].socket):
+                self._log_refusal(unfinished[fileno].socket, RejectedFrameError("its network is not allowed"))
                 unfinished.pop(fileno).close()
 
-    def _is_from_allowed_network(self, connection: Any) -> bool:
+    def _is_allowed(self, connection: Any) -> bool:
         if not self._allowed_networks:
             return True
         try:
@@ -206,7 +205,7 @@ class SealedTCPTransport(RoutedTCPTransport):
             try:
                 following.addData(extra)
             except MalformedFrameError as error:
-                self._log_rejected_frame(incoming.socket, error)
+                self._log_refusal(incoming.socket, error)
                 incoming.close()
                 return None
             return self._addedDataToIncoming(following, skipFinish, has_exclusive_flag)
@@ -217,48 +216,47 @@ class SealedTCPTransport(RoutedTCPTransport):
     def _receive_frame(self, connection: Any, frame: bytes, *, has_exclusive_flag: bool) -> ActorAddress | None:
         """Decrypt, acknowledge and deliver one frame, and return its sender, or None if it was refused."""
         try:
-            opened = self._frame_cipher.open(frame, self._own_endpoint_name)
+            opened = self._cipher.open(frame, self._name)
             if opened.kind is not FrameKind.DATA:
                 raise RejectedFrameError("it is an acknowledgement, and not a message")  # noqa: TRY301 - one way out
-            return self._deliver_message(connection, opened, has_exclusive_flag=has_exclusive_flag)
-        except FrameTimestampError as error:
-            self._reject_frame_with_bad_timestamp(connection, error)
+            return self._deliver(connection, opened, has_exclusive_flag=has_exclusive_flag)
+        except LateFrameError as error:
+            self._answer_late(connection, error)
         except RejectedFrameError as error:
-            self._log_rejected_frame(connection, error)
+            self._log_refusal(connection, error)
         return None
 
-    def _deliver_message(self, connection: Any, opened: DecryptedFrame, *, has_exclusive_flag: bool) -> ActorAddress:
-        name, _, pickled = opened.payload.partition(_SENDER_NAME_SEPARATOR)
+    def _deliver(self, connection: Any, opened: OpenedFrame, *, has_exclusive_flag: bool) -> ActorAddress:
+        name, _, pickled = opened.payload.partition(_SEPARATOR)
         try:
-            sender, message = _unpickle_message(pickled)
+            sender, message = _unpickle(pickled)
         except RejectedFrameError:
-            self._send_answer(connection, self._frame_cipher.seal_answer(FrameKind.NAK, opened, name))
+            self._send_answer(connection, self._cipher.seal_answer(FrameKind.NAK, opened, name))
             raise
-        self._send_answer(connection, self._frame_cipher.seal_answer(FrameKind.ACK, opened, name))
+        self._send_answer(connection, self._cipher.seal_answer(FrameKind.ACK, opened, name))
         if not opened.is_duplicate:
             self._processReceivedEnvelope(ReceiveEnvelope(sender, message), has_exclusive_flag=has_exclusive_flag)
         return sender
 
-    def _reject_frame_with_bad_timestamp(self, connection: Any, late: FrameTimestampError) -> None:
+    def _answer_late(self, connection: Any, late: LateFrameError) -> None:
         """Reject a frame whose timestamp is out of range, and send back our time so that it can be resent."""
-        name, _, _ = late.payload.partition(_SENDER_NAME_SEPARATOR)
+        name, _, _ = late.payload.partition(_SEPARATOR)
         log.info("a message from %s is not fresh by this clock: asked for it again", name.decode(errors="replace"))
-        self._send_answer(connection, self._frame_cipher.seal_timestamp_rejection(late, name))
+        self._send_answer(connection, self._cipher.seal_late(late, name))
 
     def _send_answer(self, connection: Any, frame: bytes) -> None:
-        """Send a sealed ACK, NAK or LATE frame to the sender of a message."""
         try:
             connection.send(to_wire(frame))
         except (ConnectionError, BlockingIOError) as error:
             # The sender has left, or never reads. It will send the message again, and get the answer to a repetition.
             log.info("cannot answer the sender of a message: %s", error)
 
-    def _log_rejected_frame(self, connection: Any, error: Exception) -> None:
+    def _log_refusal(self, connection: Any, error: Exception) -> None:
         """Log a refused frame, at most once a second and without its content."""
         now = time.monotonic()
-        if now < self._rejection_logged_at + REJECTION_LOG_INTERVAL_S:
+        if now < self._logged_at + REJECTION_LOG_INTERVAL_S:
             return
-        self._rejection_logged_at = now
+        self._logged_at = now
         try:
             peer = connection.getpeername()
         except OSError:
@@ -278,7 +276,7 @@ class SealedTCPTransport(RoutedTCPTransport):
             # If the machine has lost its address, the connection fails or is refused like any other.
             with suppress(OSError):
                 made.setsockopt(socket.IPPROTO_IP, _IP_BIND_ADDRESS_NO_PORT, 1)
-                made.bind((self._own_ip_address, 0))
+                made.bind((self._address, 0))
         return made
 
     def _schedulePreparedIntent(self, intent: Any, has_exclusive_flag: Any = False) -> None:  # noqa: N802, FBT002 - Thespian's signature
@@ -294,7 +292,6 @@ class SealedTCPTransport(RoutedTCPTransport):
             self.run_time = intent.expiration()
 
     def has_pending_message(self, address: ActorAddress) -> bool:
-        """Return whether a message to an actor is still under way."""
         return self._queues.has_pending(address)
 
     def _send_next(self, _result: Any, finished: Any) -> None:
@@ -302,18 +299,18 @@ class SealedTCPTransport(RoutedTCPTransport):
         intent = self._queues.remove(finished)
         if intent is None:
             return
-        self._messages_to_send_next.append(intent)
-        if len(self._messages_to_send_next) > 1:
+        self._next.append(intent)
+        if len(self._next) > 1:
             # A message that fails at once calls this method from the loop below. There may be thousands in a row.
             return
-        while self._messages_to_send_next:
-            super()._schedulePreparedIntent(self._messages_to_send_next[0])
-            self._messages_to_send_next.popleft()
+        while self._next:
+            super()._schedulePreparedIntent(self._next[0])
+            self._next.popleft()
 
     def _update_runtime(self, longest: Any) -> None:
         """Fail the queued messages that have expired, and make the run loop wake up at the next expiry."""
         super()._update_runtime(longest)
-        for intent in self._queues.list_waiting_messages():
+        for intent in self._queues.all_waiting():
             if intent.expired():
                 intent.tx_done(SendStatus.Failed)
             elif intent.expiration() < self.run_time:
@@ -321,9 +318,7 @@ class SealedTCPTransport(RoutedTCPTransport):
 
     def deadAddress(self, addressManager: Any, childAddr: Any) -> None:  # noqa: N802, N803 - Thespian's names
         """Fail the pending messages to an actor that has ended, so that no new actor on its port gets them."""
-        self._finished_intents += [
-            (intent, SendStatus.DeadTarget) for intent in self._queues.list_messages_queued_for_target(childAddr)
-        ]
+        self._finished_intents += [(intent, SendStatus.DeadTarget) for intent in self._queues.waiting_for(childAddr)]
         super().deadAddress(addressManager, childAddr)
 
     def _check_XMIT_4_done(self, intent: Any, received: bytes) -> bool:  # noqa: N802 - Thespian's name
@@ -333,9 +328,9 @@ class SealedTCPTransport(RoutedTCPTransport):
             if not intent.ackbuf.isDone():
                 return True
             frame, intent.extraRead = intent.ackbuf.completed()
-            opened = self._decrypt_acknowledgement(intent, frame)
+            opened = self._open_answer(intent, frame)
         except (MalformedFrameError, RejectedFrameError) as error:
-            self._log_rejected_frame(intent.socket, error)
+            self._log_refusal(intent.socket, error)
             intent.extraRead = b""
             if intent.accepted_cookies != self._read_cookies():
                 # The answer's cookie may have been retired while this process was busy.
@@ -346,31 +341,29 @@ class SealedTCPTransport(RoutedTCPTransport):
             rest, intent.extraRead = intent.extraRead, b""
             intent.ackbuf = FrameBuffer()
             return self._check_XMIT_4_done(intent, rest)
-        if opened.kind is FrameKind.LATE and opened.payload == intent.serMsg[-AUTHENTICATION_TAG_BYTES:]:
-            self._frame_cipher.learn_clock_offset(opened, _format_endpoint_name(intent.targetAddr))
+        if opened.kind is FrameKind.LATE and opened.payload == intent.serMsg[-TAG_BYTES:]:
+            self._cipher.learn_offset(opened, _name_of(intent.targetAddr))
             intent.serMsg = self.serializer(intent)
             intent.stage = self._XMITStepRetry
             return bool(self._nextTransmitStep(intent))
-        genuine = opened.kind is FrameKind.ACK and opened.payload == intent.serMsg[-AUTHENTICATION_TAG_BYTES:]
+        genuine = opened.kind is FrameKind.ACK and opened.payload == intent.serMsg[-TAG_BYTES:]
         intent.result = SendStatus.Sent if genuine else SendStatus.BadPacket
         intent.stage = self._XMITStepFinishCleanup
         return bool(self._nextTransmitStep(intent))
 
-    def _decrypt_acknowledgement(self, intent: Any, frame: bytes) -> DecryptedFrame | None:
+    def _open_answer(self, intent: Any, frame: bytes) -> OpenedFrame | None:
         """Decrypt the frame that arrived after a send, and return it if it is the answer (ACK, NAK or LATE).
 
         If it is an ordinary message from the other endpoint instead, deliver it and return None.
         """
         try:
-            opened = self._frame_cipher.open(
-                frame, self._own_endpoint_name, awaited_tag=intent.serMsg[-AUTHENTICATION_TAG_BYTES:]
-            )
-        except FrameTimestampError as error:
-            self._reject_frame_with_bad_timestamp(intent.socket, error)
+            opened = self._cipher.open(frame, self._name, awaited_tag=intent.serMsg[-TAG_BYTES:])
+        except LateFrameError as error:
+            self._answer_late(intent.socket, error)
             return None
         if opened.kind is not FrameKind.DATA:
             return opened
-        self._deliver_message(intent.socket, opened, has_exclusive_flag=True)
+        self._deliver(intent.socket, opened, has_exclusive_flag=True)
         return None
 
     def _nextTransmitStep(self, intent: Any) -> Any:  # noqa: N802 - Thespian's name
@@ -392,14 +385,14 @@ class SealedTCPTransport(RoutedTCPTransport):
             intent.is_turned_away = True
         intent.accepted_cookies = self._read_cookies()
         if intent.cookie != intent.accepted_cookies[0]:
-            target = _format_endpoint_name(intent.targetAddr)
-            intent.serMsg = to_wire(self._frame_cipher.seal_again(from_wire(intent.serMsg), target, intent.cookie))
-            intent.cookie = self._frame_cipher.last_cookie
+            target = _name_of(intent.targetAddr)
+            intent.serMsg = to_wire(self._cipher.seal_again(from_wire(intent.serMsg), target, intent.cookie))
+            intent.cookie = self._cipher.last_cookie
         shorten_retry_delay(intent)
         return super()._next_XMIT_6(intent)
 
 
-def _unpickle_message(payload: bytes) -> tuple[ActorAddress, Any]:
+def _unpickle(payload: bytes) -> tuple[ActorAddress, Any]:
     """Unpickle an authentic frame into its sender and its message.
 
     This is the only place that unpickles, and it gets only frames that were decrypted and verified.
@@ -419,11 +412,10 @@ def _unpickle_message(payload: bytes) -> tuple[ActorAddress, Any]:
 def shorten_retry_delay(intent: Any) -> None:
     """Make the next retry of a message use this module's short delays instead of Thespian's 35 seconds.
 
-    Thespian waits that long when a connection is reset, which happens if the receiver dies just after accepting it.
-
-    A quick retry spares the sender that wait: the new connection is refused if the receiver is dead, and works if not.
+    Thespian waits that long when a connection is reset, which happens if the receiver dies just after accepting it. A
+    quick retry spares the sender that wait: the new connection is refused if the receiver is dead, and works if not.
     """
-    intent.transmit_retry_period = SEND_RETRY_DELAY_INCREMENT if intent._attempts else FIRST_RETRY_DELAY  # noqa: SLF001 - no public way
+    intent.transmit_retry_period = RETRY_STEP if intent._attempts else FIRST_RETRY_DELAY  # noqa: SLF001 - no public way
     if hasattr(intent, "_pauseUntil"):
         # With two times set, the run loop would clear one, and poll the other for ever.
         del intent._pauseUntil  # noqa: SLF001 - no public way

@@ -12,12 +12,9 @@ _DEFAULT_MODE = 0o666
 def write_atomically(
     path: Path, content: str | bytes, *, mode: int | None = PRIVATE_MODE, is_synced: bool = False
 ) -> None:
-    """Replace the whole content of a file atomically.
+    """After an OSError, the file still has its old content, and no temporary file is left.
 
     The arguments are those of `write_temporary_replacement`.
-
-    Raises:
-        OSError: the file still has its old content, and no temporary file is left.
     """
     temporary = write_temporary_replacement(path, content, mode=mode, is_synced=is_synced)
     try:
@@ -40,8 +37,6 @@ def write_temporary_replacement(
     The caller renames it to the path, or removes it.
 
     Args:
-        path: the file to be replaced.
-        content: the new content; text is written as UTF-8.
         mode: the permissions of the new file; None: as the umask allows.
         owner: the user and group ids of the new file; None: those of this process.
         is_synced: whether to wait for the disk, so that the file is whole after a loss of power. Files that mean

@@ -28,11 +28,11 @@ def dataclass(*, frozen: bool = False, slots: bool = False, **options: bool) -> 
     A frozen class with slots cannot have an `InitVar`.
     """
     if frozen and slots and options.keys() <= {"kw_only"}:
-        return lambda kind: _build_frozen_class(kind, kw_only=options.get("kw_only", False))
+        return lambda kind: _build_class(kind, kw_only=options.get("kw_only", False))
     return dataclasses.dataclass(frozen=frozen, slots=slots, **options)
 
 
-def _build_frozen_class(kind: Any, *, kw_only: bool) -> Any:
+def _build_class(kind: Any, *, kw_only: bool) -> Any:
     inherited = {
         name: each
         for base in reversed(kind.__mro__[1:])
@@ -53,7 +53,7 @@ def _build_frozen_class(kind: Any, *, kw_only: bool) -> Any:
         "__slots__": tuple(each.name for each in all_fields if each.name not in inherited_slots),
         "__match_args__": tuple(each.name for each in all_fields if each.init and not each.kw_only),
         "__dataclass_fields__": declaration.__dataclass_fields__,
-        "__dataclass_params__": _build_frozen_parameters(kw_only=kw_only),
+        "__dataclass_params__": _build_params(kw_only=kw_only),
         "__init__": _LazyMethod(_compile_init),
         "__eq__": _LazyMethod(_compile_eq),
         "__hash__": _LazyMethod(_compile_hash),
@@ -70,7 +70,7 @@ def _build_frozen_class(kind: Any, *, kw_only: bool) -> Any:
 
 
 @cache
-def _build_frozen_parameters(*, kw_only: bool) -> object:
+def _build_params(*, kw_only: bool) -> object:
     """Return the options of a frozen dataclass, which the standard decorator checks in the bases of a class."""
     return vars(dataclasses.make_dataclass("Frozen", (), frozen=True, slots=True, kw_only=kw_only))[
         "__dataclass_params__"
@@ -166,7 +166,7 @@ def _delete_unless_field(self: Any, name: str) -> None:
 
 @cache
 def list_field_names(kind: type[Any]) -> tuple[str, ...]:
-    """Return the names of a dataclass's fields, in their order. It is much quicker than `dataclasses.fields`."""
+    """It is much quicker than `dataclasses.fields`."""
     return tuple(each.name for each in fields(kind))
 
 

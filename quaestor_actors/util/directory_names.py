@@ -16,11 +16,8 @@ from pathlib import Path
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
 
-_CWD_LABEL_FOR_TIMEOUTS = "the current directory"
-"""The label that identifies the current directory in `util.bounded` calls, in place of its path.
-
-The path cannot be used: after `umount -l` the directory has none, and even asking for it may hang on the file system.
-"""
+_CWD = "the current directory"
+"""Its subject in `util.bounded`. After `umount -l` the directory has no path, and even asking for one may hang."""
 
 _remembered_cwd: tuple[str, os.stat_result] | None = None
 
@@ -33,19 +30,17 @@ def find_current_directory() -> Path:
     """
     named = os.environ.get("PWD", "")
     is_plain = named.startswith(os.sep) and os.path.normpath(named) == named
-    if is_plain and _is_current_directory(named):
+    if is_plain and _is_cwd(named):
         return Path(named)
     try:
-        return bounded.read_with_timeout(_CWD_LABEL_FOR_TIMEOUTS, Path.cwd)
+        return bounded.read_with_timeout(_CWD, Path.cwd)
     except (FileNotFoundError, UnresponsiveError):
         return Path(named if is_plain else os.sep)
 
 
-def _is_current_directory(named: str) -> bool:
+def _is_cwd(named: str) -> bool:
     try:
-        return os.path.samestat(
-            paths.stat(named), bounded.read_with_timeout(_CWD_LABEL_FOR_TIMEOUTS, os.stat, os.curdir)
-        )
+        return os.path.samestat(paths.stat(named), bounded.read_with_timeout(_CWD, os.stat, os.curdir))
     except OSError:
         return False
 
@@ -107,12 +102,7 @@ def find_retargeted_links(links: Iterable[tuple[str, str]]) -> dict[str, str]:
 
 
 def replace_symlinks_with_targets(text: str, links: Mapping[str, str]) -> str:
-    """Replace each of the given symlinks by its target, in a path or in a text that contains paths.
-
-    Args:
-        text: for example `--config=/srv/shop/current/app.toml`.
-        links: as from `read_symlinks`.
-    """
+    """Replace each of these symlinks by its target, in a path or a text such as `--config=/srv/current/app.toml`."""
     if not links:
         return text
     names = "|".join(map(re.escape, links))
@@ -122,9 +112,8 @@ def replace_symlinks_with_targets(text: str, links: Mapping[str, str]) -> str:
 def find_release_directory(directory: Path, *named: str | None, links: Mapping[str, str]) -> str | None:
     """Return the real directory of the deployed application version that a configuration belongs to.
 
-    That is the target of a symlink, such as `current`, above both the configuration and a path that it names.
-
-    The result is None if there is no such link.
+    That is the target of a symlink, such as `current`, above both the configuration and a path that it names. Without
+    such a link, the result is None.
 
     Args:
         directory: the directory of the configuration, from `make_absolute_keeping_symlinks`.
@@ -152,7 +141,7 @@ def save_current_directory_identity(name: Path) -> None:
     """
     global _remembered_cwd  # noqa: PLW0603 - actors are forked without arguments of ours
     with contextlib.suppress(OSError):
-        _remembered_cwd = str(name), bounded.read_with_timeout(_CWD_LABEL_FOR_TIMEOUTS, os.stat, os.curdir)
+        _remembered_cwd = str(name), bounded.read_with_timeout(_CWD, os.stat, os.curdir)
 
 
 def find_replaced_cwd() -> str | None:

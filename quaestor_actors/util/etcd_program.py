@@ -15,7 +15,7 @@ from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.paths import make_absolute
 
-VERSION_QUERY_TIMEOUT_S = 5.0
+VERSION_TIMEOUT_S = 5.0
 
 
 def find_any_etcd(*, search_path: str) -> str | None:
@@ -62,7 +62,7 @@ def detect_etcd_version(program: str) -> tuple[int, ...]:
             [program, "--version"],
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            timeout=VERSION_QUERY_TIMEOUT_S,
+            timeout=VERSION_TIMEOUT_S,
             check=False,
         ).stdout
     except subprocess.TimeoutExpired as error:

@@ -17,46 +17,44 @@ from importlib.util import find_spec
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
-_DISTRIBUTION_NAME = "quaestor-actors"
-_MARKER_CLAUSE_PATTERN = re.compile(r"""(\w+) == ["']([^"']*)["']""")
-"""The pattern of a comparison in a requirement's marker. Those of pyproject.toml are only joined by `and`."""
+_NAME = "quaestor-actors"
+_CLAUSE = re.compile(r"""(\w+) == ["']([^"']*)["']""")
+"""A comparison in a requirement's marker. Those of pyproject.toml are only joined by `and`."""
 _PIPX_GLOBAL_HOME = Path("/opt/pipx")
 
 
 def advise_missing_extra(extra: str, package: str) -> str:
     """Return the advice for a missing extra, with a command that keeps the extras that are installed.
 
-    Args:
-        extra: its name in pyproject.toml.
-        package: a package of it, for a copy that runs without metadata.
+    `package` is one of the extra, for a copy that runs without metadata.
     """
-    own = next(iter(metadata.distributions(name=_DISTRIBUTION_NAME)), None)
+    own = next(iter(metadata.distributions(name=_NAME)), None)
     requirements = list(list_extra_requirements((own and own.requires) or (), extra)) or [package]
-    command = _build_uv_tool_command(extra) or _build_install_command(requirements)
+    command = _uv_tool_command(extra) or _install_command(requirements)
     return f"add the extra `{extra}` with: {shlex.join(command)}"
 
 
 def format_install_command(requirement: str) -> str:
     """Return the command line that installs a package, or upgrades it as needed, for the Python that runs quaestor."""
-    return shlex.join(_build_install_command([requirement], is_upgrade=True))
+    return shlex.join(_install_command([requirement], is_upgrade=True))
 
 
 def list_extra_requirements(requirements: Sequence[str], extra: str) -> Iterator[str]:
     """Yield those of a package's `Requires-Dist` that an extra brings on this machine, without their markers."""
     values = {"extra": extra, "platform_machine": platform.machine(), "sys_platform": sys.platform}
     for requirement, _, marker in (each.partition(";") for each in requirements):
-        clauses = dict(_MARKER_CLAUSE_PATTERN.findall(marker))
+        clauses = dict(_CLAUSE.findall(marker))
         if "extra" in clauses and clauses.items() <= values.items():
             yield requirement.strip()
 
 
-def _build_install_command(requirements: Sequence[str], *, is_upgrade: bool = False) -> list[str]:
+def _install_command(requirements: Sequence[str], *, is_upgrade: bool = False) -> list[str]:
     prefix = Path(sys.prefix)
     if (prefix / "pipx_metadata.json").exists():
         scope = ["--global"] if prefix.is_relative_to(_PIPX_GLOBAL_HOME) else []
         # Without --force, pipx skips a package that is there in any version.
         return ["pipx", "inject", *scope, *(["--force"] if is_upgrade else []), prefix.name, *requirements]
-    if _read_own_metadata("INSTALLER").strip() == "uv":
+    if _read_metadata("INSTALLER").strip() == "uv":
         return ["uv", "pip", "install", "--python", sys.executable, *requirements]
     if find_spec("pip") is None:
         return ["pip", "--python", sys.executable, "install", *requirements]
@@ -64,7 +62,7 @@ def _build_install_command(requirements: Sequence[str], *, is_upgrade: bool = Fa
     return [sys.executable, "-m", "pip", "install", *(["--user"] if is_in_home else []), *requirements]
 
 
-def _build_uv_tool_command(extra: str) -> list[str] | None:
+def _uv_tool_command(extra: str) -> list[str] | None:
     """Return the `uv tool install` of this copy with one more extra, which uv then keeps over upgrades.
 
     It is None if this is no tool of uv, if its source is gone, or if its receipt has more than the command would keep.
@@ -73,13 +71,13 @@ def _build_uv_tool_command(extra: str) -> list[str] | None:
 
     try:
         receipt = tomllib.loads((Path(sys.prefix) / "uv-receipt.toml").read_text(encoding="utf-8"))["tool"]
-        origin = json.loads(_read_own_metadata("direct_url.json"))
+        origin = json.loads(_read_metadata("direct_url.json"))
         own, *others = receipt["requirements"]
         url, source = urlsplit(origin["url"]), origin["url"]
     except (OSError, ValueError, KeyError):
         return None
     if (
-        own["name"] != _DISTRIBUTION_NAME
+        own["name"] != _NAME
         or receipt.keys() - {"requirements", "entrypoints", "python", "options"}
         or any(each.keys() - {"name", "extras", "specifier"} for each in others)
         or "subdirectory" in origin
@@ -93,14 +91,14 @@ def _build_uv_tool_command(extra: str) -> list[str] | None:
         command += ["--with", _append_extras(each["name"], each.get("extras", ())) + each.get("specifier", "")]
     if origin.get("dir_info", {}).get("editable"):
         command.append("--editable")
-    return [*command, f"{_append_extras(_DISTRIBUTION_NAME, [*own.get('extras', ()), extra])} @ {source}"]
+    return [*command, f"{_append_extras(_NAME, [*own.get('extras', ()), extra])} @ {source}"]
 
 
 def _append_extras(name: str, extras: Sequence[str]) -> str:
     return f"{name}[{','.join(sorted(set(extras)))}]" if extras else name
 
 
-def _read_own_metadata(file_name: str) -> str:
+def _read_metadata(file_name: str) -> str:
     """Return a file of quaestor's `.dist-info`, or "". A checkout's `.egg-info` may come first, and has none."""
-    found = (each.read_text(file_name) for each in metadata.distributions(name=_DISTRIBUTION_NAME))
+    found = (each.read_text(file_name) for each in metadata.distributions(name=_NAME))
     return next(filter(None, found), "")

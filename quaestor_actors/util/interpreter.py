@@ -13,13 +13,13 @@ from quaestor_actors.util import bounded, mounts, paths
 
 _MAX_SHEBANG_BYTES: Final = 256
 """The bytes of a script that the system reads at most to find its interpreter; see execve(2)."""
-_SHEBANG_PATTERN: Final = re.compile(r"#![ \t]*(?P<interpreter>[^ \t\0]+)[ \t]*(?P<argument>[^\0]*?)[ \t]*")
-_ENV_PROGRAM_PATTERN: Final = re.compile(r"-S\s*(\w[\w.+-]*)(?:\s.*)?|([^-=][^=]*)")
-"""The pattern of an argument of `env` that plainly names a program. Without `-S`, all of it is the name."""
+_SHEBANG: Final = re.compile(r"#![ \t]*(?P<interpreter>[^ \t\0]+)[ \t]*(?P<argument>[^\0]*?)[ \t]*")
+_ENV_PROGRAM: Final = re.compile(r"-S\s*(\w[\w.+-]*)(?:\s.*)?|([^-=][^=]*)")
+"""An argument of `env` that plainly names a program. Without `-S`, all of it is the name."""
 _ENV_PROBLEM_PREFIX: Final = "env takes"
-_BINARY_PATTERN: Final = re.compile(rb"[\x00-\x08\x0e-\x1f\x7f]")
+_BINARY: Final = re.compile(rb"[\x00-\x08\x0e-\x1f\x7f]")
 _SHELL_NAMES: Final = frozenset({"sh", "bash", "dash", "ash", "ksh", "zsh"})
-_MAX_INTERPRETER_DEPTH: Final = 6
+_MAX_DEPTH: Final = 6
 """The most files that one execve(2) opens: the program, four more scripts or programs, and a loader."""
 _ELF_START: Final = b"\x7fELF\x02\x01"
 """The first bytes of a little-endian program for 64 bits; see elf(5)."""
@@ -42,12 +42,12 @@ def describe_missing_interpreter(path: str, *, directory: str | None = None, sea
     Raises:
         OSError: the script cannot be read, or it or its interpreter does not answer.
     """
-    found = _SHEBANG_PATTERN.fullmatch(os.fsdecode(bounded.read_with_timeout(path, _read_first_line, path)))
+    found = _SHEBANG.fullmatch(os.fsdecode(bounded.read_with_timeout(path, _read_first_line, path)))
     if found is None:
         return ""
     program = found["interpreter"]
     exists = _is_found(PurePath(directory or "", program))
-    through_env = _ENV_PROGRAM_PATTERN.fullmatch(found["argument"]) if PurePath(program).name == "env" else None
+    through_env = _ENV_PROGRAM.fullmatch(found["argument"]) if PurePath(program).name == "env" else None
     if exists and through_env is not None:
         program = through_env[1] or through_env[2]
         exists = not program.endswith("\r") and (
@@ -74,7 +74,7 @@ def describe_missing_shebang(path: str) -> str:
     line = bounded.read_with_timeout(path, _read_first_line, path)
     if line.startswith(codecs.BOM_UTF8 + b"#!"):
         return f"{path} has a byte order mark before its `#!`, so the system does not run it; save it without one"
-    if not line or line.startswith(b"#!") or _BINARY_PATTERN.search(line):
+    if not line or line.startswith(b"#!") or _BINARY.search(line):
         return ""
     return f"{path} is a text without `#!`, so the system probably does not run it; begin it with a line like #!/bin/sh"
 
@@ -92,7 +92,7 @@ def loads_only_from_root_disk(program: str) -> bool:
 
     Each is opened, because another process's lease on it would block the start, too.
     """
-    for _ in range(_MAX_INTERPRETER_DEPTH):
+    for _ in range(_MAX_DEPTH):
         if not mounts.is_on_root_disk(program):
             return False
         try:
@@ -110,10 +110,10 @@ def _read_interpreter(path: str) -> str:
     Raises:
         ValueError: the file has another format.
     """
-    with open(path, "rb", buffering=0, opener=_open_without_waiting) as file:
+    with open(path, "rb", buffering=0, opener=_open_at_once) as file:
         start = os.pread(file.fileno(), _PAGE_BYTES, 0)
         if not start.startswith(_ELF_START):
-            if found := _SHEBANG_PATTERN.fullmatch(os.fsdecode(start[:_MAX_SHEBANG_BYTES].partition(b"\n")[0])):
+            if found := _SHEBANG.fullmatch(os.fsdecode(start[:_MAX_SHEBANG_BYTES].partition(b"\n")[0])):
                 return found["interpreter"]
             raise ValueError(path)
         table, entry_size, count = _ELF_HEADER.unpack_from(start)
@@ -124,7 +124,7 @@ def _read_interpreter(path: str) -> str:
     return ""
 
 
-def _open_without_waiting(path: str, flags: int) -> int:
+def _open_at_once(path: str, flags: int) -> int:
     return os.open(path, flags | os.O_NONBLOCK | os.O_NOCTTY)
 
 
@@ -137,9 +137,9 @@ def _read_first_line(path: str) -> bytes:
 
 
 def _is_found(program: PurePath) -> bool:
-    return bounded.read_with_timeout(program, _is_existing_path, str(program))
+    return bounded.read_with_timeout(program, _exists, str(program))
 
 
-def _is_existing_path(path: str) -> bool:
+def _exists(path: str) -> bool:
     bounded.wait_for_file_system_response(path)
     return os.path.exists(path)  # noqa: PTH110 - Path's raises where a directory may not be entered

@@ -23,48 +23,48 @@ _FS_TYPES_WITH_EVENTS: Final = re.compile(r"ext[234]|xfs|btrfs|zfs|f2fs|bcachefs
 MOUNT_TABLE_PATH: Final = "/proc/self/mountinfo"
 _OCTAL_ESCAPE: Final = re.compile(r"\\([0-7]{3})")
 MAX_SYMLINKS: Final = 40
-"""The maximum number of symlinks that are followed in a path, as in path_resolution(7)."""
+"""As in path_resolution(7)."""
 
 
 @dataclass(frozen=True, slots=True)
 class _MountTable:
     """The mounts of this process; see proc_pid_mountinfo(5)."""
 
-    non_root_mount_points: frozenset[str]
+    separate: frozenset[str]
     """The mount points of all file systems except the root file system and those in memory. They may hang."""
-    remote_mount_points: frozenset[str]
+    remote: frozenset[str]
     """The mount points of the file systems that another machine or process serves."""
-    remote_mount_ids: frozenset[str]
-    mount_points_without_events: frozenset[str]
-    in_memory_devices: frozenset[str]
+    remote_ids: frozenset[str]
+    without_events: frozenset[str]
+    memory_devices: frozenset[str]
     """The devices of the file systems in memory, as `major:minor`."""
 
 
-class _MountTableCache:
-    """Caches the mount table, and reads it again when the kernel reports a change."""
+class _Cache:
+    """Reads the table again when the kernel reports a change."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._change_poller = select.poll()
+        self._poll = select.poll()
         self._descriptor: int | None = None
         self._table: _MountTable | None = None
 
     def read(self) -> _MountTable | None:
         """Return the current mount table, or None if there is no free descriptor or no /proc."""
         with self._lock:
-            if self._table is None or self._change_poller.poll(0):
+            if self._table is None or self._poll.poll(0):
                 self._table = None
                 self.close()
                 with contextlib.suppress(OSError):
                     self._descriptor = os.open(MOUNT_TABLE_PATH, os.O_RDONLY | os.O_CLOEXEC)
-                    self._change_poller.register(self._descriptor, select.POLLPRI)
+                    self._poll.register(self._descriptor, select.POLLPRI)
                     with os.fdopen(self._descriptor, "rb", closefd=False) as file:
                         self._table = _parse_mountinfo(os.fsdecode(file.read()))
             return self._table
 
     def close(self) -> None:
         if self._descriptor is not None:
-            self._change_poller = select.poll()
+            self._poll = select.poll()
             # A fork may have closed all its descriptors.
             with contextlib.suppress(OSError):
                 os.close(self._descriptor)
@@ -85,38 +85,36 @@ def _parse_mountinfo(text: str) -> _MountTable:
     ]
     remote = [(number, place) for number, place, kind in separate if _REMOTE_FS_TYPES.fullmatch(kind)]
     return _MountTable(
-        non_root_mount_points=frozenset(place for _, place, _ in separate),
-        remote_mount_points=frozenset(place for _, place in remote),
-        remote_mount_ids=frozenset(number for number, _ in remote),
-        mount_points_without_events=frozenset(
-            place for _, _, place, kind in mounts if not _FS_TYPES_WITH_EVENTS.fullmatch(kind)
-        ),
-        in_memory_devices=frozenset(device for _, device, _, kind in mounts if kind in _IN_MEMORY_FS_TYPES),
+        separate=frozenset(place for _, place, _ in separate),
+        remote=frozenset(place for _, place in remote),
+        remote_ids=frozenset(number for number, _ in remote),
+        without_events=frozenset(place for _, _, place, kind in mounts if not _FS_TYPES_WITH_EVENTS.fullmatch(kind)),
+        memory_devices=frozenset(device for _, device, _, kind in mounts if kind in _IN_MEMORY_FS_TYPES),
     )
 
 
 def list_remote_mount_ids() -> frozenset[str]:
     """Return an id for each mount that another machine or process serves."""
-    table = _table_cache.read()
-    return frozenset() if table is None else table.remote_mount_ids
+    table = _cache.read()
+    return frozenset() if table is None else table.remote_ids
 
 
 def is_remote(path: Path) -> bool:
     """Return whether a path leads through a mount that another machine or process serves."""
-    table = _table_cache.read()
-    return table is not None and _passes_through_mount_point(str(path.absolute()), table.remote_mount_points)
+    table = _cache.read()
+    return table is not None and _passes(str(path.absolute()), table.remote)
 
 
-def list_mount_points_without_events() -> frozenset[str]:
+def list_unreported() -> frozenset[str]:
     """Return the mount points below which inotify may miss a change; the root directory if the mounts are not known."""
-    table = _table_cache.read()
-    return frozenset({"/"}) if table is None else table.mount_points_without_events
+    table = _cache.read()
+    return frozenset({"/"}) if table is None else table.without_events
 
 
 def reports_all_changes(path: Path) -> bool:
     """Return whether inotify reports each change of a file."""
-    places = list_mount_points_without_events()
-    return "/" not in places and not _passes_through_mount_point(str(path.absolute()), places)
+    places = list_unreported()
+    return "/" not in places and not _passes(str(path.absolute()), places)
 
 
 def may_be_in_memory(device: int) -> bool:
@@ -124,18 +122,14 @@ def may_be_in_memory(device: int) -> bool:
 
     The result is also True if the mounts are not known.
     """
-    table = _table_cache.read()
-    return table is None or f"{os.major(device)}:{os.minor(device)}" in table.in_memory_devices
+    table = _cache.read()
+    return table is None or f"{os.major(device)}:{os.minor(device)}" in table.memory_devices
 
 
 def is_on_root_disk(path: str) -> bool:
     """Return whether every component of an absolute path is on the root file system or in memory."""
-    table = _table_cache.read()
-    return (
-        table is not None
-        and path.startswith("/")
-        and not (table.non_root_mount_points and _passes_through_mount_point(path, table.non_root_mount_points))
-    )
+    table = _cache.read()
+    return table is not None and path.startswith("/") and not (table.separate and _passes(path, table.separate))
 
 
 def is_on_same_mount(pid: int, descriptor: int, path: Path) -> bool:
@@ -159,39 +153,30 @@ def _read_mount_id(process: int | str, descriptor: int) -> bytes:
         return file.read(4096).partition(b"mnt_id:")[2].partition(b"\n")[0]
 
 
-def _passes_through_mount_point(path: str, places: frozenset[str]) -> bool:
-    """Return whether a path passes through one of these mount points, following its symlinks.
-
-    The links are followed as the kernel does.
-    """
-    reached_path, ahead, links = "", path.split("/")[::-1], 0
+def _passes(path: str, places: frozenset[str]) -> bool:
+    """Return whether a path passes through one of these mount points. Links are followed as the kernel does."""
+    reached, ahead, links = "", path.split("/")[::-1], 0
     while places and ahead and links < MAX_SYMLINKS:
         if (name := ahead.pop()) in {"", os.curdir}:
             continue
-        parent, reached_path = (
-            reached_path,
-            reached_path.rpartition("/")[0] if name == os.pardir else f"{reached_path}/{name}",
-        )
-        if reached_path in places:
+        parent, reached = reached, reached.rpartition("/")[0] if name == os.pardir else f"{reached}/{name}"
+        if reached in places:
             return True
         try:
-            target = os.readlink(reached_path)  # noqa: PTH115 - a start follows a dozen paths
+            target = os.readlink(reached)  # noqa: PTH115 - a start follows a dozen paths
         except (OSError, ValueError):
             continue
         ahead += target.split("/")[::-1]
-        reached_path, links = "" if target.startswith("/") else parent, links + 1
+        reached, links = "" if target.startswith("/") else parent, links + 1
     return False
 
 
 def _reset_after_fork() -> None:
-    """Reopen the mount table in a forked child.
-
-    The child shares the descriptor, and would consume its parent's change event.
-    """
-    global _table_cache  # noqa: PLW0603 - it belongs to the process
-    _table_cache.close()
-    _table_cache = _MountTableCache()
+    """A forked child shares the descriptor, and would consume its parent's change event."""
+    global _cache  # noqa: PLW0603 - it belongs to the process
+    _cache.close()
+    _cache = _Cache()
 
 
-_table_cache = _MountTableCache()
+_cache = _Cache()
 os.register_at_fork(after_in_child=_reset_after_fork)

@@ -16,10 +16,8 @@ def read_peer_credentials(connection: socket.socket) -> tuple[int, int, int]:
 
 
 def read_peer_uid(connection: socket.socket) -> int:
-    """Return the uid of the other process."""
     return read_peer_credentials(connection)[1]
 
 
 def is_peer_this_user(connection: socket.socket) -> bool:
-    """Return whether the other process runs as the user of this one."""
     return read_peer_uid(connection) == os.geteuid()

@@ -22,20 +22,17 @@ def find_peers_directory(environ: Mapping[str, str]) -> str:
         return "/var/lib/quaestor-peers"
     if state := environ.get("XDG_STATE_HOME"):
         return f"{state}/quaestor-peers"
-    if home := _find_home_directory(environ):
+    if home := _find_home(environ):
         return f"{home}/.local/state/quaestor-peers"
     return f"{environ.get('TMPDIR', '/tmp')}/quaestor-peers-{os.geteuid()}"  # noqa: S108 - only its owner can use it
 
 
 def has_control_socket(directory: str) -> bool:
-    """Return whether a directory has the control socket of a peers daemon.
-
-    The result is False if this user cannot enter the directory.
-    """
+    """The result is False if this user cannot enter the directory."""
     return os.path.exists(f"{directory}/{CONTROL_SOCKET_NAME}")  # noqa: PTH110 - `Path.exists` raises errors of unusable directories
 
 
-def _find_home_directory(environ: Mapping[str, str]) -> str:
+def _find_home(environ: Mapping[str, str]) -> str:
     if (home := environ.get("HOME", "")) not in {"", "/"}:
         return home
     try:

@@ -40,20 +40,18 @@ With others gRPC cannot listen or connect, and does not say why.
 
 _SUPPORTED_CURVES = (ec.SECP256R1, ec.SECP384R1)
 
-_CERTIFICATE_BLOCK_LABELS: Final = ("CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE")
-_PRIVATE_KEY_BLOCK_LABELS: Final = ("PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY")
+_CERTIFICATE_LABELS: Final = ("CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE")
+_KEY_LABELS: Final = ("PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY")
 
-_PEM_BEGIN_PREFIX: Final = "-----BEGIN "
+_BEGIN: Final = "-----BEGIN "
 _BOUNDARY_LINE: Final = re.compile(rb"-----(BEGIN|END) [A-Z0-9 ]+-----[ \t\r]*")
-_INVISIBLE_CHARACTERS: Final = re.compile("[\\s\ufeff\u200b]+")
+_INVISIBLE: Final = re.compile("[\\s\ufeff\u200b]+")
 
 _DER_SEQUENCE_TAG: Final = b"\x30"
 """The first byte of binary certificates and keys (DER)."""
 
 
 class PemProblem(StrEnum):
-    """The reason why a certificate and its private key cannot be used."""
-
     NO_CERTIFICATE = "no_certificate"
     """The chain has no valid certificate in PEM form."""
     UNUSABLE_KIND = "unusable_kind"
@@ -80,9 +78,8 @@ class CertificateWithKey:
 
     certificate: x509.Certificate
     chain: bytes
-    """The certificate chain in PEM form, the leaf certificate first."""
+    """It begins with the certificate itself."""
     key: bytes = field(repr=False)
-    """The private key in PEM form."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,38 +88,31 @@ class CaBundle:
 
     pem: bytes
     expiry_times: tuple[datetime, ...]
-    """The expiry time of each CA certificate in the bundle.
-
-    Certificates that may not sign others are left out.
-    """
+    """Of those certificates that may sign others."""
 
 
 def parse_certificate_with_key(chain: bytes, key: bytes) -> CertificateWithKey:
     """Return the certificate to which a key belongs, with the rest of its chain.
 
-    Args:
-        chain: the contents of the certificate's file. Only certificates count, so it may be the same as `key`.
-        key: the contents of the key's file.
+    Only certificates count in `chain`, so it may be the same as `key`.
 
     Raises:
         UnusablePemError: one of them cannot be used, or they do not belong together.
     """
     try:
-        certificates = [
-            x509.load_der_x509_certificate(der) for der in _iter_der_blocks(chain, _CERTIFICATE_BLOCK_LABELS)
-        ]
+        certificates = [x509.load_der_x509_certificate(der) for der in _read_blocks(chain, _CERTIFICATE_LABELS)]
     except (ValueError, x509.InvalidVersion) as error:
         raise UnusablePemError(PemProblem.NO_CERTIFICATE) from error
     if not certificates:
         raise UnusablePemError(PemProblem.NO_CERTIFICATE)
     try:
-        keys = [load_der_private_key(der, password=None) for der in _iter_der_blocks(key, _PRIVATE_KEY_BLOCK_LABELS)]
+        keys = [load_der_private_key(der, password=None) for der in _read_blocks(key, _KEY_LABELS)]
     except (ValueError, TypeError, UnsupportedAlgorithm):
         # The cause is dropped, because it may show a part of the key.
         keys = []
     own = next(((leaf, secret) for leaf in certificates for secret in keys if _matches_key(leaf, secret)), None)
     leaf = certificates[0] if own is None else own[0]
-    if not _has_supported_key_type(leaf):
+    if not _is_supported(leaf):
         raise UnusablePemError(PemProblem.UNUSABLE_KIND)
     if not allows_digital_signature(leaf) and leaf.public_key_algorithm_oid == PublicKeyAlgorithmOID.EC_PUBLIC_KEY:
         raise UnusablePemError(PemProblem.NOT_FOR_SIGNING)
@@ -144,13 +134,9 @@ def allows_digital_signature(leaf: x509.Certificate) -> bool:
 
 
 def parse_ca_bundle(content: bytes) -> CaBundle:
-    """Return the trusted certificates in the content of a CA file.
-
-    Raises:
-        ValueError: there is no certificate, or a damaged one.
-    """
+    """Raise a ValueError if there is no certificate, or a damaged one."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    found = tuple(dict.fromkeys(_iter_der_blocks(content, _CERTIFICATE_BLOCK_LABELS)))
+    found = tuple(dict.fromkeys(_read_blocks(content, _CERTIFICATE_LABELS)))
     try:
         for der in found:
             # Python's own parser, because cryptography refuses some roots that systems have.
@@ -175,13 +161,9 @@ def is_strict_pem(content: bytes) -> bool:
     return bool(boundary_lines) and all(_BOUNDARY_LINE.fullmatch(line) for line in boundary_lines)
 
 
-def _iter_der_blocks(content: bytes, labels: Sequence[str]) -> Iterator[bytes]:
-    """Yield the DER content of each PEM block with one of these labels, skipping encrypted blocks.
-
-    Raises:
-        ValueError: a block is damaged.
-    """
-    _, *blocks = _decode_text(content).split(_PEM_BEGIN_PREFIX)
+def _read_blocks(content: bytes, labels: Sequence[str]) -> Iterator[bytes]:
+    """Yield the DER of each block with one of these labels that is not encrypted. Damage raises a ValueError."""
+    _, *blocks = _decode_text(content).split(_BEGIN)
     if not blocks and content[:1] == _DER_SEQUENCE_TAG:
         yield content
     for block in blocks:
@@ -193,10 +175,10 @@ def _iter_der_blocks(content: bytes, labels: Sequence[str]) -> Iterator[bytes]:
         # Only blocks with a password have lines like `Name: value`.
         if label in labels and ":" not in body:
             try:
-                der = base64.b64decode(_INVISIBLE_CHARACTERS.sub("", body), validate=True)
+                der = base64.b64decode(_INVISIBLE.sub("", body), validate=True)
             except binascii.Error:
                 raise ValueError("a block that is not base64") from None
-            yield _strip_trust_settings(der) if label == "TRUSTED CERTIFICATE" else der
+            yield _strip_trust(der) if label == "TRUSTED CERTIFICATE" else der
 
 
 def _decode_text(content: bytes) -> str:
@@ -211,7 +193,7 @@ def _decode_text(content: bytes) -> str:
     return content.decode("utf-8", "replace")
 
 
-def _strip_trust_settings(der: bytes) -> bytes:
+def _strip_trust(der: bytes) -> bytes:
     """Return a DER certificate without the trust settings that OpenSSL appends to a trusted one."""
     # The second byte gives the number of length bytes. Only shorter contents than a certificate have the length there.
     head = 2 + (int.from_bytes(der[1:2], "big") & 0x7F)
@@ -236,7 +218,7 @@ def _order_chain(leaf: x509.Certificate, certificates: Sequence[x509.Certificate
         yield last
 
 
-def _has_supported_key_type(leaf: x509.Certificate) -> bool:
+def _is_supported(leaf: x509.Certificate) -> bool:
     if leaf.public_key_algorithm_oid == PublicKeyAlgorithmOID.RSAES_PKCS1_v1_5:
         return True
     if leaf.public_key_algorithm_oid != PublicKeyAlgorithmOID.EC_PUBLIC_KEY:

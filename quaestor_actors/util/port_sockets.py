@@ -17,8 +17,6 @@ _TCP_LISTEN_STATE = "0A"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PortSocket:
-    """A socket with a given local port."""
-
     address: IPv4Address | IPv6Address
     is_server: bool
     """Whether it listens, or is one of UDP. Otherwise it is one end of a connection."""
@@ -74,11 +72,7 @@ def find_socket_process(inode: int, among: Iterable[int] | None = None) -> tuple
 
 
 def list_socket_inodes(pid: int) -> set[int]:
-    """Return the sockets that a process has open.
-
-    Raises:
-        OSError: it has ended, or is hidden from this user.
-    """
+    """Raise an OSError if the process has ended, or is hidden from this user."""
     directory, found = f"/proc/{pid}/fd", set()
     for number in os.listdir(directory):  # noqa: PTH208 - a machine may have 100,000 descriptors
         try:

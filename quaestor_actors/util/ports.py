@@ -28,11 +28,8 @@ def resolve_addresses(host_name: str) -> list[tuple[int, str]]:
     return list(dict.fromkeys((int(family), str(address[0])) for family, _, _, _, address in found))
 
 
-def _resolve_with_timeout(host_name: str) -> list[tuple[int, str]]:
-    """Resolve a host name to its addresses, and raise an OSError if that takes too long.
-
-    The timeout is needed because the other agents of this process are not served during the lookup.
-    """
+def _resolve(host_name: str) -> list[tuple[int, str]]:
+    """Raise an OSError if it takes too long, because the other agents of this process are not served meanwhile."""
     if host_name.casefold() == "localhost" or _IP_LITERAL.fullmatch(host_name):
         return resolve_addresses(host_name)
     return bounded.read_with_timeout(f"the name service for {host_name}", resolve_addresses, host_name)
@@ -41,12 +38,8 @@ def _resolve_with_timeout(host_name: str) -> list[tuple[int, str]]:
 def try_to_bind(family: int, address: str, port: int, *, is_shared: bool = False, uid: int | None = None) -> None:
     """Bind a port for a moment, like a server would.
 
-    Args:
-        family: The family of the address.
-        address: A literal address.
-        port: The port.
-        is_shared: Bind it like one of several servers on one port.
-        uid: The server's user, if this process is root and the server is not.
+    With `is_shared`, bind it like one of several servers on one port. `uid` is the server's user, if this process is
+    root and the server is not.
 
     Raises:
         OSError: The port cannot be bound; EADDRINUSE if a process listens there.
@@ -66,7 +59,7 @@ def try_to_bind(family: int, address: str, port: int, *, is_shared: bool = False
 def is_taken(host_name: str, port: int) -> bool:
     """Return whether a process listens on a port of a local host name, so that a new server cannot."""
     try:
-        addresses = _resolve_with_timeout(host_name)
+        addresses = _resolve(host_name)
     except OSError:
         return False
     for family, address in addresses:
@@ -82,14 +75,10 @@ def can_be_shared(host_name: str, port: int, *, uid: int | None = None) -> bool:
     """Return whether a new server may listen on a port of a local host name although others listen there.
 
     Linux allows it if the new one and all others set SO_REUSEPORT and belong to the same user; see socket(7).
-
-    Args:
-        host_name: The host name.
-        port: The port.
-        uid: The user of the new server; None: that of this process.
+    `uid` is the user of the new server, or None for that of this process.
     """
     try:
-        addresses = _resolve_with_timeout(host_name)
+        addresses = _resolve(host_name)
     except OSError:
         return False
     is_allowed = False
@@ -106,8 +95,7 @@ def can_be_shared(host_name: str, port: int, *, uid: int | None = None) -> bool:
 
 
 def free_port(host_name: str) -> int:
-    """Return a port that is now free on a local host name."""
-    family, address = _resolve_with_timeout(host_name)[0]
+    family, address = _resolve(host_name)[0]
     with socket.socket(family, socket.SOCK_STREAM) as server:
         server.bind((address, 0))
         port: int = server.getsockname()[1]
@@ -116,17 +104,14 @@ def free_port(host_name: str) -> int:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListeningProcess:
-    """The process that listens on a port."""
-
     pid: int | None
-    """The pid of the listening process, or None if none can be seen."""
+    """None if none can be seen."""
     text: str
-    """A description of the listening process, for messages to users."""
+    """For messages."""
     is_server: bool = True
     """Whether a server has the port. A connection frees it by itself."""
 
     def __str__(self) -> str:
-        """Return the description of the listening process."""
         return self.text
 
 
@@ -141,11 +126,7 @@ def holder_of(
 ) -> ListeningProcess:
     """Return what has a local port, as far as this user can see it.
 
-    Args:
-        port: The port.
-        host_name: The name or address at which the port is needed; None: any.
-        protocol: `tcp` or `udp`.
-        likely_pids: The processes to try before all others are searched.
+    Without `host_name`, any address counts. `likely_pids` are tried before all other processes are searched.
     """
     # Imported here because only error messages need it.
     from quaestor_actors.util import port_sockets  # noqa: PLC0415
@@ -154,7 +135,7 @@ def holder_of(
     # A name that is unknown by now rules out no socket.
     with suppress(OSError):
         if host_name is not None:
-            wanted = {port_sockets.parse_ip_address(address) for _, address in _resolve_with_timeout(host_name)}
+            wanted = {port_sockets.parse_ip_address(address) for _, address in _resolve(host_name)}
     try:
         sockets = list(port_sockets.list_port_sockets(port, protocol))
     except OSError as error:
@@ -183,14 +164,7 @@ def holder_of(
 
 
 def describe_port_conflict(owner: str, key: str, host: str, port: int) -> str:
-    """Return the message about a port that another process uses.
-
-    Args:
-        owner: Whose port it is, such as `the API's`.
-        key: Its mapping in the configuration.
-        host: The address or name on which the owner wants to listen.
-        port: The port.
-    """
+    """`owner` is a text such as `the API's`, and `key` its mapping in the configuration."""
     return (
         f"{owner} port {port} on {host} is taken by {holder_of(port, host_name=host)}: end that process, or set "
         f"another port of {key} in the configuration"

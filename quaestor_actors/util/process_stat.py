@@ -9,7 +9,7 @@ import os
 
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
-_FORKED_WITHOUT_EXEC_FLAG = 0x40
+_BEFORE_EXEC = 0x40
 
 
 class ProcessStat:
@@ -24,7 +24,7 @@ class ProcessStat:
         self.name = name.decode(errors="replace")
         self.state = fields[0].decode()
         self.parent, self.group, self.session = int(fields[1]), int(fields[2]), int(fields[3])
-        self.is_before_exec = bool(int(fields[6]) & _FORKED_WITHOUT_EXEC_FLAG)
+        self.is_before_exec = bool(int(fields[6]) & _BEFORE_EXEC)
         self.cpu_ticks = int(fields[11]) + int(fields[12])
         self.children_ticks = int(fields[13]) + int(fields[14])
         """The CPU time of the descendants that have ended, and that their parents have waited for."""

@@ -18,7 +18,6 @@ class RecentDurations:
     __slots__ = ("_deviation_s", "count", "mean_s")
 
     def __init__(self) -> None:
-        """Start without calls."""
         self.mean_s = 0.0
         self._deviation_s = 0.0
         self.count = 0
@@ -30,7 +29,6 @@ class RecentDurations:
         return 1.1 * self.mean_s + AMPLE_DEVIATIONS * self._deviation_s
 
     def record(self, duration_s: float) -> None:
-        """Add a call."""
         distance_s = abs(duration_s - self.mean_s) if self.count else 0.0
         self.count = min(self.count + 1, WINDOW_CALLS)
         self._deviation_s += (distance_s - self._deviation_s) / self.count
@@ -41,7 +39,6 @@ class DurationsByTimeout:
     """Keeps calls with different timeouts apart, so that a few long calls do not make all others seem long."""
 
     def __init__(self) -> None:
-        """Start without calls."""
         self._classes = defaultdict[int, RecentDurations](RecentDurations)
 
     def __getitem__(self, timeout_s: float) -> RecentDurations:

@@ -25,13 +25,13 @@ from quaestor_actors.util import system_calls
 
 PACKAGE_NAME = "quaestor_actors"
 PACKAGE_DIRECTORY = str(Path(__file__).parents[1])
-_TEMP_DIRECTORY_ON_DISK = "/var/tmp"  # noqa: S108 - the file has no name
-_RUN_FROM_ARCHIVE_SCRIPT = (
+_TEMP_DIRECTORY = "/var/tmp"  # noqa: S108 - the file has no name
+_RUN_ARCHIVE = (
     "import runpy, sys; sys.path.insert(0, sys.argv.pop(1)); "
     "runpy.run_module(sys.argv.pop(1), run_name='__main__', alter_sys=True)"
 )
 
-_InodeSizeAndCtime = tuple[int, int, int]
+_Stamp = tuple[int, int, int]
 """A file's inode, size and ctime, which differ after any change of the file."""
 
 
@@ -40,20 +40,17 @@ class QuaestorInstallation(NamedTuple):
 
     directory: str
     metadata_checksum: int
-    """A checksum of the inodes, sizes and change times of the package's files.
-
-    It is quick to compare.
-    """
+    """Of the files' stamps. It is quick to compare."""
     content_checksum: int
-    """A checksum of the files' names and contents. It stays the same if the same version is reinstalled."""
+    """Of their names and contents. It stays the same if the same version is reinstalled."""
 
     def is_replaced(self) -> bool:
         """Return whether the package's files have been changed or removed since the checksums were taken."""
         try:
             stamps = _list_files(self.directory)
-            if _compute_metadata_checksum(stamps) == self.metadata_checksum:
+            if _hash_stamps(stamps) == self.metadata_checksum:
                 return False
-            return _compute_content_checksum(_read_files(self.directory, stamps)) != self.content_checksum
+            return _hash_contents(_read_files(self.directory, stamps)) != self.content_checksum
         except PermissionError:
             # This user cannot tell.
             return False
@@ -65,43 +62,37 @@ class _PackageCopy:
     """A private copy of the package's files, which also serves imports as a `sys.meta_path` finder."""
 
     def __init__(self) -> None:
-        self.metadata_by_file_name = _list_files(PACKAGE_DIRECTORY)
-        self._byte_ranges_by_file_name: dict[str, slice] = {}
+        self.stamps = _list_files(PACKAGE_DIRECTORY)
+        self._ranges: dict[str, slice] = {}
         try:
             # On a disk it takes no memory.
-            content = self._copy_files_into(
-                os.open(_TEMP_DIRECTORY_ON_DISK, os.O_TMPFILE | os.O_RDWR | os.O_CLOEXEC, 0o600)
-            )
+            content = self._copy_into(os.open(_TEMP_DIRECTORY, os.O_TMPFILE | os.O_RDWR | os.O_CLOEXEC, 0o600))
         except OSError:
-            content = self._copy_files_into(system_calls.memfd_create("quaestor-code"))
-        self.installation = QuaestorInstallation(
-            PACKAGE_DIRECTORY, _compute_metadata_checksum(self.metadata_by_file_name), content
-        )
+            content = self._copy_into(system_calls.memfd_create("quaestor-code"))
+        self.installation = QuaestorInstallation(PACKAGE_DIRECTORY, _hash_stamps(self.stamps), content)
 
-    def _copy_files_into(self, descriptor: int) -> int:
+    def _copy_into(self, descriptor: int) -> int:
         """Concatenate the package's files into one empty file, and return the checksum of their content."""
         with os.fdopen(descriptor, "r+b") as file:
 
             def copy() -> Iterator[tuple[str, bytes]]:
                 end = 0
-                for name, content in _read_files(PACKAGE_DIRECTORY, self.metadata_by_file_name):
-                    self._byte_ranges_by_file_name[name] = slice(end, end := end + file.write(content))
+                for name, content in _read_files(PACKAGE_DIRECTORY, self.stamps):
+                    self._ranges[name] = slice(end, end := end + file.write(content))
                     yield name, content
 
-            checksum = _compute_content_checksum(copy())
+            checksum = _hash_contents(copy())
             file.flush()
             # A fork keeps the mapping, also if it closes all descriptors.
-            self._mapped_content = mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ)
+            self._content = mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ)
         return checksum
 
     def read(self, name: str) -> bytes:
-        return self._mapped_content[self._byte_ranges_by_file_name[name]]
+        return self._content[self._ranges[name]]
 
-    def is_unchanged_on_disk(self, name: str) -> bool:
+    def is_unchanged(self, name: str) -> bool:
         try:
-            return (
-                _extract_inode_size_and_ctime(Path(PACKAGE_DIRECTORY, name).stat()) == self.metadata_by_file_name[name]
-            )
+            return _stamp(Path(PACKAGE_DIRECTORY, name).stat()) == self.stamps[name]
         except OSError:
             return False
 
@@ -111,13 +102,13 @@ class _PackageCopy:
         if module.startswith(f"{PACKAGE_NAME}."):
             stem = module.removeprefix(f"{PACKAGE_NAME}.").replace(".", "/")
             for name in (f"{stem}/__init__.py", f"{stem}.py"):
-                if name in self.metadata_by_file_name:
-                    loader = _PackageCopyLoader(module, name, self)
+                if name in self.stamps:
+                    loader = _Loader(module, name, self)
                     return spec_from_file_location(module, loader.path, loader=loader)
         return None
 
 
-class _PackageCopyLoader(SourceFileLoader):
+class _Loader(SourceFileLoader):
     """Loads a module from the package's private copy if its file has changed, and else as Python does.
 
     An unchanged file is loaded with its cached bytecode.
@@ -125,21 +116,21 @@ class _PackageCopyLoader(SourceFileLoader):
 
     def __init__(self, module: str, name: str, copy: _PackageCopy) -> None:
         super().__init__(module, f"{PACKAGE_DIRECTORY}/{name}")
-        self._relative_file_name, self._copy = name, copy
+        self._name, self._copy = name, copy
 
     def get_code(self, fullname: str) -> CodeType | None:
-        if self._copy.is_unchanged_on_disk(self._relative_file_name):
+        if self._copy.is_unchanged(self._name):
             # The file may be removed, or half written, a moment later.
             with contextlib.suppress(OSError, SyntaxError):
                 code = super().get_code(fullname)
-                if self._copy.is_unchanged_on_disk(self._relative_file_name):
+                if self._copy.is_unchanged(self._name):
                     return code
-        return compile(self._copy.read(self._relative_file_name), self.path, "exec", dont_inherit=True)
+        return compile(self._copy.read(self._name), self.path, "exec", dont_inherit=True)
 
 
 def keep_package_copy() -> None:
     """Copy the package's files for later imports, unless this process has a copy already."""
-    if _find_package_copy_in_meta_path() is None:
+    if _find_copy() is None:
         try:
             sys.meta_path.insert(0, _PackageCopy())
         except OSError as error:
@@ -149,19 +140,19 @@ def keep_package_copy() -> None:
 
 
 def stop_importing_from_package_copy() -> None:
-    """Stop importing from the copy of the package, and use the installed files from now on."""
-    if (copy := _find_package_copy_in_meta_path()) is not None:
+    """Use the installed files from now on."""
+    if (copy := _find_copy()) is not None:
         sys.meta_path.remove(copy)
         # Its descriptor may have been closed, and its number used again: the mapping must not close that.
-        _unused_copies_kept_alive.append(copy)
+        _unused.append(copy)
 
 
-_unused_copies_kept_alive: list[_PackageCopy] = []
+_unused: list[_PackageCopy] = []
 
 
 def get_running_installation() -> QuaestorInstallation | None:
     """Return the installation that this process runs, or None if it has made no copy of the package."""
-    copy = _find_package_copy_in_meta_path()
+    copy = _find_copy()
     return None if copy is None else copy.installation
 
 
@@ -173,10 +164,10 @@ def is_replaced() -> bool:
 
 def read_files(directory: str) -> dict[str, bytes]:
     """Return the files in a directory of the package, such as `web/page`, by their names."""
-    if (copy := _find_package_copy_in_meta_path()) is None:
+    if (copy := _find_copy()) is None:
         return dict(_read_files(f"{PACKAGE_DIRECTORY}/{directory}", _list_files(f"{PACKAGE_DIRECTORY}/{directory}")))
     start = f"{directory}/"
-    return {name.removeprefix(start): copy.read(name) for name in copy.metadata_by_file_name if name.startswith(start)}
+    return {name.removeprefix(start): copy.read(name) for name in copy.stamps if name.startswith(start)}
 
 
 def build_module_command(module: str) -> list[str]:
@@ -185,10 +176,10 @@ def build_module_command(module: str) -> list[str]:
     The program does not import from its current directory. After an upgrade it imports from an archive in this
     process's memory, so it must finish its imports before this process ends.
     """
-    if (copy := _find_package_copy_in_meta_path()) is not None and copy.installation.is_replaced():
+    if (copy := _find_copy()) is not None and copy.installation.is_replaced():
         # Without memory or descriptors for the archive, the installed version is the best that there is.
         with contextlib.suppress(OSError):
-            return [sys.executable, "-P", "-c", _RUN_FROM_ARCHIVE_SCRIPT, _write_archive(copy, os.getpid()), module]
+            return [sys.executable, "-P", "-c", _RUN_ARCHIVE, _write_archive(copy, os.getpid()), module]
     return [sys.executable, "-P", "-m", module]
 
 
@@ -199,47 +190,44 @@ def _write_archive(copy: _PackageCopy, pid: int) -> str:
 
     descriptor = system_calls.memfd_create("quaestor-code.zip")
     with os.fdopen(descriptor, "w+b", closefd=False) as file, zipfile.ZipFile(file, "w") as archive:
-        for name in copy.metadata_by_file_name:
+        for name in copy.stamps:
             archive.writestr(zipfile.ZipInfo(f"{PACKAGE_NAME}/{name}"), copy.read(name))
     return f"/proc/{pid}/fd/{descriptor}"
 
 
-def _find_package_copy_in_meta_path() -> _PackageCopy | None:
+def _find_copy() -> _PackageCopy | None:
     return next((each for each in sys.meta_path if isinstance(each, _PackageCopy)), None)
 
 
-def _list_files(directory: str) -> dict[str, _InodeSizeAndCtime]:
-    """Return the inode, size and change time of each source file below a directory, sorted by name.
-
-    The names are relative. Bytecode and editors' files are left out.
-    """
+def _list_files(directory: str) -> dict[str, _Stamp]:
+    """Return each source file below a directory, sorted by its relative name, without bytecode and editors' files."""
     found, waiting = {}, [""]
     while waiting:
         start = waiting.pop()
         with os.scandir(f"{directory}/{start}") as entries:
             for entry in entries:
                 if entry.name.endswith((".py", ".json", ".html", ".css", ".js", ".svg")) and entry.name[0] != ".":
-                    found[start + entry.name] = _extract_inode_size_and_ctime(entry.stat())
+                    found[start + entry.name] = _stamp(entry.stat())
                 elif entry.name != "__pycache__" and entry.is_dir():
                     waiting.append(f"{start}{entry.name}/")
     return dict(sorted(found.items()))
 
 
-def _read_files(directory: str, names: dict[str, _InodeSizeAndCtime]) -> Iterator[tuple[str, bytes]]:
+def _read_files(directory: str, names: dict[str, _Stamp]) -> Iterator[tuple[str, bytes]]:
     for name in names:
         with open(f"{directory}/{name}", "rb", buffering=0) as file:  # noqa: PTH123 - there are hundreds
             yield name, file.read()
 
 
-def _extract_inode_size_and_ctime(status: os.stat_result) -> _InodeSizeAndCtime:
+def _stamp(status: os.stat_result) -> _Stamp:
     return status.st_ino, status.st_size, status.st_ctime_ns
 
 
-def _compute_metadata_checksum(stamps: dict[str, _InodeSizeAndCtime]) -> int:
+def _hash_stamps(stamps: dict[str, _Stamp]) -> int:
     return zlib.crc32(ascii(stamps).encode())
 
 
-def _compute_content_checksum(files: Iterator[tuple[str, bytes]]) -> int:
+def _hash_contents(files: Iterator[tuple[str, bytes]]) -> int:
     checksum = 0
     for name, content in files:
         checksum = zlib.crc32(content, zlib.crc32(os.fsencode(name), checksum))

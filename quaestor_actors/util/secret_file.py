@@ -23,7 +23,7 @@ from quaestor_actors.util.data_classes import dataclass
 _log = logging.getLogger(__name__)
 
 _MAX_LINKS: Final = 40
-"""The maximum number of symlinks that Linux follows in a path; see path_resolution(7)."""
+"""As in path_resolution(7)."""
 
 
 class SecretFileFlaw(Flag):
@@ -34,7 +34,7 @@ class SecretFileFlaw(Flag):
 
     NONE = 0
     LINK = auto()
-    """The flaw that the path is a symlink, though a trusted one: it belongs to this user or to root."""
+    """A trusted one: it belongs to this user or to root."""
     FOREIGN_LINK = auto()
     ROOT_OWNER = auto()
     FOREIGN_OWNER = auto()
@@ -47,10 +47,7 @@ class SecretFileFlaw(Flag):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SecretFileRules:
-    """The rules that say which flaws in owner, mode or links make a secret file unusable.
-
-    Each kind of file has its own. A flaw that is neither refused nor allowed gives a warning.
-    """
+    """Each kind of file has its own. A flaw that is neither refused nor allowed gives a warning."""
 
     refused_flaws: SecretFileFlaw = SecretFileFlaw.NONE
     allowed_flaws: SecretFileFlaw = SecretFileFlaw.NONE
@@ -66,35 +63,23 @@ _SHARED_ACCESS_FLAWS: Final = (
 )
 
 PRIVATE_FILE_RULES: Final = SecretFileRules(refused_flaws=_ALL_FLAWS)
-"""The permission rules for `cookieFile`, `tokensFile` and `secretsFile`, which refuse every flaw.
-
-They apply when a configuration is read.
-"""
+"""For `cookieFile`, `tokensFile` and `secretsFile`, when a configuration is read."""
 COOKIE_FILE_RULES: Final = SecretFileRules(
     refused_flaws=~SecretFileFlaw.NO_OWNER_READ, allowed_flaws=SecretFileFlaw.NO_OWNER_READ
 )
-"""The permission rules for a cookie file, which apply whenever the cookie is used."""
+"""Whenever the cookie is used."""
 RELOADED_SECRET_FILE_RULES: Final = SecretFileRules(
     refused_flaws=SecretFileFlaw.FOREIGN_LINK | SecretFileFlaw.FOREIGN_OWNER | SecretFileFlaw.PUBLIC_WRITE
 )
-"""The permission rules for `tokensFile` and `secretsFile` when a running cluster reads them again.
-
-These files keep working unless another user controls their content.
-"""
+"""When a cluster reads `tokensFile` or `secretsFile` again. They keep working unless another user controls them."""
 ENV_FILE_RULES: Final = SecretFileRules(refused_flaws=~_SYMLINK_FLAWS, allowed_flaws=SecretFileFlaw.LINK)
-"""The permission rules for an `envFile`.
-
-The file may be a symlink, because deployments usually link each version's directory to one shared file.
-"""
+"""The file may be a symlink, because deployments usually link each version's directory to one shared file."""
 PASSWORD_FILE_RULES: Final = SecretFileRules(
     refused_flaws=_SHARED_ACCESS_FLAWS, allowed_flaws=SecretFileFlaw.NO_OWNER_READ
 )
-"""The permission rules for `storePasswordFile`, which apply when a configuration is read."""
+"""For `storePasswordFile`, when a configuration is read."""
 PASSWORD_FILE_LOGIN_RULES: Final = SecretFileRules(allowed_flaws=SecretFileFlaw.NO_OWNER_READ)
-"""The permission rules for etcd's password file, which apply at each login.
-
-They also apply to the password file of a group.
-"""
+"""At each login to etcd, also that of a group."""
 PRIVATE_KEY_FILE_RULES: Final = SecretFileRules(
     allowed_flaws=~(
         SecretFileFlaw.FOREIGN_LINK
@@ -103,37 +88,28 @@ PRIVATE_KEY_FILE_RULES: Final = SecretFileRules(
         | SecretFileFlaw.PUBLIC_WRITE
     )
 )
-"""The permission rules for the file of a private key, which tolerate symlinks and shared access.
+"""Symlinks are allowed because certbot and Kubernetes renew keys behind them.
 
-Symlinks are allowed because certbot and Kubernetes renew keys behind them. Root as the owner and group access are
-allowed because systemd and Debian share root's keys through an ACL or a group.
+Root as the owner and group access are allowed because systemd and Debian share root's keys through an ACL or a group.
 """
 ALLOW_ALL_FLAWS_RULES: Final = SecretFileRules(allowed_flaws=_ALL_FLAWS)
-"""The permission rules that allow every flaw, for files that need no protection by quaestor.
-
-These are public certificates, and files that are only compared or are another program's.
-"""
+"""For public certificates, and files that are only compared or are another program's."""
 
 
 class RefusedFileError(OSError):
-    """The error for a secret file that exists, but must not or cannot be used.
-
-    The message names the file and the remedy, and none of its content.
-    """
+    """The file exists, but must not or cannot be used. The message names it and the remedy, and none of its content."""
 
 
 class IrregularFileError(RefusedFileError):
-    """The error for a path that leads to a directory, a FIFO, a socket or a device."""
+    """The path leads to a directory, a FIFO, a socket or a device."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SecretFile:
-    """The content and status of a secret file, with the warnings about it."""
-
     content: bytes = field(repr=False)
     status: os.stat_result
     warnings: tuple[str, ...]
-    """The warnings about the file's flaws. Each names the file and the remedy."""
+    """Each names the file and the remedy."""
 
 
 def read_secret_file(path: os.PathLike[str] | str, rules: SecretFileRules, *, max_bytes: int = -1) -> SecretFile:
@@ -145,10 +121,10 @@ def read_secret_file(path: os.PathLike[str] | str, rules: SecretFileRules, *, ma
         RefusedFileError: it has a flaw that the rules refuse, or this user may not read it.
         OSError: it is missing, cannot be reached or read, or does not answer.
     """
-    return bounded.read_with_timeout(path, _check_and_read_file, os.fspath(path), rules, max_bytes)
+    return bounded.read_with_timeout(path, _read, os.fspath(path), rules, max_bytes)
 
 
-def _check_and_read_file(name: str, rules: SecretFileRules, max_bytes: int) -> SecretFile:
+def _read(name: str, rules: SecretFileRules, max_bytes: int) -> SecretFile:
     # O_PATH names a file without opening it. The file stays the same, whatever happens to its path.
     handle = os.open(name, os.O_PATH | os.O_NOFOLLOW)
     try:
@@ -172,10 +148,7 @@ def _check_and_read_file(name: str, rules: SecretFileRules, max_bytes: int) -> S
 
 
 def load_secret(path: os.PathLike[str] | str, rules: SecretFileRules, *, max_bytes: int = -1) -> bytes:
-    """Return the content of a secret file, and log each warning about its permissions once.
-
-    The file is read by `read_secret_file`.
-    """
+    """Return what `read_secret_file` reads, and log each warning once."""
     file = read_secret_file(path, rules, max_bytes=max_bytes)
     for warning in file.warnings:
         _warn_once(warning)

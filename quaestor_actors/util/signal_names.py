@@ -16,7 +16,7 @@ SIGNAL_NUMBERS: Final = {
 STACKS_SIGNAL: Final = signal.SIGRTMIN + 9
 """Has a server of the SDK write where its calls are. Programs seldom give this one a meaning of their own."""
 
-_NAMES_BY_SPELLING: Final = {
+_SPELLINGS: Final = {
     **{str(number): name for name, number in SIGNAL_NUMBERS.items()},
     **{name.removeprefix("SIG"): name for name in SIGNAL_NUMBERS},
     **{name.removeprefix("SIG"): each.name for name, each in signal.Signals.__members__.items()},
@@ -30,7 +30,7 @@ def parse_signal_name(text: str) -> str:
     Raises:
         ValueError: there is no such signal.
     """
-    if (name := _NAMES_BY_SPELLING.get(text.upper().removeprefix("SIG"))) is None:
+    if (name := _SPELLINGS.get(text.upper().removeprefix("SIG"))) is None:
         raise ValueError(f"{text!r} is no signal; write one such as HUP, SIGUSR1 or 15, as `kill -l` lists them")
     return name
 

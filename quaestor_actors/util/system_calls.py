@@ -15,15 +15,9 @@ import os
 _P_PIDFD = 3
 _MFD_CLOEXEC, _MFD_NOEXEC_SEAL = 0x1, 0x8
 _SYS_PIDFD_SEND_SIGNAL, _SYS_PIDFD_OPEN = 424, 434
-"""The system call numbers of pidfd_send_signal and pidfd_open.
-
-They hold on all CPUs but Alpha and MIPS, for which no such Python is built.
-"""
+"""They hold on all CPUs but Alpha and MIPS, for which no such Python is built."""
 _MEMFD_CREATE_NUMBERS = {"x86_64": 319, "aarch64": 279, "ppc64le": 360}
-"""The system call number of memfd_create, by CPU architecture.
-
-glibc has a function for it only from 2.27 on.
-"""
+"""glibc has a function for this call only from 2.27 on."""
 
 
 def pidfd_open(pid: int) -> int:
@@ -42,11 +36,7 @@ def pidfd_open(pid: int) -> int:
 
 
 def pidfd_send_signal(pidfd: int, number: int) -> None:
-    """Send a signal to the process of a pidfd.
-
-    Raises:
-        ProcessLookupError: the process has ended, and was reaped.
-    """
+    """Raise a ProcessLookupError if the process has ended, and was reaped."""
     import signal  # noqa: PLC0415 - `cli.handover` imports it while it waits for the launcher
 
     if hasattr(signal, "pidfd_send_signal"):

@@ -16,10 +16,8 @@ from quaestor_actors.util import bounded, paths
 _LOCALTIME_FILE: Final = "/etc/localtime"
 _ABBREVIATION: Final = r"(?:[A-Za-z]{3,}|<[A-Za-z0-9+-]{3,}>)"
 _OFFSET: Final = r"[-+]?(?:[01]?[0-9]|2[0-3])(?::[0-5][0-9]){0,2}"
-_POSIX_ZONE_PATTERN: Final = re.compile(
-    rf"{_ABBREVIATION}{_OFFSET}(?:{_ABBREVIATION}(?:{_OFFSET})?(?:,[JM0-9.:/+-]+){{2}})?"
-)
-"""The pattern of a rule. A summer time needs its days, because without them each C library chooses its own."""
+_RULE: Final = re.compile(rf"{_ABBREVIATION}{_OFFSET}(?:{_ABBREVIATION}(?:{_OFFSET})?(?:,[JM0-9.:/+-]+){{2}})?")
+"""A summer time needs its days, because without them each C library chooses its own."""
 _EMPTY_ZONE_BLOCK: Final = struct.pack(">5s15x6LlBBx", b"TZif2", 0, 0, 0, 0, 1, 1, 0, 0, 0)
 """A header and a data block of a zone file without transitions; see tzfile(5).
 
@@ -48,7 +46,7 @@ def load_zone_of_tz_variable(value: str) -> tzinfo | None:
     value = value.removeprefix(":")
     with suppress(ZoneInfoNotFoundError, ValueError, OSError, struct.error):
         return bounded.read_with_timeout(value, _read_zone_file, value) if value.startswith("/") else ZoneInfo(value)
-    if _POSIX_ZONE_PATTERN.fullmatch(value):
+    if _RULE.fullmatch(value):
         with suppress(ValueError):
             return ZoneInfo.from_file(io.BytesIO(_EMPTY_ZONE_BLOCK * 2 + f"\n{value}\n".encode()), key=value)
     return None

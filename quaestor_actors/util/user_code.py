@@ -19,9 +19,7 @@ class UserModuleMissingError(UserImportError):
 def import_by_path(import_path: str, *, first_remedy: str = "") -> object:
     """Import the module of `package.module:Class`, and return its attribute.
 
-    Args:
-        import_path: the module and the attribute.
-        first_remedy: the start of the advice for a missing module.
+    `first_remedy` begins the advice for a missing module.
 
     Raises:
         UserImportError: the module is missing, fails, or lacks the attribute.

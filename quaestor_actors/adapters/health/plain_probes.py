@@ -381,7 +381,7 @@ class CommandProbe:
         try:
             await _wait_for(call)
         except asyncio.CancelledError:
-            call.abandon_and_clean_up_result(_kill_abandoned)
+            call.abandon(_kill_abandoned)
             _hung_starts[key] = call, self._last_path
             # The command may run already, and must have ended when the probes are closed.
             with suppress(TimeoutError):

@@ -128,7 +128,7 @@ class _PathWalk:
     """Follows patterns as the kernel resolves paths, and collects the events that would change the result."""
 
     def __init__(self) -> None:
-        self._unreported_mount_points = mounts.list_mount_points_without_events()
+        self._unreported_mount_points = mounts.list_unreported()
         self._statuses: dict[str, os.stat_result] = {}
         self._directories_awaiting_entries: set[str] = set()
         self._read_status("/")

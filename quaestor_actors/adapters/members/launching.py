@@ -120,7 +120,7 @@ def _start(
         start = functools.partial(_fork, spec, account, command, variables, log)
     with tag_next_child(tag, spec.main_pid), file_limit.use_original_file_limit():
         call = bounded.BackgroundCall(start)
-        call.wait(bounded.get_current_timeout_s())
+        call.wait(bounded.current_timeout_s())
     while not call.wait(_POLL_INTERVAL_S):
         for pid in spawning.list_children_before_exec(call.thread_id):
             try:
@@ -128,7 +128,7 @@ def _start(
             except UnresponsiveError:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
-                call.abandon_and_clean_up_result(lambda killed: os.waitpid(killed, 0))
+                call.abandon(lambda killed: os.waitpid(killed, 0))
                 raise
             return call.get_result() if call.wait(0) else pid
     return call.get_result()

@@ -57,7 +57,7 @@ class _NonBlockingStream(io.TextIOBase):
             )
         self._pending_texts.append(text)
         if self._writer_lock.acquire(blocking=False):
-            bounded.BackgroundCall(self._write_pending_texts).wait(bounded.get_current_timeout_s())
+            bounded.BackgroundCall(self._write_pending_texts).wait(bounded.current_timeout_s())
         return len(text)
 
     def _write_pending_texts(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import signal
+import traceback
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
@@ -20,7 +21,6 @@ from quaestor_actors.rpc import load_reporting_pb2_grpc, process_admin_pb2_grpc
 from quaestor_actors.rpc.load_reporting_pb2 import LoadReportRequest, LoadReportResponse
 from quaestor_actors.rpc.orca_pb2 import OrcaLoadReportRequest
 from quaestor_actors.rpc.process_admin_pb2 import CancelRequest, CancelResponse
-from quaestor_actors.util.broken_server import is_server_killed_by_request
 from quaestor_actors.util.server_errors import OVERLOAD_REFUSAL, SHUTDOWN_REFUSAL
 from quaestor_actors.worker import shared_port, stacks
 from quaestor_actors.worker.aio.counting import Continuation, CountRequests, get_call_task, pass_gate
@@ -193,7 +193,7 @@ class WorkerServer:
 
     def _on_loop_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
-        if is_server_killed_by_request(error):
+        if _has_killed_server(error):
             self._fatal_error = error
             self._stopped.set()
         elif self._previous_handler is not None:
@@ -415,3 +415,15 @@ async def stream_orca_reports(loads: Collection[ServiceLoad], request: OrcaLoadR
     while True:
         await context.write(build_orca_report(loads))
         await asyncio.sleep(orca_interval_s(request))
+
+
+def _has_killed_server(error: BaseException | None) -> bool:
+    """Return whether an unhandled error on the event loop means that a malformed request has crashed a gRPC server.
+
+    Before grpcio 1.86, the server's main loop decodes the path of each request as UTF-8, and does not handle the error.
+    The server then closes its port. The error appears only at the loop's exception handler, as nobody awaits the task.
+    """
+    if not isinstance(error, UnicodeDecodeError):
+        return False
+    frames = traceback.walk_tb(error.__traceback__)
+    return any(frame.f_code.co_name.endswith("_server_main_loop") for frame, _ in frames)

@@ -31,7 +31,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[Clock]:
     made = Clock()
     for module in (timing, convention):
         monkeypatch.setattr(module, "currentTime", lambda: made.now)
-    monkeypatch.setattr(convention, "_read_own_cpu_wait_s", lambda: made.waited_for_cpu_s)
+    monkeypatch.setattr(convention, "_read_cpu_wait_s", lambda: made.waited_for_cpu_s)
     return made
 
 

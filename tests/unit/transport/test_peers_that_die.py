@@ -103,7 +103,7 @@ def test__sender_stands_still_while_a_retry_becomes_due__still_retries(
         if self._waitingTransmits and not stood_still:
             stood_still.append(True)
             # The test needs time to pass here.
-            time.sleep(transport.SEND_RETRY_DELAY_INCREMENT.total_seconds())
+            time.sleep(transport.RETRY_STEP.total_seconds())
 
     monkeypatch.setattr(SealedTCPTransport, "_processIntentTimeouts", look_and_stand_still)
     assert learns_the_fate(connection, peer)
@@ -201,7 +201,7 @@ def test__message_expires_behind_another_one__is_given_up_in_time(
     intent = TransmitIntent(
         peer.address, "too late", onError=lambda _, each: failed.append(each), maxPeriod=timedelta(milliseconds=50)
     )
-    connection._thespian_system_base.transport.scheduleTransmit(None, intent)
+    connection._base.transport.scheduleTransmit(None, intent)
     give_up_at = time.monotonic() + LONG.total_seconds()
     while not failed and time.monotonic() < give_up_at:
         connection.receive(0.1)
@@ -235,7 +235,7 @@ def test__actor_ends_while_its_last_messages_wait__ignores_readable_descriptors(
 ) -> None:
     readable, writable = os.pipe()
     os.write(writable, b"for an actor that no longer reads")
-    sending = connection._thespian_system_base.transport
+    sending = connection._base.transport
     connection.send_without_waiting(peer.address, "the last message")
     sending.set_watch([readable])
     sending.abort_run(drain=True)

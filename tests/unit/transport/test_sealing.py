@@ -8,10 +8,10 @@ from hypothesis import strategies as st
 
 from quaestor_actors.transport import sealing
 from quaestor_actors.transport.sealing import (
+    ForwardClock,
     FrameCipher,
     FrameKind,
-    FrameTimestampError,
-    NonDecreasingWallClock,
+    LateFrameError,
     RejectedFrameError,
 )
 
@@ -88,7 +88,7 @@ def test__frames_out_of_order__each_counts_once() -> None:
 def test__a_queued_message_that_answers_have_overtaken__is_delivered() -> None:
     sender, receiver = FrameCipher(COOKIE), FrameCipher(COOKIE)
     queued = sender.seal(FrameKind.DATA, b"news", ME)
-    for _ in range(sealing.REPLAY_DETECTION_WINDOW_FRAMES):
+    for _ in range(sealing.WINDOW_FRAMES):
         answer = sender.seal(FrameKind.ACK, b"tag", ME)
     receiver.open(answer, ME)
     assert not receiver.open(queued, ME).is_duplicate
@@ -97,7 +97,7 @@ def test__a_queued_message_that_answers_have_overtaken__is_delivered() -> None:
 def test__a_frame_behind_the_window__counts_as_seen() -> None:
     sender, receiver = pair(Clock())
     first = sender.seal(FrameKind.DATA, b"", ME)
-    for _ in range(sealing.REPLAY_DETECTION_WINDOW_FRAMES):
+    for _ in range(sealing.WINDOW_FRAMES):
         latest = sender.seal(FrameKind.DATA, b"", ME)
     receiver.open(latest, ME)
     assert receiver.open(first, ME).is_duplicate
@@ -134,12 +134,12 @@ def test__a_frame_from_the_future__is_rejected() -> None:
 def test__many_senders__are_forgotten_in_time_and_number() -> None:
     clock = Clock()
     receiver = FrameCipher(COOKIE, clock)
-    for _ in range(sealing.MAX_TRACKED_SENDERS + 10):
+    for _ in range(sealing.MAX_SENDERS + 10):
         receiver.open(FrameCipher(COOKIE, clock).seal(FrameKind.DATA, b"", ME), ME)
-    assert len(receiver._windows_by_sender) <= sealing.MAX_TRACKED_SENDERS
+    assert len(receiver._windows) <= sealing.MAX_SENDERS
     clock.now += sealing.MAX_FRAME_AGE_S + 2
     receiver.open(FrameCipher(COOKIE, clock).seal(FrameKind.DATA, b"", ME), ME)
-    assert len(receiver._windows_by_sender) == 1
+    assert len(receiver._windows) == 1
 
 
 def test__frames_of_any_senders__have_their_own_nonces_and_each_counts() -> None:
@@ -167,13 +167,13 @@ def test__an_old_message_with_the_awaited_tag__does_not_pass_as_an_answer() -> N
     sender, receiver = pair(clock)
     frame = sender.seal(FrameKind.DATA, b"tag", ME)
     clock.now += sealing.MAX_FRAME_AGE_S + 1
-    with pytest.raises(FrameTimestampError):
+    with pytest.raises(LateFrameError):
         receiver.open(frame, ME, awaited_tag=b"tag")
 
 
 def test__epoch_clock__follows_the_wall_clock_and_never_goes_back() -> None:
     wall, boot = Clock(), Clock()
-    clock = NonDecreasingWallClock(wall, boot)
+    clock = ForwardClock(wall, boot)
     times = [clock()]
     for wall_s, boot_s in ((1, 1), (-3600, 0), (10, 10), (7200, 1), (-7200, 0), (5, 5)):
         wall.now += wall_s
@@ -183,8 +183,8 @@ def test__epoch_clock__follows_the_wall_clock_and_never_goes_back() -> None:
     assert [at - begin for at in times] == [0, 1, 1, 11, 3611, 3611, 3616]
 
 
-def late(receiver: FrameCipher, frame: bytes) -> FrameTimestampError:
-    with pytest.raises(FrameTimestampError) as caught:
+def late(receiver: FrameCipher, frame: bytes) -> LateFrameError:
+    with pytest.raises(LateFrameError) as caught:
         receiver.open(frame, ME)
     return caught.value
 
@@ -195,10 +195,8 @@ def test__sender_with_another_clock__learns_the_time_and_is_accepted(ahead_s: fl
     there.now += ahead_s
     sender, receiver = FrameCipher(COOKIE, there), FrameCipher(COOKIE, here)
     frame = sender.seal(FrameKind.DATA, b"news", ME)
-    refusal = receiver.seal_timestamp_rejection(late(receiver, frame), b"sender")
-    sender.learn_clock_offset(
-        sender.open(refusal, b"sender", awaited_tag=frame[-sealing.AUTHENTICATION_TAG_BYTES :]), ME
-    )
+    refusal = receiver.seal_late(late(receiver, frame), b"sender")
+    sender.learn_offset(sender.open(refusal, b"sender", awaited_tag=frame[-sealing.TAG_BYTES :]), ME)
     opened = receiver.open(sender.seal(FrameKind.DATA, b"news", ME), ME)
     assert (opened.payload, opened.is_duplicate) == (b"news", False)
 
@@ -216,9 +214,9 @@ def test__refusal_of_another_frame__is_late_itself() -> None:
     here, there = Clock(), Clock()
     there.now += 3600
     sender, receiver = FrameCipher(COOKIE, there), FrameCipher(COOKIE, here)
-    recorded = receiver.seal_timestamp_rejection(late(receiver, sender.seal(FrameKind.DATA, b"", ME)), b"sender")
-    awaited = sender.seal(FrameKind.DATA, b"", ME)[-sealing.AUTHENTICATION_TAG_BYTES :]
-    with pytest.raises(FrameTimestampError):
+    recorded = receiver.seal_late(late(receiver, sender.seal(FrameKind.DATA, b"", ME)), b"sender")
+    awaited = sender.seal(FrameKind.DATA, b"", ME)[-sealing.TAG_BYTES :]
+    with pytest.raises(LateFrameError):
         sender.open(recorded, b"sender", awaited_tag=awaited)
 
 
@@ -226,7 +224,7 @@ def test__clocks_of_many_destinations__are_forgotten_in_number() -> None:
     clock = Clock()
     sender, receiver = pair(clock)
     clock.now += 3600
-    for number in range(sealing.MAX_TRACKED_CLOCK_OFFSETS + 10):
+    for number in range(sealing.MAX_OFFSETS + 10):
         opened = receiver.open(sender.seal(FrameKind.LATE, b"", ME), ME)
-        sender.learn_clock_offset(opened, str(number).encode())
-    assert len(sender._clock_offsets) == sealing.MAX_TRACKED_CLOCK_OFFSETS
+        sender.learn_offset(opened, str(number).encode())
+    assert len(sender._clock_offsets) == sealing.MAX_OFFSETS

@@ -20,7 +20,7 @@ from unit.transport.tiny_system import COOKIE, TinySystem, ask_actor
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.transport import actor_system, settings, transport
 from quaestor_actors.transport.actor_system import ActorSystemConnection
-from quaestor_actors.transport.sealing import FrameCipher, NonDecreasingWallClock
+from quaestor_actors.transport.sealing import ForwardClock, FrameCipher
 
 
 def pids_of(tiny_system: TinySystem, connection: ActorSystemConnection) -> Pids:
@@ -51,7 +51,7 @@ def test__a_large_message__arrives(tiny_system: TinySystem, connection: ActorSys
 def test__process_whose_wall_clock_differs__gets_answers(
     tiny_system: TinySystem, monkeypatch: pytest.MonkeyPatch, ahead_s: float
 ) -> None:
-    clock = NonDecreasingWallClock(lambda: time.time() + ahead_s)
+    clock = ForwardClock(lambda: time.time() + ahead_s)
     monkeypatch.setattr(transport, "FrameCipher", partial(FrameCipher, clock=clock))
     settings.configure_transport(cookie=COOKIE)
     connection = ActorSystemConnection(actor_system.attach_to_actor_system(tiny_system.admin_port))

@@ -25,7 +25,7 @@ from unit.transport.tiny_system import COOKIE, TinySystem, ask_actor
 from quaestor_actors.transport.actor_system import ActorSystemConnection
 from quaestor_actors.transport.frames import to_wire
 from quaestor_actors.transport.sealing import FrameCipher, FrameKind, RejectedFrameError
-from quaestor_actors.transport.transport import MAX_UNFINISHED_CONNECTIONS, SealedTCPTransport
+from quaestor_actors.transport.transport import MAX_UNFINISHED, SealedTCPTransport
 
 GONE = b"127.0.0.1:9"
 
@@ -165,7 +165,7 @@ def test__many_half_open_connections__do_not_block_others(target: Target) -> Non
         peers[-1].sendall(target.sealed(FrameCipher(COOKIE), Count(1)))
         assert peers[-1].recv(1)
         # Some connections between the actors may have opened, too.
-        assert sum(target.descriptors()) <= before + MAX_UNFINISHED_CONNECTIONS + 10
+        assert sum(target.descriptors()) <= before + MAX_UNFINISHED + 10
     finally:
         for peer in peers:
             peer.close()
@@ -229,7 +229,7 @@ def test__frame_of_an_unknown_kind__is_rejected() -> None:
 
 def test__first_frame_with_a_huge_counter__takes_little_memory() -> None:
     sender, receiver = FrameCipher(COOKIE), FrameCipher(COOKIE)
-    sender._frame_counter = 2**50
+    sender._counter = 2**50
     frames = [sender.seal(FrameKind.DATA, b"", b"me") for _ in range(3)]
     assert [receiver.open(frame, b"me").is_duplicate for frame in (frames[2], frames[0], frames[2])] == [
         False,

@@ -41,7 +41,7 @@ from quaestor_actors.core.member.signals import SignalOutcome
 from quaestor_actors.core.wire_message import WireMessage, explain_protocol_mismatch, rebuild_message
 from quaestor_actors.transport import wire
 from quaestor_actors.transport.sealing import RejectedFrameError
-from quaestor_actors.transport.transport import _unpickle_message
+from quaestor_actors.transport.transport import _unpickle
 
 GOLDEN = Path(__file__).parent / "golden"
 RECORDED = GOLDEN / "wire-messages-1.txt"
@@ -293,7 +293,7 @@ def test__table_of_another_version__loses_new_columns_and_gets_defaults() -> Non
 )
 def test__unreadable_message__is_refused_with_a_line(payload: bytes, why: str) -> None:
     with pytest.raises(RejectedFrameError) as refused:
-        _unpickle_message(payload)
+        _unpickle(payload)
     assert str(refused.value) == why
 
 

@@ -21,7 +21,7 @@ from quaestor_actors.util import running_code
 
 package = Path(running_code.PACKAGE_DIRECTORY)
 assert str(package) == sys.argv[1]
-running_code._TEMP_DIRECTORY_ON_DISK = sys.argv[2]
+running_code._TEMP_DIRECTORY = sys.argv[2]
 running_code.keep_package_copy()
 assert running_code.build_module_command("quaestor_actors.one.program")[-2] == "-m"
 
