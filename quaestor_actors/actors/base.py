@@ -38,8 +38,7 @@ from quaestor_actors.actors.messages.supervision import (
     MessageBatch,
     SetLogLevel,
 )
-from quaestor_actors.adapters.machine.descriptors import DescriptorSet
-from quaestor_actors.adapters.machine.mailbox import PollableQueue
+from quaestor_actors.adapters.machine.descriptors import DescriptorSet, PollableQueue
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.util.data_classes import dataclass
 

@@ -24,7 +24,7 @@ from quaestor_actors.actors.messages.supervision import (
     StartCarrier,
     StopActor,
 )
-from quaestor_actors.adapters.machine import file_limit
+from quaestor_actors.adapters.machine import inheritance
 
 PartT = TypeVar("PartT")
 
@@ -48,7 +48,7 @@ class Carrier(ProcessActor):
         match message:
             case StartCarrier():
                 self.begin(message.identity, sender)
-                file_limit.raise_open_file_limit()
+                inheritance.raise_open_file_limit()
                 self.report_ready()
             case CreateCarriedActor():
                 actor = message.actor_class()

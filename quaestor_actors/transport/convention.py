@@ -192,7 +192,7 @@ def install() -> None:
 
 
 def _read_cpu_wait_s() -> float:
-    return proc_stat.read_time_waiting_for_cpu_s("/proc/self")
+    return proc_stat.read_cpu_wait_s("/proc/self")
 
 
 @lru_cache(maxsize=1)

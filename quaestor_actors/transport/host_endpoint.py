@@ -62,7 +62,7 @@ class HostEndpoint:
             address=self.interface.address,
             cookie_file=self.cookie_file,
             host=self.name,
-            configured_host_name=self.configured_name,
+            configured_as=self.configured_name,
             log_directory=str(logs.absolute()),
             quaestor_installation=running_code.get_running_installation(),
         )

@@ -15,7 +15,7 @@ from quaestor_actors.adapters.records import process_locks, runtime_directory
 from quaestor_actors.adapters.records.cookie_file import ACCEPTED_COOKIES_FILE_NAME, read_changing_cookies, read_cookie
 from quaestor_actors.adapters.records.launchers import (
     BALANCER_ONLY_CLUSTER_NAME_PATTERN,
-    select_default_cluster_candidates,
+    select_defaults,
 )
 from quaestor_actors.adapters.records.process_locks import ProcessRole
 from quaestor_actors.adapters.records.runtime_directory import ActorSystemRecord
@@ -90,7 +90,7 @@ def find_cluster(base: Path, name: str | None) -> Path:
     if not running:
         left = {each: members for each, members in find_orphans_under(base).items() if name in {None, each}}
         raise NotRunningError(_describe_none(base, name, left, remedy="; start one with: quaestor cluster"))
-    meant = select_default_cluster_candidates([directory.name for directory in running])
+    meant = select_defaults([directory.name for directory in running])
     if len(meant) > 1:
         raise OperationError(f"several clusters run here: {', '.join(meant)}; name one with --cluster")
     return base / meant[0]
@@ -112,7 +112,7 @@ def format_command(command: str, base: Path, name: str) -> str:
         running = {directory.name for directory in list_running_clusters(base)}
     except OperationError:
         running = set()
-    is_meant = select_default_cluster_candidates(sorted({*running, name})) == [name]
+    is_meant = select_defaults(sorted({*running, name})) == [name]
     return f"quaestor {command}" if is_meant else shlex.join(("quaestor", command, "--cluster", name))
 
 
@@ -122,7 +122,7 @@ def format_launch_command(directory: Path) -> str:
     if record is None or record.configuration is None:
         return "quaestor cluster"
     command = "load-balancer" if BALANCER_ONLY_CLUSTER_NAME_PATTERN.fullmatch(directory.name) else "cluster"
-    host = ("--host", record.configured_host_name) if record.configured_host_name else ()
+    host = ("--host", record.configured_as) if record.configured_as else ()
     return shlex.join(("quaestor", command, "-c", str(Path(record.configuration).parent), *host))
 
 
@@ -265,7 +265,7 @@ def find_live_cluster(environ: Mapping[str, str], name: str | None) -> Path:
         if not living:
             base = runtime_directory.find_runtime_base_directory(environ)
             raise NotRunningError(_describe_none(base, name, find_orphans(environ, name))) from None
-    meant = select_default_cluster_candidates(sorted({directory.name for directory in living}))
+    meant = select_defaults(sorted({directory.name for directory in living}))
     if len(meant) > 1:
         raise OperationError(f"several clusters run here: {', '.join(meant)}; name one with --cluster")
     return next(directory for directory in living if directory.name == meant[0])
@@ -316,7 +316,7 @@ def _find_unrecorded(base: Path, name: str | None) -> dict[Path, ProcessId]:
     return {
         directory: marked[directory]
         for directory in _with_name(marked, name)
-        if directory.parent == base.absolute() and runtime_directory.read_actor_system_process(directory) is None
+        if directory.parent == base.absolute() and runtime_directory.read_admin(directory) is None
     }
 
 

@@ -23,7 +23,7 @@ from thespian.system.timing import ExpirationTimer
 from thespian.system.transport import ReceiveEnvelope, SendStatus, Thespian__UpdateWork
 from thespian.system.transport import TCPTransport as stock  # noqa: N813 - a module, not a class
 
-from quaestor_actors.adapters.machine.heartbeat import Heartbeat, take_inherited_heartbeats
+from quaestor_actors.adapters.machine.heartbeat import Heartbeat, take_inherited
 from quaestor_actors.transport import forked_process, poll_selector, settings, thespian_patches, wire
 from quaestor_actors.transport.frames import FrameBuffer, MalformedFrameError, from_wire, to_wire
 from quaestor_actors.transport.routed_transport import RoutedTCPTransport
@@ -91,7 +91,7 @@ class SealedTCPTransport(RoutedTCPTransport):
         own = settings.get_settings()
         heartbeats: tuple[Heartbeat, ...] = ()
         if isinstance(kind, stock.TCPEndpoint):
-            heartbeats = take_inherited_heartbeats()
+            heartbeats = take_inherited()
             poll_selector.stop_heartbeat()
             forked_process.set_up_process(
                 own, is_admin=kind.args[1] is not None, kept_fds=(each.fd for each in heartbeats)

@@ -24,9 +24,8 @@ from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.store_thread import StoreRequestExecutor, StoreThread
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
 from quaestor_actors.adapters.health.idleness import IdlenessPoller, IdlenessTarget
-from quaestor_actors.adapters.machine.descriptors import DescriptorSet
+from quaestor_actors.adapters.machine.descriptors import DescriptorSet, PollableQueue
 from quaestor_actors.adapters.machine.heartbeat import Heartbeat
-from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.machine.path_watch import PathWatch
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.adapters.members import fencing_watchdog, output_relay, start_prerequisites

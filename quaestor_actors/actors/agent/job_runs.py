@@ -98,7 +98,7 @@ class JobRuns:
         self._state, self._history_token, self._read_error = JobState(), None, ""
         try:
             self._state = JobState(history=self._file.load())
-            self._is_saved = not self._file.has_unsaved_history
+            self._is_saved = not self._file.is_unsaved
         except UnresponsiveError as error:
             # The job may be paused, or have run already.
             self._state, self._read_error = None, str(error)

@@ -42,8 +42,8 @@ from quaestor_actors.adapters.connections.tls import load_channel_credentials
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
 from quaestor_actors.adapters.health.idleness import IDLE_DETAIL, IdlenessPoller, IdlenessTarget, count_running_requests
 from quaestor_actors.adapters.health.plain_probes import PlainProbes, PlainTarget
-from quaestor_actors.adapters.machine.mailbox import PollableQueue
-from quaestor_actors.adapters.records.counter_file import MetricCounterFile, remove_counter_files_of_agent
+from quaestor_actors.adapters.machine.descriptors import PollableQueue
+from quaestor_actors.adapters.records.counter_file import MetricCounterFile, remove_agent_counters
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member.state import to_member_id
 from quaestor_actors.core.member_name import MemberName
@@ -241,7 +241,7 @@ class ProberActor(ProcessActor):
             return
         if agent.counters is None:
             agent.counters = MetricCounterFile(self._directory / build_probe_counter_file_name(name))
-        agent.counters.record_duration_in_histogram(PROBE_LATENCY_BUCKETS, duration_s)
+        agent.counters.add_duration(PROBE_LATENCY_BUCKETS, duration_s)
 
     def _close_counters(self, agent: _Agent, message: UnwatchAgent) -> None:
         if agent.counters is None:
@@ -249,7 +249,7 @@ class ProberActor(ProcessActor):
         agent.counters.close()
         if message.is_removed and message.agent not in self._agents:
             # A last check may have written the file again after the supervisor removed it.
-            remove_counter_files_of_agent(self._directory, message.agent)
+            remove_agent_counters(self._directory, message.agent)
 
     def _start_counting(self, request: CountRunningCalls) -> None:
         self._loop.spawn(self._count_calls(request))

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.adapters.records import success_file
-from quaestor_actors.adapters.records.counter_file import MetricCounterFile, remove_counter_files_of_agent
+from quaestor_actors.adapters.records.counter_file import MetricCounterFile, remove_agent_counters
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.agent.events import RESTART_KINDS, list_events, list_restarts
 from quaestor_actors.core.agent.state import AgentState
@@ -27,7 +27,7 @@ class Recorder:
 
     @property
     def has_unsaved_changes(self) -> bool:
-        return self._has_failed or not self._counters.is_backed_by_file
+        return self._has_failed or not self._counters.has_file
 
     def load(self) -> AgentState:
         """Return the last supervisor's state. What differs from it at the next `save` becomes events."""
@@ -60,7 +60,7 @@ class Recorder:
         for name, kind in list_restarts(before, state):
             self._counters.add((MemberName.parse(name).number - 1) * len(RESTART_KINDS) + RESTART_KINDS.index(kind))
         self._agent.events.write(list_events(before, state, agent=self._name, at=self._agent.events.now))
-        self._counters.restore_file_if_removed()
+        self._counters.restore_file()
 
     def remove_counters(self) -> None:
-        remove_counter_files_of_agent(self.state_file.path.parent, self._name)
+        remove_agent_counters(self.state_file.path.parent, self._name)

@@ -153,7 +153,7 @@ class Starts:
         from quaestor_actors.adapters.records.term_file import LeaseTermFile  # noqa: PLC0415 - seldom needed
 
         term, slot = LeaseTermFile(self._agent.state_path.parent), Slot(self._agent.plan.spec.agent_type, number)
-        return term.explain_why_member_may_not_start(slot, token, now=self._env.boot_clock())
+        return term.find_objection(slot, token, now=self._env.boot_clock())
 
     # A port that is taken
 

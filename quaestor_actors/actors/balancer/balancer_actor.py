@@ -27,7 +27,7 @@ from quaestor_actors.adapters.balancing.balancer import (
     MembersWanted,
     Notice,
 )
-from quaestor_actors.adapters.machine.mailbox import PollableQueue
+from quaestor_actors.adapters.machine.descriptors import PollableQueue
 from quaestor_actors.core.balancing.live_view import LocationOffered, LocationWithheld, OfferStatus
 from quaestor_actors.core.balancing.traffic import LocationEjected, LocationRestored
 from quaestor_actors.core.location import Registration, join_address

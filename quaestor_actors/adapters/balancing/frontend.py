@@ -197,7 +197,7 @@ class _DiscoveryService:
             if not locations:
                 self._counter.add(base + NO_LOCATION_ANSWER_COUNTER_INDEX)
             duration_s = time.monotonic() - arrived_at
-            self._counter.record_duration_in_histogram(DISCOVER_LATENCY_BUCKETS, duration_s, base=base)
+            self._counter.add_duration(DISCOVER_LATENCY_BUCKETS, duration_s, base=base)
         return response
 
     def _find_xds(self, request: Any, context: grpc.ServicerContext) -> messages.FindXdsResponse:

@@ -14,8 +14,6 @@ from quaestor_actors.util.data_classes import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CgroupMount:
-    """A place at which cgroup v2 is mounted."""
-
     directory: Path
     root_cgroup: PurePosixPath
     """The cgroup at the root of the mount. In a container it need not be the root cgroup."""
@@ -47,7 +45,7 @@ def find_cgroup_mount(pid: int) -> CgroupMount | None:
 
 
 @functools.cache
-def _find_own_cgroup_mount() -> CgroupMount | None:
+def _find_own_mount() -> CgroupMount | None:
     return find_cgroup_mount(os.getpid())
 
 
@@ -58,28 +56,20 @@ def _read_proc_file(pid: int, name: str) -> str:
         return ""
 
 
-def _read_cgroups_by_controller(pid: int) -> dict[str, str]:
-    """Return the cgroup paths of a process, keyed by the controllers of each hierarchy.
-
-    The key for cgroup v2 is empty.
-    """
+def _read_cgroups(pid: int) -> dict[str, str]:
+    """Return a process's cgroups by the controllers of each hierarchy. The key for cgroup v2 is empty."""
     lines = (line.split(":", 2) for line in _read_proc_file(pid, "cgroup").split("\n") if line)
     return {controllers: group for _, controllers, group in lines}
 
 
 def list_v1_controllers(pid: int) -> frozenset[str]:
     """Return the controllers that are bound to cgroup v1, and so are missing in cgroup v2."""
-    return frozenset(
-        name for controllers in _read_cgroups_by_controller(pid) for name in controllers.split(",") if name
-    )
+    return frozenset(name for controllers in _read_cgroups(pid) for name in controllers.split(",") if name)
 
 
 def find_process_cgroup(pid: int) -> Path | None:
-    """Return the directory of a process's cgroup, or None if it is unknown.
-
-    It is unknown if the process has ended, or no mount shows its cgroup.
-    """
-    mount, group = _find_own_cgroup_mount(), PurePosixPath(_read_cgroups_by_controller(pid).get("", ""))
+    """Return the directory of a process's cgroup, or None if the process has ended, or no mount shows its cgroup."""
+    mount, group = _find_own_mount(), PurePosixPath(_read_cgroups(pid).get("", ""))
     if mount is None or not group.is_relative_to(mount.root_cgroup) or ".." in group.parts:
         return None
     return mount.directory / group.relative_to(mount.root_cgroup)
@@ -94,11 +84,8 @@ def find_base_cgroup(pid: int) -> Path | None:
     return group.parent if group is not None and group.name == LAUNCHER_CGROUP_NAME else group
 
 
-def read_control_file_words(file: Path) -> list[str]:
-    """Return the words in a cgroup's control file, or an empty list if the file is gone.
-
-    The file vanishes with its cgroup or its controller.
-    """
+def read_words(file: Path) -> list[str]:
+    """Return none if the file is gone. It vanishes with its cgroup or its controller."""
     try:
         return file.read_text(encoding="ascii").split()
     except FileNotFoundError:

@@ -13,7 +13,7 @@ from pathlib import Path
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
 
-_TEST_WRITE_DATA = bytes(4096)
+_TEST_DATA = bytes(4096)
 _NO_TMPFILE_ERRNOS = frozenset({errno.EOPNOTSUPP, errno.EISDIR, errno.EINVAL})
 """The errors of a file system without unnamed files, see open(2)."""
 
@@ -24,17 +24,17 @@ def find_write_error(directory: Path) -> str:
     The test file has no name, so no other program sees it.
     """
     try:
-        return bounded.read_with_timeout(directory, _try_test_write, directory)
+        return bounded.read_with_timeout(directory, _try_write, directory)
     except UnresponsiveError as error:
         return str(error)
 
 
-def _try_test_write(directory: Path) -> str:
+def _try_write(directory: Path) -> str:
     try:
         test_fd = os.open(directory, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, 0o600)
         try:
             # Only a write shows a quota.
-            os.write(test_fd, _TEST_WRITE_DATA)
+            os.write(test_fd, _TEST_DATA)
         finally:
             os.close(test_fd)
         return find_disk_error(directory)
@@ -45,17 +45,14 @@ def _try_test_write(directory: Path) -> str:
 
 
 def is_blocked_by_disk(directory: Path) -> bool:
-    """Return whether a disk problem makes a directory unusable.
-
-    That is so if the directory does not answer, or is missing and a disk error prevents creating it.
-    """
+    """Return whether a directory does not answer, or is missing and a disk error prevents creating it."""
     try:
-        return bounded.read_with_timeout(directory, _is_mkdir_blocked_by_disk, directory)
+        return bounded.read_with_timeout(directory, _cannot_create, directory)
     except UnresponsiveError:
         return True
 
 
-def _is_mkdir_blocked_by_disk(directory: Path) -> bool:
+def _cannot_create(directory: Path) -> bool:
     parent = next(each for each in directory.absolute().parents if each.is_dir())
     return not directory.is_dir() and bool(find_disk_error(parent))
 

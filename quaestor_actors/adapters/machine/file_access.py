@@ -12,13 +12,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def access_files_as_user(owner: tuple[int, int] | None) -> Iterator[None]:
-    """Access files as another user and group inside the `with` block, on this thread only.
-
-    See setfsuid(2).
-
-    Args:
-        owner: the uid and the gid; None: nothing changes.
-    """
+    """Access files with this uid and gid inside the `with` block, on this thread only; see setfsuid(2)."""
     if owner is None:
         yield
         return

@@ -37,18 +37,13 @@ class FileChangeDetector:
     """
 
     def __init__(self, paths: Iterable[Path], *, other_names: Iterable[str] = ()) -> None:
-        """Record the current state of the files; missing ones may be created later.
-
-        Args:
-            paths: the files.
-            other_names: the absolute glob patterns of further names that these files may have.
-        """
+        """Missing files may be created later. `other_names` are the absolute patterns of further names for them."""
         self._paths = tuple(paths)
         self._other_names = tuple(dict.fromkeys(other_names))
         self._patterns: frozenset[str] = frozenset()
-        self._matches_by_pattern: dict[str, tuple[GlobMatch, ...]] = {}
+        self._matches: dict[str, tuple[GlobMatch, ...]] = {}
         """The files that matched each pattern the last time that its file system answered."""
-        self._last_reported_file_state = self._last_state = self._read_state()
+        self._reported = self._last_state = self._read_state()
         self.is_stable = True
         """Whether the last two calls of `has_changed` found the same state."""
 
@@ -66,23 +61,20 @@ class FileChangeDetector:
         """
         if (patterns := frozenset(patterns)) != self._patterns:
             self._patterns = patterns
-            own, found = self._last_reported_file_state[0], self._read_state()[1]
-            self._last_reported_file_state = own, frozenset(each for each in found if each[-1] < read_at_ns)
+            own, found = self._reported[0], self._read_state()[1]
+            self._reported = own, frozenset(each for each in found if each[-1] < read_at_ns)
 
-    def reset_baseline(self) -> None:
-        """Record the current state of the files, so that only later changes are reported.
+    def reset(self) -> None:
+        """Report only later changes. Call this before you read the files."""
+        self._reported = self._last_state = self._read_state()
 
-        Call this before you read the files.
-        """
-        self._last_reported_file_state = self._last_state = self._read_state()
-
-    def mark_files_changed(self) -> None:
+    def mark_changed(self) -> None:
         """Make `has_changed` report the files once, as if they had just been created."""
-        self._last_reported_file_state = (), frozenset()
+        self._reported = (), frozenset()
 
     def differs(self) -> bool:
         """Return whether the files have changed, even if they are not stable yet."""
-        return self._read_state() != self._last_reported_file_state
+        return self._read_state() != self._reported
 
     def has_changed(self) -> bool:
         """Return whether the files have changed and are stable again, once for each change.
@@ -91,32 +83,32 @@ class FileChangeDetector:
         """
         before, self._last_state = self._last_state, self._read_state()
         self.is_stable = self._last_state == before
-        if not self.is_stable or self._last_state == self._last_reported_file_state:
+        if not self.is_stable or self._last_state == self._reported:
             return False
-        self._last_reported_file_state = self._last_state
+        self._reported = self._last_state
         return True
 
     def _read_state(self) -> tuple[tuple[FileSignature, ...], frozenset[GlobMatch]]:
         try:
             # There may be hundreds, and they may be checked every second.
-            return bounded.read_with_timeout("the configuration", self._stat_all_files, self._patterns)
+            return bounded.read_with_timeout("the configuration", self._stat_all, self._patterns)
         except UnresponsiveError:
-            return self._stat_all_files(self._patterns)
+            return self._stat_all(self._patterns)
 
-    def _stat_all_files(self, patterns: frozenset[str]) -> tuple[tuple[FileSignature, ...], frozenset[GlobMatch]]:
-        matches = {pattern: self._matches_by_pattern.get(pattern, ()) for pattern in (*self._other_names, *patterns)}
+    def _stat_all(self, patterns: frozenset[str]) -> tuple[tuple[FileSignature, ...], frozenset[GlobMatch]]:
+        matches = {pattern: self._matches.get(pattern, ()) for pattern in (*self._other_names, *patterns)}
         for pattern in matches:
             with suppress(UnresponsiveError):
                 matches[pattern] = bounded.read_with_timeout(
-                    paths.build_timeout_label_for_glob(pattern), _stat_glob_matches, pattern
+                    paths.build_timeout_label_for_glob(pattern), _stat_matches, pattern
                 )
-        self._matches_by_pattern = matches
+        self._matches = matches
         others = sorted(Path(name) for pattern in self._other_names for name, _, _ in matches[pattern])
         signatures = tuple(map(read_file_signature, dict.fromkeys((*self._paths, *others))))
         return signatures, frozenset(chain.from_iterable(matches[pattern] for pattern in patterns))
 
 
-def _stat_glob_matches(pattern: str) -> tuple[GlobMatch, ...]:
+def _stat_matches(pattern: str) -> tuple[GlobMatch, ...]:
     matches = []
     for name in glob.iglob(pattern):  # noqa: PTH207 - absolute patterns
         # Reading it will report the reason.

@@ -24,17 +24,13 @@ _WRITE_END_EVENTS = inotify.CLOSE_WRITE | inotify.DELETE | inotify.MOVED_FROM | 
 
 
 class FileWriteDetector:
-    """Detects whether files are open for writing.
-
-    A file that is missing or does not answer counts as not open.
-    """
+    """A file that is missing or does not answer counts as not open."""
 
     def __init__(self) -> None:
-        """Create a detector that watches no directory yet."""
         self._inotify: inotify.Inotify | None = None
-        self._watches_by_directory: dict[str, int] = {}
+        self._watches: dict[str, int] = {}
         """The inotify watch of each directory, by its real path."""
-        self._unclosed_files: set[tuple[int, str]] = set()
+        self._unclosed: set[tuple[int, str]] = set()
         """The watch and the name of each file that was written, and not closed since."""
 
     def watch_files(self, files: Iterable[str]) -> None:
@@ -46,56 +42,47 @@ class FileWriteDetector:
                 directories.add(str(Path(paths.resolve_symlinks(file)).parent))
         mask = inotify.MODIFY | _WRITE_END_EVENTS | inotify.EXCL_UNLINK
         added = {each: self._inotify.add_watch(Path(each), mask) for each in directories}
-        for number in {*self._watches_by_directory.values()} - {*added.values()}:
+        for number in {*self._watches.values()} - {*added.values()}:
             self._inotify.remove_watch(number)
-        self._watches_by_directory = {each: number for each, number in added.items() if number is not None}
+        self._watches = {each: number for each, number in added.items() if number is not None}
 
     def read_events(self) -> None:
         """Process the pending inotify events. Call this regularly, because the kernel's queue is limited."""
         for number, what, name in () if self._inotify is None else self._inotify.read_events():
             if what & inotify.MODIFY:
-                self._unclosed_files.add((number, name))
+                self._unclosed.add((number, name))
             elif what & _WRITE_END_EVENTS:
-                self._unclosed_files.discard((number, name))
+                self._unclosed.discard((number, name))
             else:
                 # The watch has ended, or events were lost.
-                self._unclosed_files = {
-                    each for each in self._unclosed_files if what & inotify.IGNORED and each[0] != number
-                }
+                self._unclosed = {each for each in self._unclosed if what & inotify.IGNORED and each[0] != number}
 
     def is_open_for_writing(self, file: str) -> bool:
         """Return whether a process is known to have a file open for writing."""
         try:
             if (
                 not mounts.is_remote(Path(file))
-                and (has_writer := bounded.read_with_timeout(file, _detect_writer_by_fcntl_lease, file)) is not None
+                and (has_writer := bounded.read_with_timeout(file, _try_lease, file)) is not None
             ):
                 return has_writer
             real = Path(paths.resolve_symlinks(file))
         except OSError:
             return False
         self.read_events()
-        return (self._watches_by_directory.get(str(real.parent)), real.name) in self._unclosed_files
+        return (self._watches.get(str(real.parent)), real.name) in self._unclosed
 
-    def find_file_being_written(self, contents: Mapping[str, bytes]) -> str | None:
+    def find_unfinished(self, contents: Mapping[str, bytes]) -> str | None:
         """Return a file that is open for writing or has changed since it was read, or None if none is."""
-        return next(
-            (
-                file
-                for file, content in contents.items()
-                if self.is_open_for_writing(file) or _differs_from_expected_content(file, content)
-            ),
-            None,
-        )
+        unfinished = (file for file, each in contents.items() if self.is_open_for_writing(file) or _differs(file, each))
+        return next(unfinished, None)
 
     def close(self) -> None:
-        """Stop watching all directories, and close the inotify instance."""
         if self._inotify is not None:
             self._inotify.close()
-        self._inotify, self._watches_by_directory, self._unclosed_files = None, {}, set()
+        self._inotify, self._watches, self._unclosed = None, {}, set()
 
 
-def _detect_writer_by_fcntl_lease(file: str) -> bool | None:
+def _try_lease(file: str) -> bool | None:
     """Return whether a file is open for writing, or None if the kernel does not tell this process."""
     if not stat.S_ISREG(Path(file).stat().st_mode):
         return False
@@ -114,7 +101,7 @@ def _detect_writer_by_fcntl_lease(file: str) -> bool | None:
         os.close(descriptor)
 
 
-def _differs_from_expected_content(file: str, content: bytes) -> bool:
+def _differs(file: str, content: bytes) -> bool:
     try:
         return bounded.read_with_timeout(file, paths.read_regular_file, file) != content
     except OSError:

@@ -13,9 +13,9 @@ from typing import Final
 
 from quaestor_actors.adapters.machine.timer import Timer
 
-_BEAT_FRACTION_OF_TIMEOUT: Final = 0.8
+_BEAT_FRACTION: Final = 0.8
 
-_heartbeats_of_forks: tuple[Heartbeat, ...] = ()
+_for_forks: tuple[Heartbeat, ...] = ()
 """The heartbeats of the actor that this process forks next, and of that actor's own child."""
 
 
@@ -23,7 +23,7 @@ class Heartbeat:
     """A timer whose descriptor `fd` is readable while the last beat is older than the timeout."""
 
     def __init__(self, timeout_s: float) -> None:
-        """Create the heartbeat. The timeout begins with the first beat."""
+        """The timeout begins with the first beat."""
         self._timeout_s = timeout_s
         self._timer = Timer()
         self.fd = self._timer.fd
@@ -33,26 +33,25 @@ class Heartbeat:
     def renew(self, now: float) -> None:
         """Begin the timeout again, at the current monotonic time."""
         self._timer.set(now + self._timeout_s)
-        self.next_beat_at = now + self._timeout_s * _BEAT_FRACTION_OF_TIMEOUT
+        self.next_beat_at = now + self._timeout_s * _BEAT_FRACTION
 
     def close(self) -> None:
-        """Close this process's descriptor."""
         os.close(self.fd)
 
 
 @contextmanager
 def pass_to_forked_actor(*heartbeats: Heartbeat) -> Iterator[None]:
     """Give the first heartbeat to the actor that is forked meanwhile, and a second one to that actor's child."""
-    global _heartbeats_of_forks  # noqa: PLW0603 - Thespian passes nothing to a forked process
-    _heartbeats_of_forks = heartbeats
+    global _for_forks  # noqa: PLW0603 - Thespian passes nothing to a forked process
+    _for_forks = heartbeats
     try:
         yield
     finally:
-        _heartbeats_of_forks = ()
+        _for_forks = ()
 
 
-def take_inherited_heartbeats() -> tuple[Heartbeat, ...]:
+def take_inherited() -> tuple[Heartbeat, ...]:
     """Return the heartbeats that a freshly forked actor has got, beginning with its own."""
-    global _heartbeats_of_forks
-    inherited, _heartbeats_of_forks = _heartbeats_of_forks, _heartbeats_of_forks[1:]
+    global _for_forks
+    inherited, _for_forks = _for_forks, _for_forks[1:]
     return inherited

@@ -10,28 +10,24 @@ from quaestor_actors.util.data_classes import dataclass
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 _IDLE_FIELDS = slice(3, 5)
 """The fields of /proc/stat with the idle time and the time spent waiting for a disk."""
-_CPU_TIME_FIELD_COUNT = 8
+_TIME_FIELDS = 8
 """The number of CPU time fields to add up. Later ones repeat guest time, which user time includes."""
 _KILOBYTE = 1024
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostUsage:
-    """One measurement of this machine's CPU time and memory."""
-
     cpu_s: float
-    """The total seconds for which all CPUs have been busy since the machine was booted."""
+    """For so long all CPUs together have been busy since the boot."""
     cpu_count: int
     memory_bytes: int
     available_bytes: int
-    """The bytes of memory that programs can still get without swapping."""
+    """What programs can still get without swapping."""
 
 
 def measure_host_usage() -> HostUsage:
-    """Return the current CPU time and memory of this machine."""
     ticks = [
-        int(field)
-        for field in proc_stat.read_small_file("/proc/stat").split(b"\n", 1)[0].split()[1 : 1 + _CPU_TIME_FIELD_COUNT]
+        int(field) for field in proc_stat.read_small_file("/proc/stat").split(b"\n", 1)[0].split()[1 : 1 + _TIME_FIELDS]
     ]
     lines = (line.split() for line in proc_stat.read_small_file("/proc/meminfo").splitlines())
     memory = {words[0]: int(words[1]) * _KILOBYTE for words in lines if len(words) > 1}

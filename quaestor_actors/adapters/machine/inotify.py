@@ -28,14 +28,10 @@ class Inotify:
     """An inotify instance: any number of watches that share one queue of events."""
 
     def __init__(self) -> None:
-        """Create an inotify instance that has no watches yet."""
         self._libc = ctypes.CDLL(None, use_errno=True)
         found = self._libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
         self.fd: int | None = found if found >= 0 else None
-        """The inotify descriptor, or None if this user has no inotify instance left.
-
-        It is readable when there are events.
-        """
+        """None if this user has no inotify instance left."""
 
     def add_watch(self, path: Path, mask: int) -> int | None:
         """Watch a path and return the watch's number, or None on failure. A watched file keeps its number."""
@@ -52,14 +48,11 @@ class Inotify:
         return number
 
     def remove_watch(self, number: int) -> None:
-        """Remove an inotify watch, unless it has already ended with its file."""
+        """It may have ended already, with its file."""
         self._libc.inotify_rm_watch(self.fd, number)
 
     def read_events(self) -> Iterator[tuple[int, int, str]]:
-        """Yield each pending inotify event as its watch number, its mask and its file name.
-
-        The name is that within a watched directory.
-        """
+        """Yield the watch number and the mask of each pending event, and the file's name within a watched directory."""
         if self.fd is None:
             return
         with contextlib.suppress(BlockingIOError):
@@ -71,7 +64,6 @@ class Inotify:
                     yield number, mask, os.fsdecode(data[at - name_bytes : at].rstrip(b"\0"))
 
     def close(self) -> None:
-        """Close the inotify descriptor, which removes all watches."""
         if self.fd is not None:
             os.close(self.fd)
             self.fd = None

@@ -29,7 +29,7 @@ KERNEL_REQUIREMENT_MESSAGE = (
     f"quaestor needs Linux {MIN_LINUX_VERSION} or later, and no filter of system calls (seccomp) that forbids it"
 )
 
-_REQUIRED_SYSTEM_CALLS: dict[str, Callable[[], object]] = {
+_CALLS: dict[str, Callable[[], object]] = {
     # This comes first, so that a call that kills the child leaves no core file.
     "prlimit64": lambda: resource.setrlimit(resource.RLIMIT_CORE, (0, 0)),
     "pidfd_open": lambda: system_calls.pidfd_open(os.getpid()),
@@ -47,23 +47,14 @@ _REQUIRED_SYSTEM_CALLS: dict[str, Callable[[], object]] = {
     "close_range": lambda: os.closerange(1 << 20, (1 << 20) + 2),
     "inotify_init1": lambda: ctypes.CDLL(None).inotify_init1(0),
 }
-_OPTIONAL_SYSTEM_CALLS = frozenset({"close_range", "inotify_init1"})
+_OPTIONAL = frozenset({"close_range", "inotify_init1"})
 """The system calls that may fail, as long as they do not kill the process."""
-_ERRNOS_OF_PERMITTED_CALLS = frozenset(
-    {errno.ECHILD, errno.ENOENT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN}
-)
-"""The errors of a tested system call that do not mean that the call is forbidden.
-
-ECHILD and ENOENT are the expected results of two tests. The others are temporary shortages of resources.
-"""
+_HARMLESS = frozenset({errno.ECHILD, errno.ENOENT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN})
+"""ECHILD and ENOENT are the expected results of two tries. The others are temporary shortages of resources."""
 
 
 def require_system_calls(*, optional: frozenset[str] = frozenset()) -> None:
-    """Check that the needed system calls are allowed; `optional` names those that may fail.
-
-    Raises:
-        OperationError: a call is refused.
-    """
+    """Raise an OperationError if a call is refused. `optional` names those that may fail."""
     if (refusal := find_refused_system_call(optional)) is not None:
         raise OperationError(f"{refusal}: {KERNEL_REQUIREMENT_MESSAGE}")
 
@@ -82,7 +73,7 @@ def find_refused_system_call(optional: frozenset[str] = frozenset()) -> str | No
         try:
             if (child := os.fork()) == 0:
                 try:
-                    _test_required_system_calls(writing, optional | _OPTIONAL_SYSTEM_CALLS)
+                    _try_calls(writing, optional | _OPTIONAL)
                 finally:
                     os._exit(0)
         except OSError:
@@ -96,19 +87,19 @@ def find_refused_system_call(optional: frozenset[str] = frozenset()) -> str | No
     return f"this machine (Linux {os.uname().release}) {lines[-1]}" if lines and lines[-1] else None
 
 
-def _test_required_system_calls(pipe: int, optional: Container[str]) -> None:
+def _try_calls(pipe: int, optional: Container[str]) -> None:
     """Try each required system call, and write the outcome to a pipe.
 
     Whenever this process ends, the last line in the pipe says why. That line is empty if all went well.
     """
-    for name, call in _REQUIRED_SYSTEM_CALLS.items():
+    for name, call in _CALLS.items():
         os.write(pipe, f"kills a process that makes the system call {name}\n".encode())
         try:
             call()
         except (OSError, ValueError) as error:
             # `resource` raises ValueError for EPERM.
             number = getattr(error, "errno", errno.EPERM)
-            if number not in _ERRNOS_OF_PERMITTED_CALLS and name not in optional:
+            if number not in _HARMLESS and name not in optional:
                 os.write(pipe, f"refuses the system call {name} ({os.strerror(number)})\n".encode())
                 return
     os.write(pipe, b"\n")

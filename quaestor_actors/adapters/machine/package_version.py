@@ -3,12 +3,8 @@
 from __future__ import annotations
 
 VERSION = "0.4.0"
-"""The version of quaestor, as in pyproject.toml.
-
-Reading it from the installed package costs 1.5 MB per actor.
-"""
+"""As in pyproject.toml. Reading it from the installed package costs 1.5 MB per actor."""
 
 
 def get_package_version() -> str:
-    """Return the version of the running code."""
     return VERSION

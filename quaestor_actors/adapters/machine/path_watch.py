@@ -24,7 +24,7 @@ FIRST_POLL_DELAY_S: Final = 0.5
 
 A directory that is restored too early makes `rm -r` fail, and a new socket does not listen at once.
 """
-POLLS_UNTIL_WATCHING_IS_RETRIED: Final = 60
+POLLS_UNTIL_RETRY: Final = 60
 
 _DIRECTORY_EVENTS: Final = inotify.MOVE_SELF | inotify.DELETE_SELF
 _FILE_EVENTS: Final = _DIRECTORY_EVENTS | inotify.MODIFY | inotify.CLOSE_WRITE | inotify.ATTRIB
@@ -37,7 +37,6 @@ class PathWatch:
     """Watches the paths that match glob patterns, including those that do not exist yet."""
 
     def __init__(self) -> None:
-        """Create a watch without paths."""
         self._inotify = inotify.Inotify()
         self._mount_table = os.open(mounts.MOUNT_TABLE_PATH, os.O_RDONLY | os.O_CLOEXEC)
         self._epoll = select.epoll()
@@ -48,29 +47,25 @@ class PathWatch:
             self._epoll.register(self._inotify.fd, select.EPOLLIN)
         self.fd = self._epoll.fileno()
         """The descriptor that is readable when a path may have changed, until `renew` is called."""
-        self._watch_numbers: set[int] = set()
-        self._watched_patterns: Sequence[str] | None = None
+        self._numbers: set[int] = set()
+        self._patterns: Sequence[str] | None = None
         """The patterns whose watches are up to date, or None if something has changed since they were added."""
         self._polls_until_retry = 0
 
     def renew(self, patterns: Sequence[str]) -> bool:
         """Return whether `fd` will report the next change of these paths. Call this before each poll.
 
-        The result is False while they keep changing, because polling is cheaper then.
-
-        Args:
-            patterns: absolute, as for glob(7).
+        The result is False while they keep changing, because polling is cheaper then. The patterns are absolute.
         """
         if self._take_events():
-            self._watched_patterns = None
+            self._patterns = None
         elif self._polls_until_retry:
             self._polls_until_retry -= 1
-        elif patterns != self._watched_patterns:
-            self._watched_patterns = patterns if self._add_watches(patterns) else None
-        return self._watched_patterns is not None
+        elif patterns != self._patterns:
+            self._patterns = patterns if self._add_watches(patterns) else None
+        return self._patterns is not None
 
     def close(self) -> None:
-        """End all watches."""
         self._epoll.close()
         os.close(self._mount_table)
         self._inotify.close()
@@ -80,7 +75,7 @@ class PathWatch:
         return bool([mask for _, mask, _ in self._inotify.read_events() if mask != inotify.IGNORED]) or has_new_mounts
 
     def _add_watches(self, patterns: Sequence[str]) -> bool:
-        previous, self._watch_numbers = self._watch_numbers, set()
+        previous, self._numbers = self._numbers, set()
         try:
             found = _list_watches(patterns)
             for path, (mask, _) in found.items():
@@ -88,11 +83,11 @@ class PathWatch:
             # A path may have changed before its watch began.
             return _list_watches(patterns) == found
         except OSError:
-            previous, self._watch_numbers = previous | self._watch_numbers, set()
-            self._polls_until_retry = POLLS_UNTIL_WATCHING_IS_RETRIED
+            previous, self._numbers = previous | self._numbers, set()
+            self._polls_until_retry = POLLS_UNTIL_RETRY
             return False
         finally:
-            for number in previous - self._watch_numbers:
+            for number in previous - self._numbers:
                 self._inotify.remove_watch(number)
 
     def _add_watch(self, path: str, mask: int) -> None:
@@ -100,7 +95,7 @@ class PathWatch:
         number = self._inotify.add_watch(Path(path), mask | inotify.DONT_FOLLOW | inotify.MASK_ADD)
         if number is None:
             raise OSError(f"{path} cannot be watched")
-        self._watch_numbers.add(number)
+        self._numbers.add(number)
 
 
 def escape_paths(paths: Iterable[Path]) -> tuple[str, ...]:
@@ -128,9 +123,9 @@ class _PathWalk:
     """Follows patterns as the kernel resolves paths, and collects the events that would change the result."""
 
     def __init__(self) -> None:
-        self._unreported_mount_points = mounts.list_unreported()
+        self._unreported = mounts.list_unreported()
         self._statuses: dict[str, os.stat_result] = {}
-        self._directories_awaiting_entries: set[str] = set()
+        self._awaiting: set[str] = set()
         self._read_status("/")
 
     def follow(self, directory: str, names: Sequence[str], *, links: int) -> None:
@@ -140,7 +135,7 @@ class _PathWalk:
         if name in {"", os.curdir, os.pardir}:
             self.follow(_find_parent(directory) if name == os.pardir else directory, rest, links=links)
         elif glob.has_magic(name):
-            self._directories_awaiting_entries.add(directory)
+            self._awaiting.add(directory)
             for match in fnmatch.filter(os.listdir(directory), name):  # noqa: PTH208 - a text
                 self._enter(directory, match, rest, links=links)
         else:
@@ -149,7 +144,7 @@ class _PathWalk:
     def list_watches(self) -> dict[str, tuple[int, int]]:
         directories = {path for path, status in self._statuses.items() if stat.S_ISDIR(status.st_mode)}
         masks = {path: _DIRECTORY_EVENTS if path in directories else _FILE_EVENTS for path in self._statuses}
-        for path in self._directories_awaiting_entries:
+        for path in self._awaiting:
             masks[path] |= _NEW_ENTRY_EVENTS
         # A directory that is in use does not report its own removal. One with a watched entry must lose that first.
         for path in directories - set(map(_find_parent, self._statuses)):
@@ -161,7 +156,7 @@ class _PathWalk:
         try:
             mode = self._read_status(path).st_mode
         except FileNotFoundError:
-            self._directories_awaiting_entries.add(directory)
+            self._awaiting.add(directory)
             return
         if stat.S_ISDIR(mode):
             self.follow(path, rest, links=links)
@@ -172,7 +167,7 @@ class _PathWalk:
 
     def _read_status(self, path: str) -> os.stat_result:
         if path not in self._statuses:
-            if path in self._unreported_mount_points:
+            if path in self._unreported:
                 raise OSError(f"the file system at {path} does not report every change")
             self._statuses[path] = os.lstat(path)
         return self._statuses[path]

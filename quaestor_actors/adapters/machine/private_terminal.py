@@ -142,15 +142,15 @@ class _Relay:
 
     def __init__(self, terminal: int, master: int, leader: socket.socket, *, program: int) -> None:
         self._terminal, self._master, self._leader, self._program = terminal, master, leader, program
-        self._attributes_to_restore: list[Any] | None = None
+        self._saved_attributes: list[Any] | None = None
         """The attributes that the user's terminal had, or None while the relay does not have the keyboard."""
         self._unsent_keys = b""
         self._typed_signals: set[int] = set()
-        self._signals, self._signals_write_end = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        self._signals, self._wakeup_fd = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
 
     def run(self, *, is_interactive: bool) -> int:
         """Relay until the program ends, and return its exit code; a negative one is the signal that has killed it."""
-        signal.set_wakeup_fd(self._signals_write_end)
+        signal.set_wakeup_fd(self._wakeup_fd)
         for number in (*_FORWARDED_SIGNALS, signal.SIGWINCH, signal.SIGCONT):
             # Under nohup, the program ignores SIGHUP as well.
             if signal.getsignal(number) is not signal.SIG_IGN:
@@ -180,7 +180,7 @@ class _Relay:
                 os.killpg(0, number)
 
     def _relay_once(self, *, is_interactive: bool) -> int | None:
-        keyboard = [] if self._attributes_to_restore is None or self._unsent_keys else [self._terminal]
+        keyboard = [] if self._saved_attributes is None or self._unsent_keys else [self._terminal]
         sources = [self._signals, self._leader.fileno(), self._master, *keyboard]
         readable, writable, _ = select.select(sources, [self._master] if self._unsent_keys else [], [])
         if self._signals in readable:
@@ -212,7 +212,7 @@ class _Relay:
         if (needs_keyboard or is_interactive) and _is_in_foreground(self._terminal):
             self._take_keyboard()
         _copy_window_size(self._terminal, self._master)
-        self._leader.send(_BACKGROUND if self._attributes_to_restore is None else _FOREGROUND)
+        self._leader.send(_BACKGROUND if self._saved_attributes is None else _FOREGROUND)
         return None
 
     def _forward_signals(self) -> bytes:
@@ -239,9 +239,9 @@ class _Relay:
 
     def _take_keyboard(self) -> None:
         """Have the user's terminal pass on each key unchanged."""
-        if self._attributes_to_restore is not None:
+        if self._saved_attributes is not None:
             return
-        attributes = self._attributes_to_restore = termios.tcgetattr(self._terminal)
+        attributes = self._saved_attributes = termios.tcgetattr(self._terminal)
         tty.setraw(self._terminal, termios.TCSANOW)
         if not os.isatty(1):
             # The next program of the pipeline writes plain lines to the same terminal.
@@ -250,7 +250,7 @@ class _Relay:
             termios.tcsetattr(self._terminal, termios.TCSANOW, raw)
 
     def _release_keyboard(self) -> None:
-        attributes, self._attributes_to_restore = self._attributes_to_restore, None
+        attributes, self._saved_attributes = self._saved_attributes, None
         if attributes is not None:
             with contextlib.suppress(termios.error):
                 termios.tcsetattr(self._terminal, termios.TCSANOW, attributes)

@@ -11,7 +11,6 @@ _NANOSECONDS_PER_S = 1_000_000_000
 
 
 def list_pids() -> list[int]:
-    """Return the pids of all processes."""
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]  # noqa: PTH208 - three times as fast
 
 
@@ -23,7 +22,7 @@ def list_children(pid: int, thread_id: int | None = None) -> list[int]:
         return []
 
 
-def read_time_waiting_for_cpu_s(directory: str) -> float:
+def read_cpu_wait_s(directory: str) -> float:
     """Return how long a thread has waited for a CPU since its start; 0 where the kernel does not say.
 
     Args:

@@ -18,8 +18,8 @@ from quaestor_actors.util.bounded import CALL_TIMEOUT_S, UnresponsiveError
 
 _STATVFS_PROGRAM = "import os, sys; print(flush=True); os.statvfs(sys.argv[1])"
 
-_hung_helper_pids_lock = threading.Lock()
-_hung_helper_pids: dict[tuple[Path, frozenset[str]], int] = {}
+_lock = threading.Lock()
+_hung_pids: dict[tuple[Path, frozenset[str]], int] = {}
 """The pids of the helper processes that were killed because their file system did not respond.
 
 The key is the checked path, together with the ids of the remote mounts that existed at the time of the check.
@@ -35,11 +35,11 @@ def require_responsive_disk(path: Path) -> None:
     if not mounts.is_remote(path):
         return
     key = path, mounts.list_remote_mount_ids()
-    with _hung_helper_pids_lock:
-        if key in _hung_helper_pids and not os.waitpid(_hung_helper_pids[key], os.WNOHANG)[0]:
+    with _lock:
+        if key in _hung_pids and not os.waitpid(_hung_pids[key], os.WNOHANG)[0]:
             raise UnresponsiveError(path)
-        _hung_helper_pids.pop(key, None)
-    pid = _spawn_statvfs_process(path)
+        _hung_pids.pop(key, None)
+    pid = _start_helper(path)
     pidfd = system_calls.pidfd_open(pid)
     try:
         ended = select.poll()
@@ -50,12 +50,12 @@ def require_responsive_disk(path: Path) -> None:
     finally:
         os.close(pidfd)
     os.kill(pid, signal.SIGKILL)
-    with _hung_helper_pids_lock:
-        _hung_helper_pids[key] = pid
+    with _lock:
+        _hung_pids[key] = pid
     raise UnresponsiveError(path)
 
 
-def _spawn_statvfs_process(path: Path) -> int:
+def _start_helper(path: Path) -> int:
     """Start a helper process that calls statvfs on a path, and return its pid once it runs.
 
     Waiting until it runs keeps its startup, which may be slow on a busy machine, out of the file system's timeout.

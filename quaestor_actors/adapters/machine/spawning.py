@@ -22,7 +22,7 @@ POPEN_BLOCKS_THREADS: Final = sys.version_info < (3, 11, 5)
 
 _POSIX_SPAWN_SETSIGDEF: Final = 0x04
 _POSIX_SPAWN_SETSID: Final = 0x80
-_PosixSpawnStructBuffer: Final = ctypes.c_uint64 * 128
+_Buffer: Final = ctypes.c_uint64 * 128
 """A buffer type that is larger than the structures of posix_spawn(3) in glibc and musl."""
 
 _libc = ctypes.CDLL(None)
@@ -74,11 +74,8 @@ def spawn(
     """
     if any(not name or "=" in name[1:] for name in environment):
         raise ValueError("illegal environment variable name")
-    arguments, variables = (
-        _build_c_string_array(command),
-        _build_c_string_array([f"{name}={value}" for name, value in environment.items()]),
-    )
-    pid, actions = ctypes.c_int(), _PosixSpawnStructBuffer()
+    arguments, variables = _to_array(command), _to_array([f"{name}={value}" for name, value in environment.items()])
+    pid, actions = ctypes.c_int(), _Buffer()
     _libc.posix_spawn_file_actions_init(actions)
     try:
         # In this order the output may have any number, also one of the three.
@@ -87,7 +84,7 @@ def spawn(
             or _libc.posix_spawn_file_actions_adddup2(actions, output, 2)
             or _libc.posix_spawn_file_actions_addopen(actions, 0, os.fsencode(source), os.O_RDONLY, 0)
             or _libc.posix_spawn(
-                ctypes.byref(pid), arguments[0], actions, _build_spawn_attributes(default_signals), arguments, variables
+                ctypes.byref(pid), arguments[0], actions, _build_attributes(default_signals), arguments, variables
             )
         )
     finally:
@@ -97,7 +94,7 @@ def spawn(
     return pid.value
 
 
-def _build_c_string_array(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]:
+def _to_array(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]:
     encoded = os.fsencode("\0".join(texts)).split(b"\0") if texts else []
     if len(encoded) != len(texts):
         raise ValueError("embedded null byte")
@@ -105,8 +102,8 @@ def _build_c_string_array(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]
 
 
 @functools.cache
-def _build_spawn_attributes(default_signals: Iterable[int]) -> ctypes.Array[ctypes.c_uint64]:
-    attributes, signals = _PosixSpawnStructBuffer(), _PosixSpawnStructBuffer()
+def _build_attributes(default_signals: Iterable[int]) -> ctypes.Array[ctypes.c_uint64]:
+    attributes, signals = _Buffer(), _Buffer()
     _libc.posix_spawnattr_init(attributes)
     _libc.sigemptyset(signals)
     for number in default_signals:

@@ -17,14 +17,11 @@ NOTIFY_VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
 """The variables that systemd sets for the launcher. Members that inherited them could send in its name."""
 
 MAX_STATUS_BYTES = 1024
-"""The maximum size of a status. systemd drops a whole message if it has more than 4096 bytes."""
+"""systemd drops a whole message if it has more than 4096 bytes."""
 MAX_SOCKET_PATH_BYTES = 107
 """The size of sun_path in unix(7), without its final zero."""
 SEND_TIMEOUT_S = 1.0
-"""The timeout for sending a notification to systemd.
-
-systemd reads at once, but if it does not, the launcher must not hang.
-"""
+"""systemd reads at once, but if it does not, the launcher must not hang."""
 
 UNREACHABLE_ERRNOS = frozenset(
     {
@@ -36,20 +33,13 @@ UNREACHABLE_ERRNOS = frozenset(
         *(errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM),
     }
 )
-"""The error numbers that mean that systemd's socket cannot be reached for now.
-
-Only the message is lost then. Any other error is a bug of this module.
-"""
+"""With these, only the message is lost. Any other error is a bug of this module."""
 
 _log = logging.getLogger(__name__)
 
 
 def read_process_environment(pid: int) -> dict[str, str]:
-    """Return the variables with which a process was started.
-
-    Raises:
-        OSError: the process has ended, or belongs to another user.
-    """
+    """Return the variables with which a process was started. Raise an OSError if it has ended, or is another user's."""
     variables = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
     return dict(each.decode(errors="replace").partition("=")[::2] for each in variables)
 
@@ -75,15 +65,8 @@ class SystemdNotifier:
     def __init__(
         self, environ: Mapping[str, str], *, pid: int | None = None, monotonic_ns: Callable[[], int] = time.monotonic_ns
     ) -> None:
-        """Read systemd's notification socket and watchdog interval from the environment.
-
-        Args:
-            environ: the environment of the launcher.
-            pid: the launcher's pid, or None for this process.
-            monotonic_ns: CLOCK_MONOTONIC in nanoseconds.
-        """
         self._monotonic_ns = monotonic_ns
-        self._has_logged_failure = False
+        self._has_failed = False
         self._socket_address = _parse_socket_address(environ.get("NOTIFY_SOCKET", ""))
         self.watchdog_interval_s = (
             None if self._socket_address is None else _parse_watchdog_interval(environ, pid or os.getpid())
@@ -99,25 +82,17 @@ class SystemdNotifier:
         return self._send("READY=1", _format_status(status_text))
 
     def notify_status(self, text: str) -> bool:
-        """Send a status line for `systemctl status`."""
         return self._send(_format_status(text))
 
     def notify_reloading(self) -> bool:
-        """Notify systemd that the launcher is reloading the configuration.
-
-        `notify_ready` must follow.
-        """
+        """`notify_ready` must follow."""
         return self._send("RELOADING=1", f"MONOTONIC_USEC={self._monotonic_ns() // 1000}")
 
     def notify_stopping(self, status_text: str) -> bool:
-        """Notify systemd that the launcher is shutting down cleanly."""
         return self._send("STOPPING=1", _format_status(status_text))
 
     def ping_watchdog(self) -> bool:
-        """Notify systemd's watchdog that the cluster is alive.
-
-        Call this only when that is certain.
-        """
+        """Call this only when it is certain that the cluster is alive."""
         return self._send("WATCHDOG=1")
 
     def _send(self, *lines: str) -> bool:
@@ -135,13 +110,13 @@ class SystemdNotifier:
             if error.errno not in UNREACHABLE_ERRNOS:
                 raise
             return self._log_failure_once(error)
-        self._has_logged_failure = False
+        self._has_failed = False
         return True
 
     def _log_failure_once(self, error: OSError) -> bool:
-        if not self._has_logged_failure:
+        if not self._has_failed:
             _log.warning("cannot notify the service manager: %s: %s", os.fsdecode(self._socket_address or b""), error)
-        self._has_logged_failure = True
+        self._has_failed = True
         return False
 
 
@@ -172,9 +147,6 @@ def _parse_watchdog_interval(environ: Mapping[str, str], pid: int) -> float | No
 
 
 def _format_status(text: str) -> str:
-    """Format a text as the `STATUS=` line of a systemd notification.
-
-    It has one line, because a line break would begin another assignment.
-    """
+    """It has one line, because a line break would begin another assignment."""
     line = " ".join(text.split())
     return "STATUS=" + line.encode(errors="replace")[:MAX_STATUS_BYTES].decode(errors="ignore")

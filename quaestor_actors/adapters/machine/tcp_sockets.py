@@ -24,43 +24,34 @@ The values of the `_NLM` and `_SOCK_DIAG` constants come from linux/netlink.h an
 """
 
 _TCP_LISTEN = 10
-_ALL_TCP_STATES_MASK = 0xFFFFFFFF
+_ALL_STATES = 0xFFFFFFFF
 _INET_DIAG_NOCOOKIE = b"\xff" * 8
 """The value that makes the kernel look up a socket by its addresses and ports alone.
 
 It comes from linux/inet_diag.h, and the numbers of the TCP states from net/tcp_states.h.
 """
 
-_NETLINK_HEADER = struct.Struct("=IHHII")
-"""The layout of a netlink message header: length, type, flags, sequence number and sender."""
-_DIAG_REQUEST_LAYOUT = struct.Struct("=BBBBI")
-"""The layout of a sock_diag request: family, protocol, two unused bytes and state bits.
+_HEADER = struct.Struct("=IHHII")
+"""Length, type, flags, sequence number and sender."""
+_REQUEST = struct.Struct("=BBBBI")
+"""Family, protocol, two unused bytes and state bits. A socket's id follows."""
+_PORTS = struct.Struct("!HH")
+_RESPONSE = struct.Struct("=BBBB2s2s16s16sI8sIIIII")
+"""It describes one socket. Among its fields are the family, the state, the socket's id, its user and its inode."""
 
-A socket's id follows.
-"""
-_PORT_PAIR_LAYOUT = struct.Struct("!HH")
-_DIAG_RESPONSE_LAYOUT = struct.Struct("=BBBB2s2s16s16sI8sIIIII")
-"""The layout of a sock_diag response, which describes one socket.
-
-Among its fields are the family, the state, the socket's id, its user and its inode.
-"""
-
-_RECEIVE_BUFFER_BYTES = 65_536
-"""The size of the receive buffer. The kernel fills at most 32 KB at once."""
+_BUFFER_BYTES = 65_536
+"""The kernel fills at most 32 KB at once."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListeningSocket:
-    """A TCP socket that listens for connections."""
-
     address: str
-    """The local IP address, as a literal."""
+    """As a literal."""
     inode: int
-    """The inode number of the socket, as it appears in `/proc/PID/fd`."""
+    """As it appears in `/proc/PID/fd`."""
 
 
 def list_listening_sockets(port: int) -> list[ListeningSocket]:
-    """Return the sockets that listen on a port."""
     name = _pack_socket_id(b"", port, b"", 0)
     return [
         ListeningSocket(address=socket.inet_ntop(family, address[: 4 if family == socket.AF_INET else 16]), inode=inode)
@@ -79,16 +70,15 @@ def find_peer_inode(connection: socket.socket) -> int | None:
     packed, own_packed = (socket.inet_pton(connection.family, each) for each in (address, own_address))
     name = _pack_socket_id(packed, port, own_packed, own_port)
     try:
-        found = list(_query_sockets(connection.family, name, states=_ALL_TCP_STATES_MASK, flags=_NLM_F_REQUEST))
+        found = list(_query_sockets(connection.family, name, states=_ALL_STATES, flags=_NLM_F_REQUEST))
     except FileNotFoundError:
         return None
     return found[0][1] or None
 
 
 def _pack_socket_id(address: bytes, port: int, peer_address: bytes, peer_port: int) -> bytes:
-    """Return the id of a socket in the kernel's binary form."""
     addresses = address.ljust(16, b"\0") + peer_address.ljust(16, b"\0")
-    return _PORT_PAIR_LAYOUT.pack(port, peer_port) + addresses + bytes(4) + _INET_DIAG_NOCOOKIE
+    return _PORTS.pack(port, peer_port) + addresses + bytes(4) + _INET_DIAG_NOCOOKIE
 
 
 def _query_sockets(family: int, name: bytes, *, states: int, flags: int) -> Iterator[tuple[bytes, int]]:
@@ -97,22 +87,20 @@ def _query_sockets(family: int, name: bytes, *, states: int, flags: int) -> Iter
     Raises:
         OSError: The kernel refuses to answer. FileNotFoundError: there is no such socket.
     """
-    question = _DIAG_REQUEST_LAYOUT.pack(family, socket.IPPROTO_TCP, 0, 0, states) + name
+    question = _REQUEST.pack(family, socket.IPPROTO_TCP, 0, 0, states) + name
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _SOCK_DIAG) as kernel:
-        kernel.send(
-            _NETLINK_HEADER.pack(_NETLINK_HEADER.size + len(question), _SOCK_DIAG_BY_FAMILY, flags, 0, 0) + question
-        )
+        kernel.send(_HEADER.pack(_HEADER.size + len(question), _SOCK_DIAG_BY_FAMILY, flags, 0, 0) + question)
         while True:
-            rest = kernel.recv(_RECEIVE_BUFFER_BYTES)
+            rest = kernel.recv(_BUFFER_BYTES)
             while rest:
-                size, kind, *_ = _NETLINK_HEADER.unpack_from(rest)
-                content, rest = rest[_NETLINK_HEADER.size : size], rest[size:]
+                size, kind, *_ = _HEADER.unpack_from(rest)
+                content, rest = rest[_HEADER.size : size], rest[size:]
                 if kind == _NLMSG_DONE:
                     return
                 if kind == _NLMSG_ERROR:
                     (number,) = struct.unpack_from("=i", content)
                     raise OSError(-number, os.strerror(-number))
-                fields = _DIAG_RESPONSE_LAYOUT.unpack_from(content)
+                fields = _RESPONSE.unpack_from(content)
                 yield fields[6], fields[14]
             if not flags & _NLM_F_DUMP:
                 return

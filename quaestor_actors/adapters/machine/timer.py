@@ -22,7 +22,7 @@ class Timer:
     """A timer whose descriptor `fd` becomes readable at the time that was set last."""
 
     def __init__(self, *, clock: int = time.CLOCK_MONOTONIC) -> None:
-        """Create a timer that is not set, for a clock of clock_gettime(2)."""
+        """`clock` is one of clock_gettime(2)."""
         self._clock = clock
         self._libc = ctypes.CDLL(None, use_errno=True)
         self.fd = self._libc.timerfd_create(clock, os.O_NONBLOCK | os.O_CLOEXEC)
@@ -30,10 +30,7 @@ class Timer:
             raise _build_os_error("timerfd_create")
 
     def set(self, at: float | None) -> None:
-        """Set the timer to fire at a time of its clock, or disarm it if the time is None.
-
-        The time may be in the past.
-        """
+        """Fire at a time of the clock, which may be in the past. None disarms the timer."""
         # The time is relative to now: libfaketime, which tests wrong wall clocks, shifts the absolute times of all
         # clocks.
         whole = 0 if at is None else max(1, int((at - time.clock_gettime(self._clock)) * _NANOSECONDS_PER_S))

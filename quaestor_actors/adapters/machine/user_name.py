@@ -13,18 +13,18 @@ def find_user_name() -> str:
     """Return the name of the current user; with sudo, that of the user who typed the command."""
     if os.geteuid() == 0 and (sudo_user := os.environ.get("SUDO_USER")):
         return sudo_user
-    return _look_up_user_name(os.geteuid())
+    return _look_up(os.geteuid())
 
 
 def find_owner_name(file: str) -> str:
     """Return the name of the owner of a file: with most editors and with git, the last user who saved it."""
     try:
-        return _look_up_user_name(paths.stat(file).st_uid)
+        return _look_up(paths.stat(file).st_uid)
     except OSError:
         return find_user_name()
 
 
-def _look_up_user_name(uid: int) -> str:
+def _look_up(uid: int) -> str:
     try:
         return bounded.read_with_timeout(f"the name service for uid {uid}", pwd.getpwuid, uid).pw_name
     except (KeyError, UnresponsiveError):

@@ -66,5 +66,4 @@ def read_wait_status(watched: WatchedProcess) -> int | None:
 
 
 def close_pidfd(watched: WatchedProcess) -> None:
-    """Close the pidfd of a watched process, without waiting for the process."""
     os.close(watched.pidfd)

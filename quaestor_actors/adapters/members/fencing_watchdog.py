@@ -102,9 +102,9 @@ def _guard(directory: Path, term: SavedLeaseTerm | None) -> None:
     last_found_at = read_boot_clock()
     while term is not None and term.agents:
         now = read_boot_clock()
-        if now < term.floating_members_must_stop_at:
-            last_found_at = term.floating_members_must_stop_at
-            timer.set(term.floating_members_must_stop_at)
+        if now < term.stop_at:
+            last_found_at = term.stop_at
+            timer.set(term.stop_at)
         else:
             if _kill_all(killer, term):
                 last_found_at = now

@@ -23,7 +23,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import fields, replace
 from pathlib import Path
 
-from quaestor_actors.adapters.machine import control_groups, file_limit, spawning
+from quaestor_actors.adapters.machine import control_groups, inheritance, spawning
 from quaestor_actors.adapters.members.membership import MEMBER_TAG_VARIABLE, tag_next_child
 from quaestor_actors.adapters.output.output_file import open_output
 from quaestor_actors.core.agent.launch import LaunchSpec
@@ -71,7 +71,7 @@ def start_process(
     if spec.working_directory is None and (directory := find_replaced_cwd()) is not None:
         # Another directory has taken the name of the one in which the cluster was launched.
         spec = replace(spec, working_directory=directory)
-    file_limit.release_spare_descriptors()
+    inheritance.release_spare_descriptors()
     try:
         spec = pin_links(spec)
         account = look_up_account(spec)
@@ -96,7 +96,7 @@ def start_process(
         # An unclosed quote, a NUL, or `=` in a variable's name; a specification from Python may have them.
         raise SpawnError(f"{error}; check the arguments and the environment of agent {spec.agent_type}") from error
     finally:
-        file_limit.take_spare_descriptors()
+        inheritance.take_spare_descriptors()
 
 
 def _start(
@@ -113,12 +113,12 @@ def _start(
         # `subprocess.Popen` takes three times as long.
         signals = prepare_spawning()
         if loads_only_from_root_disk(command[0]):
-            with tag_next_child(tag, spec.main_pid), file_limit.use_original_file_limit():
+            with tag_next_child(tag, spec.main_pid), inheritance.use_original_file_limit():
                 return spawning.spawn_holding_gil(command, variables, output=log, default_signals=signals)
         start = functools.partial(spawning.spawn, command, variables, output=log, default_signals=signals)
     else:
         start = functools.partial(_fork, spec, account, command, variables, log)
-    with tag_next_child(tag, spec.main_pid), file_limit.use_original_file_limit():
+    with tag_next_child(tag, spec.main_pid), inheritance.use_original_file_limit():
         call = bounded.BackgroundCall(start)
         call.wait(bounded.current_timeout_s())
     while not call.wait(_POLL_INTERVAL_S):

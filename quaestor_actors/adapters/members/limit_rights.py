@@ -40,7 +40,7 @@ def detect_rights(launcher: int, agents_directory: Path) -> LauncherCgroupPermis
         return LauncherCgroupPermissions(home=None, v1_controllers=in_v1, has_systemd=has_systemd)
     uid, is_root = _read_effective_uid(launcher), _is_root_cgroup(home)
     in_kernel = (
-        control_groups.read_control_file_words(mount.directory / "cgroup.controllers")
+        control_groups.read_words(mount.directory / "cgroup.controllers")
         if _is_root_cgroup(mount.directory)
         else CgroupController
     )
@@ -50,7 +50,7 @@ def detect_rights(launcher: int, agents_directory: Path) -> LauncherCgroupPermis
         uid=uid,
         v1_controllers=in_v1,
         missing_controllers=frozenset(CgroupController) - frozenset(in_kernel),
-        available_controllers=frozenset(control_groups.read_control_file_words(home / "cgroup.controllers")),
+        available_controllers=frozenset(control_groups.read_words(home / "cgroup.controllers")),
         is_root_cgroup=is_root,
         has_systemd=has_systemd,
         is_delegated=has_systemd and _is_cgroup_delegated(home),
@@ -80,7 +80,7 @@ def find_cluster_pids(launcher: int, agents_directory: Path) -> set[int]:
         return set(parents)
     members, readers = membership.find_tagged_processes(f"{agents_directory}/"), output_relay.find_readers()
     marked = {each.pid for member in members for each in (member, output_relay.find_log_writer(member, readers))}
-    moved = map(int, control_groups.read_control_file_words(home / LAUNCHER_CGROUP_NAME / "cgroup.procs"))
+    moved = map(int, control_groups.read_words(home / LAUNCHER_CGROUP_NAME / "cgroup.procs"))
     # A process may have been started while its parent was moved.
     family = {**parents, **{pid: _read_parent_pid(pid) or 0 for pid in moved}}
     return limit_rights.find_descendant_pids(family, {_find_detacher(launcher), launcher, *marked}) & set(parents)
@@ -98,7 +98,7 @@ def _find_detacher(launcher: int) -> int:
 
 def _read_parent_pids(group: Path) -> Mapping[int, int]:
     # A process of another pid namespace is listed as 0.
-    pids = map(int, control_groups.read_control_file_words(group / "cgroup.procs"))
+    pids = map(int, control_groups.read_words(group / "cgroup.procs"))
     found = {pid: _read_parent_pid(pid) if pid else 0 for pid in pids}
     return {pid: parent for pid, parent in found.items() if parent is not None}
 

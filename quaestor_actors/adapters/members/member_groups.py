@@ -50,7 +50,7 @@ class MemberCgroups:
         if (group := self.find(pid)) is None or (limits := self._parse_limits(group)) is None:
             return False
         first, *_ = limits.build_control_files(controller)
-        return control_groups.read_control_file_words(group / first)[:1] not in ([], ["max"])
+        return control_groups.read_words(group / first)[:1] not in ([], ["max"])
 
     def track(self, pid: int, group: Path | None) -> None:
         """Remember a member's cgroup, which /proc no longer shows after its exit."""
@@ -97,7 +97,7 @@ class MemberCgroups:
 
 def apply_limits(group: Path, limits: CgroupLimits) -> None:
     """Skip those whose controller is missing, as the launcher has reported. Raise `OSError` if the kernel refuses."""
-    available = control_groups.read_control_file_words(group / "cgroup.controllers")
+    available = control_groups.read_words(group / "cgroup.controllers")
     for controller in limits.controllers:
         for name, text in limits.build_control_files(controller).items() if controller in available else ():
             # A kernel that has no swap, or does not count it, has no such file.

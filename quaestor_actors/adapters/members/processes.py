@@ -252,13 +252,13 @@ def read_activity(process: ProcessId) -> ProcessActivity | None:
         cpu_s=stat.cpu_ticks / TICKS_PER_S,
         is_waiting_for_cpu_or_disk=stat.state in "RD",
         is_waiting_for_disk=stat.state == "D",
-        cpu_wait_s=proc_stat.read_time_waiting_for_cpu_s(f"/proc/{process.pid}"),
+        cpu_wait_s=proc_stat.read_cpu_wait_s(f"/proc/{process.pid}"),
     )
 
 
 def measure_own_busy_s() -> float:
     """Return the seconds this process has run or waited for a CPU, as `ProcessActivity` counts them."""
-    return time.process_time() + proc_stat.read_time_waiting_for_cpu_s("/proc/self")
+    return time.process_time() + proc_stat.read_cpu_wait_s("/proc/self")
 
 
 def measure_longest_cpu_wait_s(main_pid: int) -> float:
@@ -267,7 +267,7 @@ def measure_longest_cpu_wait_s(main_pid: int) -> float:
     On a busy machine that is most of the time that a start takes. All its processes count, because the member may be a
     shell that waits for the program.
     """
-    return max(map(proc_stat.read_time_waiting_for_cpu_s, _iter_threads(main_pid)), default=0.0)
+    return max(map(proc_stat.read_cpu_wait_s, _iter_threads(main_pid)), default=0.0)
 
 
 def _iter_threads(main_pid: int) -> Iterator[str]:

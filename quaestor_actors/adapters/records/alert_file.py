@@ -21,7 +21,7 @@ from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.records import Key
 
 ALERT_FILE_NAME = "alerts.json"
-"""The name of the file with the alerts' state, in the cluster's log directory."""
+"""In the cluster's log directory."""
 FORMAT_VERSION = 1
 
 
@@ -35,8 +35,6 @@ class SavedReceiver:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SavedAlerts:
-    """The contents of the alert file."""
-
     receivers: Mapping[str, SavedReceiver] = field(default_factory=dict)
     hosts: frozenset[str] = frozenset()
     """The hosts that are expected to be in the cluster."""
@@ -44,14 +42,11 @@ class SavedAlerts:
     """The recent crashes, by subject."""
 
     def get_receiver(self, name: str) -> SavedReceiver:
-        """Return what is saved for a receiver, which may be nothing."""
         return self.receivers.get(name, SavedReceiver())
 
 
 def load_alerts(directory: Path) -> SavedAlerts:
-    """Load the saved incidents and notifications, which are empty if there is no file.
-
-    A file of another version counts as missing.
+    """Return what is saved. That is nothing without a file, or with one of another version.
 
     Raises:
         OperationError: the file is damaged, or another user's.
@@ -77,19 +72,14 @@ def load_alerts(directory: Path) -> SavedAlerts:
         ) from error
 
 
-def save_alerts(directory: Path, saved_alerts: SavedAlerts) -> None:
-    """Write the alert file.
-
-    Raises:
-        OSError: it cannot be written.
-    """
-    document = {"version": FORMAT_VERSION, **records.encode(saved_alerts)}
+def save_alerts(directory: Path, saved: SavedAlerts) -> None:
+    """Raise an OSError if it cannot be written."""
+    document = {"version": FORMAT_VERSION, **records.encode(saved)}
     for incident in _list_incidents(document):
         # Earlier versions need this key after a downgrade.
         incident["stages"] = sorted(set[str]().union(*incident["open"].values()))
-    bounded.write_with_timeout(
-        directory / ALERT_FILE_NAME, write_atomically, directory / ALERT_FILE_NAME, json.dumps(document)
-    )
+    path = directory / ALERT_FILE_NAME
+    bounded.write_with_timeout(path, write_atomically, path, json.dumps(document))
 
 
 def _list_incidents(document: dict[str, Any]) -> list[dict[str, Any]]:

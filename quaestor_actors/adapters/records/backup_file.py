@@ -20,16 +20,12 @@ from quaestor_actors.core.backup.file_format import (
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.util.atomic_file import sync_directory, write_atomically
 
-_MAGIC_BYTES_BY_COMPRESSOR = {"gzip": b"\x1f\x8b", "zstd": b"\x28\xb5\x2f\xfd", "xz": b"\xfd7zXZ", "bzip2": b"BZh"}
+_COMPRESSORS = {"gzip": b"\x1f\x8b", "zstd": b"\x28\xb5\x2f\xfd", "xz": b"\xfd7zXZ", "bzip2": b"BZh"}
 """The first bytes of the files of each compression program."""
 
 
 def read_backup(path: Path) -> Backup:
-    """Return the backup in a file.
-
-    Raises:
-        UnusableBackupError: the file cannot be read, or is no whole backup; the text continues a sentence about it.
-    """
+    """Raise an UnusableBackupError for a file that is unreadable or no whole backup. Its text continues a sentence."""
     with _open_backup(path) as file:
         return parse_backup(file)
 
@@ -37,10 +33,8 @@ def read_backup(path: Path) -> Backup:
 def write_backup(path: Path, backup: Backup, *, is_forced: bool) -> None:
     """Write a backup to a private file, which gets its name only after it was synced and read back.
 
-    Args:
-        path: the file. A link stays, and its target is replaced.
-        backup: the content.
-        is_forced: also replace a file that is no backup, or a backup that may have data which this one does not have.
+    A link stays, and its target is replaced. `is_forced` also replaces a file that is no backup, or a backup that may
+    have data which this one does not have.
 
     Raises:
         ConflictError: the file must not be replaced.
@@ -51,7 +45,7 @@ def write_backup(path: Path, backup: Backup, *, is_forced: bool) -> None:
     unchecked = target.parent / f".quaestor-backup.{os.getpid()}"
     try:
         if path.exists():
-            _check_file_may_be_replaced(path, backup, is_forced=is_forced)
+            _check_old_file(path, backup, is_forced=is_forced)
         try:
             write_atomically(unchecked, b"".join(format_backup(backup)), is_synced=True)
             if read_backup(unchecked) != backup:
@@ -66,7 +60,7 @@ def write_backup(path: Path, backup: Backup, *, is_forced: bool) -> None:
         raise OperationError(f"{path} was not written: when read back, the new file {error}") from error
 
 
-def _check_file_may_be_replaced(path: Path, backup: Backup, *, is_forced: bool) -> None:
+def _check_old_file(path: Path, backup: Backup, *, is_forced: bool) -> None:
     if not path.is_file():
         raise ConflictError(f"{path} is no regular file: name one")
     if is_forced or not path.stat().st_size:
@@ -93,9 +87,7 @@ def _open_backup(path: Path) -> Iterator[BinaryIO]:
             raise UnusableBackupError("is no regular file")
         with path.open("rb") as file:
             beginning = file.read(len(FILE_PREFIX))
-            if program := next(
-                (name for name, magic in _MAGIC_BYTES_BY_COMPRESSOR.items() if beginning.startswith(magic)), None
-            ):
+            if program := next((name for name, magic in _COMPRESSORS.items() if beginning.startswith(magic)), None):
                 raise UnusableBackupError(f"is compressed, and `{program} -d` unpacks it")
             if beginning != FILE_PREFIX:
                 raise UnusableBackupError("is no backup of quaestor")

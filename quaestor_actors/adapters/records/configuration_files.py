@@ -13,9 +13,8 @@ from quaestor_actors.util.atomic_file import write_temporary_replacement
 def write_configuration_files(contents: Mapping[Path, bytes]) -> None:
     """Write configuration files, replacing only those whose contents differ.
 
-    If a path is a symlink, its target is replaced and the link is kept.
-
-    Each file keeps its owner and mode. A new file gets those of the first file in `contents`, which must exist.
+    If a path is a symlink, its target is replaced and the link is kept. Each file keeps its owner and mode. A new file
+    gets those of the first file in `contents`, which must exist.
 
     Raises:
         OperationError: a file cannot be written. All are written under other names first, so no file has changed then.

@@ -10,30 +10,16 @@ from quaestor_actors.util.secret_file import COOKIE_FILE_RULES, RefusedFileError
 
 COOKIE_BYTES = 32
 ACCEPTED_COOKIES_FILE_NAME = "accepted.cookie"
-"""The name of the runtime directory's file with all cookies that the host accepts during a change of the cookie.
-
-The cookie in use comes first. At other times the file is empty.
-"""
+"""In the runtime directory: all that the host accepts during a change, the one in use first. Otherwise it is empty."""
 
 
 def is_cookie_incomplete(content: bytes) -> bool:
-    """Return whether the content of a cookie file was not written completely.
-
-    After a power failure the file may have its size, but only zeros.
-    """
+    """After a power failure the file may have its size, but only zeros."""
     return len(content) < COOKIE_BYTES or not any(content)
 
 
 def read_cookie(path: Path, *, remedy: str) -> bytes:
-    """Return the cookie in a file.
-
-    Args:
-        path: the file.
-        remedy: the advice to give if the file is not a cookie.
-
-    Raises:
-        OperationError: the cookie is missing, or cannot be used; the message names the file and the remedy.
-    """
+    """Raise an OperationError that names the file. `remedy` is the advice for a file that is no cookie."""
     try:
         cookie = load_secret(path, COOKIE_FILE_RULES, max_bytes=COOKIE_BYTES + 1)
     except RefusedFileError as error:

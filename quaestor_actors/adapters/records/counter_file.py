@@ -23,92 +23,79 @@ from quaestor_actors.core.metrics.counter_files import (
     build_restart_counter_file_name,
 )
 
-_COUNTER_LAYOUT = struct.Struct("d")
-_FILE_CHECK_INTERVAL_S = 1.0
+_COUNTER = struct.Struct("d")
+_CHECK_INTERVAL_S = 1.0
 
 log = logging.getLogger(__name__)
 
 
 class MetricCounterFile:
-    """An array of metric counters in a memory-mapped file.
-
-    Indexes and values begin at 0. Only one process may write the counters, with one thread at a time.
-    """
+    """Indexes and values begin at 0. Only one process may write the counters, with one thread at a time."""
 
     def __init__(self, path: Path | None) -> None:
-        """Map the counter file into memory, keeping the values that it has.
-
-        Without a usable file, the counters exist in this process alone.
-        """
+        """Keep the values that the file has. Without a usable file, the counters exist in this process alone."""
         self._path = path
         self._inode: int | None = None
-        """The inode of the mapped counter file, or None if there is no usable file."""
-        self._has_logged_failure = False
-        self._next_check_at = time.monotonic() + _FILE_CHECK_INTERVAL_S
-        self._counter_memory = self._map_file(mmap.PAGESIZE)
+        """None if there is no usable file."""
+        self._has_failed = False
+        self._next_check_at = time.monotonic() + _CHECK_INTERVAL_S
+        self._memory = self._map_file(mmap.PAGESIZE)
 
     @property
-    def is_backed_by_file(self) -> bool:
-        """Whether the counters are stored in their file, and not only in this process's memory."""
+    def has_file(self) -> bool:
         return self._inode is not None
 
     def add(self, index: int, amount: float = 1.0) -> None:
-        """Add an amount to the counter at an index."""
         if time.monotonic() >= self._next_check_at:
-            self.restore_file_if_removed()
-        at = index * _COUNTER_LAYOUT.size
-        if at >= len(self._counter_memory):
-            self._grow_to_include_offset(at)
-        _COUNTER_LAYOUT.pack_into(
-            self._counter_memory, at, _COUNTER_LAYOUT.unpack_from(self._counter_memory, at)[0] + amount
-        )
+            self.restore_file()
+        at = index * _COUNTER.size
+        if at >= len(self._memory):
+            self._grow(at)
+        _COUNTER.pack_into(self._memory, at, _COUNTER.unpack_from(self._memory, at)[0] + amount)
 
     def read(self, index: int, count: int) -> Sequence[float]:
         """Return the counters from an index on. Those beyond the end of the file are missing."""
-        return array("d", self._counter_memory[index * _COUNTER_LAYOUT.size : (index + count) * _COUNTER_LAYOUT.size])
+        return array("d", self._memory[index * _COUNTER.size : (index + count) * _COUNTER.size])
 
     def write(self, index: int, values: Sequence[float]) -> None:
-        """Replace the counters from an index on."""
-        at, content = index * _COUNTER_LAYOUT.size, array("d", values).tobytes()
-        if at + len(content) > len(self._counter_memory):
-            self._grow_to_include_offset(at + len(content))
-        self._counter_memory[at : at + len(content)] = content
+        at, content = index * _COUNTER.size, array("d", values).tobytes()
+        if at + len(content) > len(self._memory):
+            self._grow(at + len(content))
+        self._memory[at : at + len(content)] = content
 
-    def record_duration_in_histogram(
-        self, buckets: LatencyHistogramLayout, duration_s: float, *, base: int = 0
-    ) -> None:
+    def add_duration(self, buckets: LatencyHistogramLayout, duration_s: float, *, base: int = 0) -> None:
         """Count a duration in a histogram. `base` is the index of the histogram's first counter in this file."""
         # Without calls of `add`: the balancer does this for each answer.
         if time.monotonic() >= self._next_check_at:
-            self.restore_file_if_removed()
-        layout = _COUNTER_LAYOUT
+            self.restore_file()
+        layout = _COUNTER
         bucket_at = (base + buckets.find_bucket_index(duration_s)) * layout.size
         sum_at = (base + buckets.sum_index) * layout.size
-        if sum_at >= len(self._counter_memory):
-            self._grow_to_include_offset(sum_at)
-        memory = self._counter_memory
+        if sum_at >= len(self._memory):
+            self._grow(sum_at)
+        memory = self._memory
         layout.pack_into(memory, bucket_at, layout.unpack_from(memory, bucket_at)[0] + 1)
         layout.pack_into(memory, sum_at, layout.unpack_from(memory, sum_at)[0] + duration_s)
 
-    def restore_file_if_removed(self) -> None:
+    def restore_file(self) -> None:
         """Write the file again if it was removed. A process that seldom counts has to call this now and then."""
-        self._next_check_at = time.monotonic() + _FILE_CHECK_INTERVAL_S
+        self._next_check_at = time.monotonic() + _CHECK_INTERVAL_S
         if self._path is not None and (self._inode is None or _read_inode(self._path) != self._inode):
-            self._reopen_with_size(len(self._counter_memory))
+            self._reopen(len(self._memory))
 
     def close(self) -> None:
         """Unmap the file, which also closes the descriptor that the mapping holds."""
         self._path = None
-        self._counter_memory.close()
+        self._memory.close()
 
-    def _grow_to_include_offset(self, at: int) -> None:
-        self._reopen_with_size((at // mmap.PAGESIZE + 1) * mmap.PAGESIZE)
+    def _grow(self, at: int) -> None:
+        self._reopen((at // mmap.PAGESIZE + 1) * mmap.PAGESIZE)
 
-    def _reopen_with_size(self, size: int) -> None:
-        before = bytes(self._counter_memory)
-        self._counter_memory.close()
-        self._counter_memory = self._map_file(size)
-        self._counter_memory[: len(before)] = before
+    def _reopen(self, size: int) -> None:
+        before = bytes(self._memory)
+        self._memory.close()
+        self._memory = self._map_file(size)
+        self._memory[: len(before)] = before
 
     def _map_file(self, size: int) -> mmap.mmap:
         self._inode = None
@@ -117,7 +104,7 @@ class MetricCounterFile:
         try:
             descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
         except OSError as error:
-            return self._fall_back_to_memory(error, size)
+            return self._use_memory(error, size)
         try:
             size = max(size, os.fstat(descriptor).st_size // mmap.PAGESIZE * mmap.PAGESIZE)
             # Reserve the space: on a full disk, writing to a mapped page would kill this process.
@@ -125,16 +112,16 @@ class MetricCounterFile:
             pages = mmap.mmap(descriptor, size)
             self._inode = os.fstat(descriptor).st_ino
         except OSError as error:
-            return self._fall_back_to_memory(error, size)
+            return self._use_memory(error, size)
         finally:
             os.close(descriptor)
-        self._has_logged_failure = False
+        self._has_failed = False
         return pages
 
-    def _fall_back_to_memory(self, error: OSError, size: int) -> mmap.mmap:
-        if not self._has_logged_failure:
+    def _use_memory(self, error: OSError, size: int) -> mmap.mmap:
+        if not self._has_failed:
             log.error("the counters in %s are missing from the metrics: %s", self._path, error.strerror or error)
-        self._has_logged_failure = True
+        self._has_failed = True
         return mmap.mmap(-1, size)
 
 
@@ -146,20 +133,16 @@ def _read_inode(path: Path) -> int | None:
 
 
 def read_counters(path: Path) -> tuple[float, ...]:
-    """Return the values of the counters in a file, or an empty tuple if it does not exist.
-
-    A counter whose index is beyond the end of the tuple has the value 0.
-    """
+    """A counter beyond the end of the result is 0, as are all if the file does not exist."""
     try:
         content = path.read_bytes()
     except FileNotFoundError:
         return ()
-    whole = len(content) // _COUNTER_LAYOUT.size * _COUNTER_LAYOUT.size
-    return tuple(number for (number,) in _COUNTER_LAYOUT.iter_unpack(content[:whole]))
+    whole = len(content) // _COUNTER.size * _COUNTER.size
+    return tuple(number for (number,) in _COUNTER.iter_unpack(content[:whole]))
 
 
-def remove_counter_files_of_agent(directory: Path, agent: str) -> None:
-    """Remove the counters of an agent that is no longer configured."""
+def remove_agent_counters(directory: Path, agent: str) -> None:
     for name in (build_restart_counter_file_name(agent), build_probe_counter_file_name(agent)):
         try:
             (directory / name).unlink(missing_ok=True)

@@ -16,19 +16,13 @@ DRAIN_FILE_NAME = "drained.json"
 
 
 class DrainRecord(NamedTuple):
-    """The content of the file."""
-
     reason: str
     floating_agents: tuple[str, ...] = ()
     """The agents whose members stay in discovery until they move."""
 
 
 def read_drain_file(directory: Path) -> DrainRecord | None:
-    """Return the record in a directory, or None if the host is not drained.
-
-    Raises:
-        OSError: the file cannot be read.
-    """
+    """Return None if the host is not drained. Raise an OSError if the file cannot be read."""
     path = directory / DRAIN_FILE_NAME
     try:
         fields = json.loads(bounded.read_with_timeout(path, paths.read_regular_file, path))
@@ -40,11 +34,7 @@ def read_drain_file(directory: Path) -> DrainRecord | None:
 
 
 def write_drain_file(directory: Path, record: DrainRecord | None) -> None:
-    """Write the record, or remove the file for None, and wait for the disk.
-
-    Raises:
-        OSError: the file cannot be changed.
-    """
+    """Write the record, or remove the file for None, and wait for the disk. Raise an OSError if that fails."""
     bounded.write_with_timeout(directory, _replace_file, directory / DRAIN_FILE_NAME, record)
 
 

@@ -29,11 +29,8 @@ from quaestor_actors.util import paths, records
 ROOT_EVENTS_FILE_NAME = "cluster.events"
 MAX_EVENT_FILE_BYTES = 1_000_000
 _MAX_EVENT_BYTES = 16_384
-"""The number of bytes that are read from the end of an event log to find its last event.
-
-If that event is longer, this shortcut is not used, and the log is read as usual.
-"""
-MAX_EVENT_WRITE_DELAY_S = 10.0
+"""So much is read from the end of a log to find its last event. With a longer one, the log is read as usual."""
+MAX_DELAY_S = 10.0
 """The maximum seconds by which an event may reach its log late or out of order.
 
 `events --since` relies on this order between one boot or step of the clock and the next. It may miss events in an
@@ -55,21 +52,14 @@ FileRange = tuple[int, int, int]
 
 
 class EventLog:
-    """The event log of one writer, kept in two files that are rotated."""
-
     def __init__(self, path: Path, *, max_bytes: int = MAX_EVENT_FILE_BYTES) -> None:
-        """Store the paths of the log's two files and their size limit, without opening anything."""
         self.path = path
         self._older_path = build_older_log_path(path)
         self._max_bytes = max_bytes
 
     def append(self, events: Iterable[Event]) -> None:
-        """Append events to the log, either all of them or none.
-
-        Raises:
-            OSError: the events could not be written.
-        """
-        boot, booted_at = _read_short_boot_id(), round(_compute_boot_time(), 1)
+        """Append all of them, or none and raise an OSError."""
+        boot, booted_at = _read_boot_tag(), round(_read_boot_time(), 1)
         documents = ({**encode_event(event), "boot": boot, "booted": booted_at} for event in events)
         data = "".join(json.dumps(document, separators=(",", ":")) + "\n" for document in documents).encode()
         if not data:
@@ -103,7 +93,6 @@ class EventLogReader:
     """
 
     def __init__(self, path: Path | str) -> None:
-        """Create a reader that starts at the oldest event of the log."""
         # Texts and descriptors, because there may be thousands of logs, and paths and file objects are slow.
         self._path = os.fspath(path)
         self._inode: int | None = None
@@ -127,20 +116,20 @@ class EventLogReader:
         Raises:
             OperationError: only another user can read them.
         """
-        if (newer := _open_log_file(self._path)) is None:
+        if (newer := _open(self._path)) is None:
             return
         descriptor, status = newer
         try:
-            if status.st_ino != self._inode and (older := _open_log_file(f"{self._path}.1")) is not None:
+            if status.st_ino != self._inode and (older := _open(f"{self._path}.1")) is not None:
                 try:
-                    yield from self._iter_rest_of_file(*older)
+                    yield from self._read_rest(*older)
                 finally:
                     os.close(older[0])
-            yield from self._iter_rest_of_file(descriptor, status)
+            yield from self._read_rest(descriptor, status)
         finally:
             os.close(descriptor)
 
-    def _iter_rest_of_file(self, descriptor: int, status: os.stat_result) -> Iterator[tuple[FileRange, bytes]]:
+    def _read_rest(self, descriptor: int, status: os.stat_result) -> Iterator[tuple[FileRange, bytes]]:
         # An emptied file may have grown beyond the offset again, so its size does not tell.
         if status.st_ino != self._inode or os.pread(descriptor, len(self._head), 0) != self._head:
             self._inode, self._offset, self._head = status.st_ino, 0, b""
@@ -163,7 +152,7 @@ class EventLogReader:
         inode, start, end = place
         # In this order, because a rotation moves the file from the first path to the second.
         for path in (self._path, f"{self._path}.1"):
-            if (opened := _open_log_file(path)) is not None:
+            if (opened := _open(path)) is not None:
                 try:
                     # A new file may have got the inode of a dropped one.
                     if opened[1].st_ino == inode and opened[1].st_size >= end:
@@ -174,7 +163,7 @@ class EventLogReader:
         return b""
 
 
-def _open_log_file(path: str) -> tuple[int, os.stat_result] | None:
+def _open(path: str) -> tuple[int, os.stat_result] | None:
     """Return a descriptor and the status of a regular file. Anything else counts as missing, as it might block."""
     try:
         if not stat.S_ISREG(os.stat(path).st_mode):  # noqa: PTH116 - a text
@@ -196,7 +185,6 @@ def list_event_log_names(directory: Path) -> list[str]:
 
 
 def build_older_log_path(path: Path) -> Path:
-    """Return the path of the older of an event log's two files."""
     return path.with_name(f"{path.name}.1")
 
 
@@ -209,14 +197,12 @@ class EventClock:
     """Reads the times of lines by the wall clock as it is set now, so that each reading gives the same time."""
 
     def __init__(self) -> None:
-        """Read the clock."""
-        self._booted_at = _compute_boot_time()
+        self._booted_at = _read_boot_time()
 
     def parse_event(self, line: bytes) -> Event | None:
-        """Parse a line of an event log, or return None if it holds no valid event."""
         try:
             document = json.loads(line)
-            if correction_s := _compute_correction_s(document, self._booted_at):
+            if correction_s := _correction_s(document, self._booted_at):
                 document["at"] += correction_s
             return decode_event(document)
         except records.DAMAGED:
@@ -243,20 +229,20 @@ class EventClock:
             first = last = data.rfind(b"\n", 0, end) + 1
             first_at = at = self.read_time(data[last:end])
             if (stamp_at := data.rfind(_STAMP_PREFIX, last, end)) >= 0 and math.isfinite(at):
-                start, start_at = self._read_line_at(data, _find_first_line_end(data, data[stamp_at:end], end))
+                start, start_at = self._read_line_at(data, _find_first_end(data, data[stamp_at:end], end))
                 if start_at <= at:
-                    first, first_at, at = start, start_at, at + MAX_EVENT_WRITE_DELAY_S
+                    first, first_at, at = start, start_at, at + MAX_DELAY_S
             if at >= since:
-                offset = first if first_at >= since else self._find_start_by_bisection(data, first, last, since)
+                offset = first if first_at >= since else self._bisect(data, first, last, since)
                 latest_at = max(latest_at, at)
             end = first - 1
         return offset, latest_at
 
-    def _find_start_by_bisection(self, data: bytes, first: int, last: int, since: float) -> int:
+    def _bisect(self, data: bytes, first: int, last: int, since: float) -> int:
         """Return the offset of a line between two with the same stamp, before which none is as late as `since`."""
         while first < last:
             middle, at = self._read_line_at(data, (first + last) // 2)
-            if -math.inf < at < since - MAX_EVENT_WRITE_DELAY_S:
+            if -math.inf < at < since - MAX_DELAY_S:
                 first = data.index(b"\n", middle) + 1
             else:
                 last = middle
@@ -268,7 +254,7 @@ class EventClock:
         return start, self.read_time(data[start : data.index(b"\n", offset)])
 
 
-def _find_first_line_end(data: bytes, stamp: bytes, last_end: int) -> int:
+def _find_first_end(data: bytes, stamp: bytes, last_end: int) -> int:
     """Return the end of the first one of the lines with a stamp, given the end of the last one."""
     low, high, end = 0, last_end, data.index(b"\n")
     while low < high:
@@ -280,25 +266,25 @@ def _find_first_line_end(data: bytes, stamp: bytes, last_end: int) -> int:
     return end
 
 
-def _compute_correction_s(document: dict[str, Any], booted_at: float) -> int:
+def _correction_s(document: dict[str, Any], booted_at: float) -> int:
     """Return by how much the clock was set since a line of this boot was written.
 
     These are whole seconds, so that an event has the same time at each reading.
     """
-    return round(booted_at - float(document["booted"])) if document.get("boot") == _read_short_boot_id() else 0
+    return round(booted_at - float(document["booted"])) if document.get("boot") == _read_boot_tag() else 0
 
 
 @lru_cache(maxsize=64)
 def _read_correction_s(stamp: bytes, booted_at: float) -> int:
-    return _compute_correction_s(json.loads(b"{" + stamp), booted_at)
+    return _correction_s(json.loads(b"{" + stamp), booted_at)
 
 
 @cache
-def _read_short_boot_id() -> str:
+def _read_boot_tag() -> str:
     return read_boot_id()[:8]
 
 
-def _compute_boot_time() -> float:
+def _read_boot_time() -> float:
     """Return the time of the machine's boot, by the current wall clock."""
     return time.time() - read_boot_clock()
 
@@ -316,7 +302,7 @@ def list_logs_written_since(directory: Path, since: float) -> list[Path]:
             last = clock.parse_event(_read_last_line(path, state.st_ino, state.st_size))
         except FileNotFoundError:
             return False
-        return last is not None and last.at < since - MAX_EVENT_WRITE_DELAY_S
+        return last is not None and last.at < since - MAX_DELAY_S
 
     return [path for path in logs if since <= 0 or not has_ended_before(path)]
 

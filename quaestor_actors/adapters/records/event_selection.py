@@ -117,15 +117,15 @@ class _LogCuts:
 
     def __init__(self, query: _Query, blocks: Sequence[_Block], count: int) -> None:
         self._query, self._blocks, self._count = query, blocks, count
-        self._blocks_by_log: dict[EventLogReader, list[_Block]] = {}
+        self._blocks_of: dict[EventLogReader, list[_Block]] = {}
         for block in blocks:
-            self._blocks_by_log.setdefault(block.log, []).append(block)
+            self._blocks_of.setdefault(block.log, []).append(block)
         self._first_places: dict[EventLogReader, tuple[int, int]] = {}
 
     def is_among_last(self, key: _Key) -> bool:
         log = self._blocks[key[1]].log
         if log not in self._first_places:
-            self._first_places[log] = self._find_first_place(self._blocks_by_log[log])
+            self._first_places[log] = self._find_first_place(self._blocks_of[log])
         return key[1:] >= self._first_places[log]
 
     def _find_first_place(self, blocks: Sequence[_Block]) -> tuple[int, int]:
@@ -198,15 +198,14 @@ class ClusterEventReader:
     """Reads the new events of all event logs in a directory, including logs that appear later."""
 
     def __init__(self, directory: Path) -> None:
-        """Create a reader that starts at the oldest events in the directory."""
         self._directory = directory
-        self._logs_by_name: dict[str, EventLogReader] = {}
+        self._logs: dict[str, EventLogReader] = {}
 
     def take_overwritten_logs(self) -> list[str]:
         """Return, once, the names of the logs whose writers have dropped selected events before these were iterated."""
-        names = [name for name, log in self._logs_by_name.items() if log.has_missed_lines]
+        names = [name for name, log in self._logs.items() if log.has_missed_lines]
         for name in names:
-            self._logs_by_name[name].has_missed_lines = False
+            self._logs[name].has_missed_lines = False
         return names
 
     def select_new_events(
@@ -223,17 +222,16 @@ class ClusterEventReader:
         If the caller knows which event logs have changed, it passes their paths as `changed_rings`, and only those are
         read.
         """
-        known, directory = self._logs_by_name, os.fspath(self._directory)
+        known, directory = self._logs, os.fspath(self._directory)
         changed = sorted(path.name for path in changed_rings)
         logs = {
             name: known.get(name) or EventLogReader(f"{directory}/{name}")
             for name in changed or list_event_log_names(self._directory)
         }
-        self._logs_by_name = known | logs if changed else logs
+        self._logs = known | logs if changed else logs
         return select_new_events(logs.values(), selectors, since=since, until=until, count=count)
 
     def read_new_events(
         self, selectors: Sequence[str] = (), *, since: float = 0.0, until: float | None = None, count: int | None = None
     ) -> list[Event]:
-        """Return the events of `select_new_events` as a list."""
         return list(self.select_new_events(selectors, since=since, until=until, count=count))

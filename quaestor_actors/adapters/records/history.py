@@ -1,8 +1,7 @@
 """Stores the history of a cluster's configurations, with one file for each entry.
 
-The launcher writes the files, and commands read them meanwhile.
-
-Configurations may hold secrets, so only their user can read the files.
+The launcher writes the files, and commands read them meanwhile. Configurations may hold secrets, so only their user can
+read the files.
 """
 
 from __future__ import annotations
@@ -29,8 +28,8 @@ from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.data_classes import dataclass
 
 HISTORY_DIRECTORY_NAME = "history"
-"""The name of the history's directory, which is in the cluster's log directory."""
-_UNWRITTEN_ENTRIES_FILE_NAME = "history.unwritten"
+"""In the cluster's log directory."""
+_UNWRITTEN_FILE_NAME = "history.unwritten"
 MAX_HISTORY_ENTRIES = 100
 _SPARE_FILES = 6
 """Each change writes its entry twice, so these last for three changes on a full disk."""
@@ -39,7 +38,7 @@ FORMAT_VERSION = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _UnwrittenEntries:
+class _Unwritten:
     """The entries that could not be written to the history's directory, and are stored in the runtime directory."""
 
     entries: tuple[str, ...]
@@ -55,62 +54,53 @@ class ConfigurationHistoryStore:
     """
 
     def __init__(self, directory: Path, *, runtime: Path | None = None) -> None:
-        """Store the path of the directory, which the first entry creates.
-
-        Args:
-            directory: that of the entries.
-            runtime: the cluster's runtime directory, which keeps unwritten entries for the next launcher.
-        """
+        """The first entry creates the directory. `runtime` keeps unwritten entries for the next launcher."""
         self._directory = directory
-        self._unwritten_entries_file = None if runtime is None else runtime / _UNWRITTEN_ENTRIES_FILE_NAME
-        self._unwritten_entries: dict[int, HistoryEntry] = {}
-        self._guessed_entry_numbers: set[int] = set()
+        self._unwritten_file = None if runtime is None else runtime / _UNWRITTEN_FILE_NAME
+        self._unwritten: dict[int, HistoryEntry] = {}
+        self._guessed: set[int] = set()
         """The numbers that new entries were given while the history's directory could not be read.
 
         They are only guesses, because a file with the same number may already exist.
         """
         self._last_number = 0
-        self._last_good_entry: HistoryEntry | None = None
+        self._last_good: HistoryEntry | None = None
         self.write_error = ""
-        """The message that says why the last entry could not be written, or empty if all are written."""
-        self._load_unwritten_entries()
+        """Why the last entry could not be written, or empty if all are written."""
+        self._load_unwritten()
 
-    def _load_unwritten_entries(self) -> None:
-        if self._unwritten_entries_file is not None:
+    def _load_unwritten(self) -> None:
+        if self._unwritten_file is not None:
             # Usually there is none. The files in the directory are a whole history without it.
             with suppress(OSError, *records.DAMAGED):
-                stored = records.loads(_UnwrittenEntries, self._unwritten_entries_file.read_bytes())
-                self._unwritten_entries = {each.number: each for each in map(parse_entry, stored.entries)}
-                self._guessed_entry_numbers = set(stored.guessed)
-                self._last_number = max(self._unwritten_entries)
+                stored = records.loads(_Unwritten, self._unwritten_file.read_bytes())
+                self._unwritten = {each.number: each for each in map(parse_entry, stored.entries)}
+                self._guessed = set(stored.guessed)
+                self._last_number = max(self._unwritten)
 
-    def _save_unwritten_entries(self) -> None:
-        if self._unwritten_entries_file is not None:
+    def _save_unwritten(self) -> None:
+        if self._unwritten_file is not None:
             # The launcher reports a runtime directory that cannot be written.
             with suppress(OSError):
-                if self._unwritten_entries:
-                    entries = tuple(map(serialize_entry, self._unwritten_entries.values()))
-                    stored = _UnwrittenEntries(entries=entries, guessed=frozenset(self._guessed_entry_numbers))
-                    write_atomically(self._unwritten_entries_file, records.dumps(stored))
+                if self._unwritten:
+                    entries = tuple(map(serialize_entry, self._unwritten.values()))
+                    stored = _Unwritten(entries=entries, guessed=frozenset(self._guessed))
+                    write_atomically(self._unwritten_file, records.dumps(stored))
                 else:
-                    self._unwritten_entries_file.unlink()
+                    self._unwritten_file.unlink()
 
     def read(self) -> ConfigurationHistory:
-        """Return the configuration history, with all entries that can be read."""
+        """Return all entries that can be read."""
         try:
             found, unreadable = self._read_files()
         except OSError as error:
             found, unreadable = {}, [f"{self._directory}: {error.strerror}"]
-        found = found | self._select_unwritten_entries(found)
-        entries = _mark_unfinished_trials_as_replaced([entry for _, entry in sorted(found.items())])
+        found = found | self._select_unwritten(found)
+        entries = _mark_replaced([entry for _, entry in sorted(found.items())])
         return ConfigurationHistory(entries=entries, unreadable_files=tuple(unreadable))
 
-    def _select_unwritten_entries(self, written: Container[int]) -> dict[int, HistoryEntry]:
-        return {
-            n: each
-            for n, each in self._unwritten_entries.copy().items()
-            if n not in self._guessed_entry_numbers or n not in written
-        }
+    def _select_unwritten(self, written: Container[int]) -> dict[int, HistoryEntry]:
+        return {n: each for n, each in self._unwritten.copy().items() if n not in self._guessed or n not in written}
 
     def _read_files(self) -> tuple[dict[int, HistoryEntry], list[str]]:
         found: dict[int, HistoryEntry] = {}
@@ -143,19 +133,16 @@ class ConfigurationHistoryStore:
         set_aside: int | None = None,
         steps: tuple[ChangeStep, ...] = (),
     ) -> HistoryEntry:
-        """Add a configuration to the history as the next entry, with its trial still open.
-
-        If the entry cannot be written, `write_error` says why.
-        """
+        """Add the next entry, with its trial still open. Like the other writes, this raises no error."""
         try:
             # A file that cannot be read keeps its number, too.
-            last, last_good = bounded.read_with_timeout(self._directory, self._read_last_number_and_good_entry)
+            last, last_good = bounded.read_with_timeout(self._directory, self._read_last)
         except OSError:
             last, last_good = 0, None
-            if not self._last_number or self._last_number in self._guessed_entry_numbers:
-                self._guessed_entry_numbers.add(self._last_number + 1)
+            if not self._last_number or self._last_number in self._guessed:
+                self._guessed.add(self._last_number + 1)
         self._last_number = max(self._last_number, last) + 1
-        good = [each for each in (last_good, self._last_good_entry) if each is not None]
+        good = [each for each in (last_good, self._last_good) if each is not None]
         entry = HistoryEntry(
             number=self._last_number,
             at=time.time(),
@@ -172,48 +159,36 @@ class ConfigurationHistoryStore:
         return entry
 
     def record_canary(self, entry: HistoryEntry, canary: Canary | None) -> HistoryEntry:
-        """Record in a history entry how many members get its configuration as a canary.
-
-        This also resets the entry's result to "on trial". If writing fails, `write_error` says why.
-        """
+        """Record how many members get an entry's configuration. That puts it on trial again."""
         limited = replace(entry, canary=canary, result=ConfigurationOutcome.TRIAL, judged_at=None)
         self._write_entry(limited)
         return limited
 
     def record_result(self, entry: HistoryEntry, result: ConfigurationOutcome, reason: str = "") -> HistoryEntry:
-        """Record the outcome of a history entry's configuration, such as good or replaced.
-
-        If it cannot be written, `write_error` says why.
-        """
         judged = replace(entry, result=result, reason=reason, judged_at=time.time())
-        self._last_good_entry = judged if result is ConfigurationOutcome.GOOD else self._last_good_entry
+        self._last_good = judged if result is ConfigurationOutcome.GOOD else self._last_good
         self._write_entry(judged)
         return judged
 
     def remove_entry(self, entry: HistoryEntry) -> None:
-        """Remove the entry that was just added.
-
-        Raises:
-            OSError: its file stays.
-        """
-        if self._unwritten_entries.pop(entry.number, None) is not None:
-            self._save_unwritten_entries()
+        """Remove the entry that was just added. Raise an OSError if its file stays."""
+        if self._unwritten.pop(entry.number, None) is not None:
+            self._save_unwritten()
         else:
             bounded.write_with_timeout(self._directory, (self._directory / f"{entry.number}.json").unlink)
 
-    def _read_last_number_and_good_entry(self) -> tuple[int, HistoryEntry | None]:
+    def _read_last(self) -> tuple[int, HistoryEntry | None]:
         files = self._list_files()
-        return max(files, default=0), self._find_last_good_entry(files)
+        return max(files, default=0), self._find_last_good(files)
 
     def _write_entry(self, entry: HistoryEntry) -> None:
-        self._unwritten_entries[entry.number] = entry
-        self.write_pending_entries()
-        if self._unwritten_entries:
-            self._save_unwritten_entries()
+        self._unwritten[entry.number] = entry
+        self.write_pending()
+        if self._unwritten:
+            self._save_unwritten()
 
-    def write_pending_entries(self) -> None:
-        """Write the entries that are only in memory. If that is impossible, `write_error` says why."""
-        entries = tuple(entry for _, entry in sorted(self._unwritten_entries.items()))
+    def write_pending(self) -> None:
+        entries = tuple(entry for _, entry in sorted(self._unwritten.items()))
         if not entries:
             return
         try:
@@ -224,16 +199,16 @@ class ConfigurationHistoryStore:
             self.write_error = f"cannot write to {self._directory}: {error.strerror}"
         else:
             self.write_error = ""
-            self._unwritten_entries.clear()
-            self._save_unwritten_entries()
+            self._unwritten.clear()
+            self._save_unwritten()
 
     def _write_files(self, entries: tuple[HistoryEntry, ...]) -> None:
         make_private_directory(self._directory, variables="QUAESTOR_LOG_DIR")
         written = self._list_files()
         for each in entries:
-            if each.number not in self._guessed_entry_numbers or each.number not in written:
+            if each.number not in self._guessed or each.number not in written:
                 self._write_file(self._directory / f"{each.number}.json", serialize_entry(each))
-                self._guessed_entry_numbers.discard(each.number)
+                self._guessed.discard(each.number)
         sync_directory(self._directory)
         self._remove_old_entries()
         self._fill_spare_files()
@@ -268,7 +243,7 @@ class ConfigurationHistoryStore:
 
     def _remove_old_entries(self) -> None:
         files = self._list_files()
-        last_good = self._find_last_good_entry(files) if len(files) > MAX_HISTORY_ENTRIES else None
+        last_good = self._find_last_good(files) if len(files) > MAX_HISTORY_ENTRIES else None
         needed = set() if last_good is None else {last_good.number, last_good.former}
         for number in sorted(files)[:-MAX_HISTORY_ENTRIES]:
             if number not in needed:
@@ -277,11 +252,8 @@ class ConfigurationHistoryStore:
         for path in self._directory.glob(".*.json.*"):
             path.unlink(missing_ok=True)
 
-    def _find_last_good_entry(self, files: Mapping[int, Path]) -> HistoryEntry | None:
-        """Return the newest history entry whose configuration has passed its trial, or None.
-
-        It reads as few files as possible, because the launcher must stay small.
-        """
+    def _find_last_good(self, files: Mapping[int, Path]) -> HistoryEntry | None:
+        """Read as few files as possible, because the launcher must stay small."""
         for number in sorted(files, reverse=True):
             with suppress(OSError, *records.DAMAGED):
                 entry = _read_entry_file(files[number])
@@ -290,23 +262,14 @@ class ConfigurationHistoryStore:
         return None
 
     def _list_files(self) -> dict[int, Path]:
-        """Return the paths of the history's files by entry number.
-
-        Raises:
-            OSError: the directory cannot be read.
-        """
         try:
             return {int(path.stem): path for path in self._directory.iterdir() if path.stem.isdecimal()}
         except FileNotFoundError:
             return {}
 
 
-def _mark_unfinished_trials_as_replaced(entries: list[HistoryEntry]) -> tuple[HistoryEntry, ...]:
-    """Return the history entries with the result "replaced" for those that never got a verdict.
-
-    This applies to each entry but the newest that is still on trial or a canary, because the next entry has superseded
-    it.
-    """
+def _mark_replaced(entries: list[HistoryEntry]) -> tuple[HistoryEntry, ...]:
+    """Give the result `replaced` to each entry that the next one has superseded before its verdict."""
     return tuple(
         replace(each, result=ConfigurationOutcome.REPLACED, judged_at=following.at)
         if each.result in {ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY}
@@ -316,7 +279,6 @@ def _mark_unfinished_trials_as_replaced(entries: list[HistoryEntry]) -> tuple[Hi
 
 
 def serialize_entry(entry: HistoryEntry) -> str:
-    """Return the text of an entry's file."""
     return json.dumps({"version": FORMAT_VERSION, **records.encode(entry)}, indent=1)
 
 

@@ -36,10 +36,6 @@ def load_host_versions(path: Path) -> HostVersions | None:
 
 
 def save_host_versions(path: Path, versions: HostVersions) -> None:
-    """Write the versions to a file.
-
-    Raises:
-        OSError: the file cannot be written.
-    """
+    """Raise an OSError if the file cannot be written."""
     document = {"format": _FORMAT, "hosts": versions.values()}
     bounded.write_with_timeout(path, _write_synced, path, records.dumps(document))

@@ -27,13 +27,13 @@ from quaestor_actors.util import bounded, mounts, paths
 from quaestor_actors.util.atomic_file import write_atomically
 
 SECRETS_DIRECTORY_NAME = "secrets"
-"""The name of the secrets' directory, which is in the cluster's runtime directory."""
-SECRETS_DIRECTORY_ENV_VAR = "QUAESTOR_SECRETS_DIR"
+"""In the cluster's runtime directory."""
+SECRETS_VARIABLE = "QUAESTOR_SECRETS_DIR"
 
 SecretFiles = Mapping[Path, str]
 """The text of each file in the secrets' directory, by path."""
 
-_last_secret_values: dict[Path, frozenset[str]] = {}
+_last_values: dict[Path, frozenset[str]] = {}
 """The secret values that were last read from each runtime directory.
 
 If the directory is removed, this keeps them masked in output until the launcher next checks the directory.
@@ -58,11 +58,8 @@ def save_secrets(
 
     The secrets of other configurations are deleted, unless they are in `digests_to_keep`.
 
-    Args:
-        configuration: the configuration, with its secrets.
-        values: the values of the variables in its `envFile`s, without the harmless ones.
-        directory: the cluster's runtime directory.
-        digests_to_keep: the digests of other secrets that stay.
+    `values` are those of the variables in its `envFile`s, without the harmless ones. `directory` is the cluster's
+    runtime directory.
 
     Raises:
         OSError: they cannot be written.
@@ -80,7 +77,7 @@ def save_secrets(
     return {file: file.read_text() for file in secrets_directory.glob("*.json")}
 
 
-def rewrite_missing_secret_files(files: SecretFiles) -> None:
+def restore_files(files: SecretFiles) -> None:
     """Rewrite the secret files that were removed, if the runtime directory exists.
 
     Raises:
@@ -96,11 +93,9 @@ def rewrite_missing_secret_files(files: SecretFiles) -> None:
 def find_persistent_directory(environ: Mapping[str, str], logs: Path) -> Path | None:
     """Return the directory that keeps secrets across reboots, or None if this user has no place for it.
 
-    Args:
-        environ: the launcher's environment.
-        logs: the cluster's log directory. Clusters of one name with different histories must not share secrets.
+    `logs` is the cluster's log directory. Clusters of one name with different histories must not share secrets.
     """
-    if chosen := environ.get(SECRETS_DIRECTORY_ENV_VAR):
+    if chosen := environ.get(SECRETS_VARIABLE):
         base = Path(chosen)
     elif state := environ.get("XDG_STATE_HOME"):
         base = Path(state, "quaestor-secrets")
@@ -113,7 +108,7 @@ def find_persistent_directory(environ: Mapping[str, str], logs: Path) -> Path | 
     return base.absolute() / f"{logs.name}-{hashlib.sha256(os.fsencode(paths.make_absolute(logs))).hexdigest()[:8]}"
 
 
-def copy_secrets_to_disk(files: SecretFiles, persistent_directory: Path) -> None:
+def copy_to_disk(files: SecretFiles, persistent: Path) -> None:
     """Copy to the directory that survives reboots those secrets that were read from files on a disk.
 
     All other secrets in that directory are removed.
@@ -122,33 +117,28 @@ def copy_secrets_to_disk(files: SecretFiles, persistent_directory: Path) -> None
         OSError: they cannot be written.
         OperationError: the directory is not private.
     """
-    before = _read_from_disk(persistent_directory)
-    copies = {
-        file.name: before.get(file.name) or _keep_only_secrets_from_disk_files(text) for file, text in files.items()
-    }
+    before = _read_from_disk(persistent)
+    copies = {file.name: before.get(file.name) or _select_from_disk(text) for file, text in files.items()}
     if (wanted := {name: text for name, text in copies.items() if text}) != before:
-        bounded.write_with_timeout(persistent_directory, _write_persistent_secret_files, persistent_directory, wanted)
+        bounded.write_with_timeout(persistent, _write_files, persistent, wanted)
 
 
-def copy_secrets_from_disk(persistent_directory: Path, directory: Path) -> None:
+def copy_from_disk(persistent: Path, directory: Path) -> None:
     """Copy the secrets of the persistent directory into a runtime directory that does not have them.
 
     Raises:
         OSError: they cannot be read or written.
         OperationError: one of the directories is not private.
     """
-    texts = _read_from_disk(persistent_directory)
-    rewrite_missing_secret_files({directory / SECRETS_DIRECTORY_NAME / name: text for name, text in texts.items()})
+    texts = _read_from_disk(persistent)
+    restore_files({directory / SECRETS_DIRECTORY_NAME / name: text for name, text in texts.items()})
 
 
-def _keep_only_secrets_from_disk_files(text: str) -> str:
-    """Filter the JSON text of a saved secrets file, keeping only the secrets that come from files on a disk.
-
-    Only those may be copied to the persistent directory. Return an empty string if there are none.
-    """
-    document = _parse_secrets_json(text)
+def _select_from_disk(text: str) -> str:
+    """Keep only those secrets of a saved file that come from files on a disk. Return an empty string for none."""
+    document = _parse(text)
     secrets = document.get("secrets", {})
-    on_disk = {name: content for name, content in secrets.items() if _is_secret_on_disk(name, content)}
+    on_disk = {name: content for name, content in secrets.items() if _is_on_disk(name, content)}
     values = [
         value for value in document.get("values", ()) if on_disk == secrets or any(value in on_disk[n] for n in on_disk)
     ]
@@ -156,7 +146,7 @@ def _keep_only_secrets_from_disk_files(text: str) -> str:
     return json.dumps(selection) if on_disk else ""
 
 
-def _is_secret_on_disk(name: str, content: str) -> bool:
+def _is_on_disk(name: str, content: str) -> bool:
     """Return whether a secret's name is the path of a file on a disk that still has this content.
 
     The result is False for a secret from an environment variable, because its name is not an absolute path.
@@ -172,32 +162,29 @@ def _is_secret_on_disk(name: str, content: str) -> bool:
         return False
 
 
-def _read_from_disk(persistent_directory: Path) -> dict[str, str]:
-    return bounded.read_with_timeout(persistent_directory, _read_persistent_secret_files, persistent_directory)
+def _read_from_disk(persistent: Path) -> dict[str, str]:
+    return bounded.read_with_timeout(persistent, _read_files, persistent)
 
 
-def _read_persistent_secret_files(persistent_directory: Path) -> dict[str, str]:
-    if not os.path.isdir(persistent_directory):  # noqa: PTH112 - `Path.is_dir` raises if a parent may not be entered
+def _read_files(persistent: Path) -> dict[str, str]:
+    if not os.path.isdir(persistent):  # noqa: PTH112 - `Path.is_dir` raises if a parent may not be entered
         return {}
-    make_private_directory(persistent_directory, variables=SECRETS_DIRECTORY_ENV_VAR)
-    return {
-        file.name: paths.read_regular_file(file).decode(errors="replace")
-        for file in persistent_directory.glob("*.json")
-    }
+    make_private_directory(persistent, variables=SECRETS_VARIABLE)
+    return {file.name: paths.read_regular_file(file).decode(errors="replace") for file in persistent.glob("*.json")}
 
 
-def _write_persistent_secret_files(persistent_directory: Path, texts: Mapping[str, str]) -> None:
-    make_private_directory(persistent_directory, variables=SECRETS_DIRECTORY_ENV_VAR)
+def _write_files(persistent: Path, texts: Mapping[str, str]) -> None:
+    make_private_directory(persistent, variables=SECRETS_VARIABLE)
     for name, text in texts.items():
-        write_atomically(persistent_directory / name, text, is_synced=True)
+        write_atomically(persistent / name, text, is_synced=True)
     # Also the temporary file of a writer that was killed.
-    for file in persistent_directory.glob("*.json*"):
+    for file in persistent.glob("*.json*"):
         if file.name not in texts:
             file.unlink(missing_ok=True)
 
 
 def fill_in_saved_secrets(
-    configuration: Configuration, directory: Path, persistent_directory: Path | None = None
+    configuration: Configuration, directory: Path, persistent: Path | None = None
 ) -> Configuration:
     """Return a configuration from the history with its saved secrets filled in.
 
@@ -206,16 +193,16 @@ def fill_in_saved_secrets(
     Args:
         configuration: the configuration as the history stores it, without its secrets.
         directory: the cluster's runtime directory.
-        persistent_directory: its persistent directory, for a launcher that has not copied the secrets from there yet.
+        persistent: its persistent directory, for a launcher that has not copied the secrets from there yet.
     """
     if not configuration.secrets_digest or configuration.secrets:
         return configuration
     name = f"{configuration.secrets_digest}.json"
-    document = _read_secrets_json_file(directory / SECRETS_DIRECTORY_NAME / name)
-    if not document and persistent_directory is not None:
-        # `copy_secrets_from_disk` reports that later.
+    document = _read_file(directory / SECRETS_DIRECTORY_NAME / name)
+    if not document and persistent is not None:
+        # `copy_from_disk` reports that later.
         with suppress(OSError, OperationError):
-            document = _parse_secrets_json(_read_from_disk(persistent_directory).get(name, ""))
+            document = _parse(_read_from_disk(persistent).get(name, ""))
     texts = document.get("secrets", {})
     return replace(configuration, secrets={name: text.encode(errors="surrogateescape") for name, text in texts.items()})
 
@@ -224,29 +211,26 @@ def read_secret_values(directory: Path) -> frozenset[str]:
     """Return the secret values from all saved `envFile`s, so that they can be masked in output."""
     with suppress(FileNotFoundError), os.scandir(directory / SECRETS_DIRECTORY_NAME) as entries:
         files = frozenset((each.path, each.inode()) for each in entries if each.name.endswith(".json"))
-        if values := _read_secret_values_to_mask(files):
-            _last_secret_values[directory] = values
-    return _last_secret_values.get(directory, frozenset())
+        if values := _read_values(files):
+            _last_values[directory] = values
+    return _last_values.get(directory, frozenset())
 
 
 @lru_cache(maxsize=4)
-def _read_secret_values_to_mask(files: frozenset[tuple[str, int]]) -> frozenset[str]:
-    """Return the secret values to mask in output, from saved secrets files given by path and inode.
-
-    The result is cached. The inode reveals a change, because these files are always replaced, never edited.
-    """
-    return frozenset(value for path, _ in files for value in _read_secrets_json_file(Path(path)).get("values", ()))
+def _read_values(files: frozenset[tuple[str, int]]) -> frozenset[str]:
+    """Each file comes with its inode. That reveals a change, because these files are always replaced, never edited."""
+    return frozenset(value for path, _ in files for value in _read_file(Path(path)).get("values", ()))
 
 
-def _read_secrets_json_file(file: Path) -> _SecretsJson:
+def _read_file(file: Path) -> _SecretsJson:
     try:
-        return _parse_secrets_json(file.read_bytes())
+        return _parse(file.read_bytes())
     except OSError:
         # The launcher has forgotten it, or a boot has ended it.
         return {}
 
 
-def _parse_secrets_json(text: str | bytes) -> _SecretsJson:
+def _parse(text: str | bytes) -> _SecretsJson:
     try:
         document: _SecretsJson = json.loads(text)
     except ValueError:

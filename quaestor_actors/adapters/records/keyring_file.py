@@ -36,17 +36,17 @@ class KeyringFile:
     """
 
     def __init__(self, cookie_file: Path, links: Iterable[str] = (), *, cluster: str, host: str) -> None:
-        """Work out the path of the keyring. The arguments are those of `find_keyring`."""
+        """The arguments are those of `find_keyring`."""
         self._cookie_file, self._cluster, self._host = cookie_file, cluster, host
         self.path, self._link = find_keyring(cookie_file, links, cluster=cluster, host=host)
 
     def load(self, obtain_cookie: Callable[[], bytes], warn: Callable[[str], None]) -> Keyring:
         """Return the keyring for a start. A new cookie that the user has put into the cookie file ends a change."""
         kept = self._read_keyring() if self._link else None
-        if kept and kept.cookies and self._is_release_without_cookie():
+        if kept and kept.cookies and self._lacks_cookie():
             return kept
         cookie = obtain_cookie()
-        keyring = adopt_cookie(kept, cookie) if kept and kept.cookies else self._take_keyring_beside_cookie(cookie)
+        keyring = adopt_cookie(kept, cookie) if kept and kept.cookies else self._take_beside_cookie(cookie)
         if cookie not in keyring.cookies:
             warn(f"{self._cookie_file} has a cookie that was replaced; this host uses the one in {self.path}")
         if self._link and keyring != kept:
@@ -61,14 +61,14 @@ class KeyringFile:
         """Return whether the next start takes the kept cookie, because the release has none, or a known one."""
         with suppress(OperationError):
             if self._link and (kept := self._read_keyring()) and kept.cookies:
-                return self._is_release_without_cookie() or adopt_cookie(kept, self._read_cookie()) is kept
+                return self._lacks_cookie() or adopt_cookie(kept, self._read_cookie()) is kept
         return False
 
-    def _take_keyring_beside_cookie(self, cookie: bytes) -> Keyring:
+    def _take_beside_cookie(self, cookie: bytes) -> Keyring:
         open_file = partial(KeyringFile, cluster=self._cluster, host=self._host)
         found = {self._cookie_file: open_file(self._cookie_file).read_for(cookie)}
         # Version 0.3.0 keeps a keyring in each release in which the cookie was changed.
-        for file in _list_copies_in_releases(self._cookie_file, self._link) if self._link else ():
+        for file in _list_copies(self._cookie_file, self._link) if self._link else ():
             with suppress(OperationError):
                 if (other := open_file(file).read_for(read_cookie(file, remedy=""))).retired:
                     found[file] = other
@@ -103,7 +103,7 @@ class KeyringFile:
 
     def check_replaceable(self, keyring: Keyring, new: str) -> None:
         """Check that the cookie with the digest `new` can be stored, and would overwrite no unknown one."""
-        found = keyring.newest if self._is_release_without_cookie() else self._read_cookie()
+        found = keyring.newest if self._lacks_cookie() else self._read_cookie()
         if found not in keyring.cookies and hash_secret(found) not in {new, *keyring.retired}:
             raise OperationError(
                 f"{self._cookie_file} has another cookie than the one in use: restore it, or name it in --from-file"
@@ -143,14 +143,14 @@ class KeyringFile:
         if self._link:
             self._write_keyring(keyring)
 
-    def _is_release_without_cookie(self) -> bool:
+    def _lacks_cookie(self) -> bool:
         return self._link is not None and not exists_or_is_unresponsive(self._cookie_file)
 
     def _read_cookie(self) -> bytes:
         return read_cookie(self._cookie_file, remedy="restore it")
 
 
-def _list_copies_in_releases(file: Path, link: Path) -> list[Path]:
+def _list_copies(file: Path, link: Path) -> list[Path]:
     try:
         found = Path(resolve_symlinks(link)).parent.glob(f"*/{glob.escape(str(file.relative_to(link)))}")
         return bounded.read_with_timeout(f"the releases of {link}", lambda: sorted(found, reverse=True))

@@ -17,10 +17,10 @@ from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.directory_names import find_links_to_release, make_absolute_keeping_symlinks
 
 BALANCER_ONLY_CLUSTER_NAME_PATTERN = re.compile(r"loadbalancer-[0-9]+")
-"""The pattern of the cluster name under which `quaestor load-balancer` runs a balancer on its own."""
+"""The name under which `quaestor load-balancer` runs a balancer on its own."""
 
 
-def select_default_cluster_candidates(names: list[str]) -> list[str]:
+def select_defaults(names: list[str]) -> list[str]:
     """Return the clusters that a command may refer to when the user has named none.
 
     If exactly one cluster is more than a standalone balancer, only that one is returned. Otherwise all are.
@@ -34,22 +34,20 @@ class LaunchedCluster:
     """A running cluster with a launcher."""
 
     launcher_pid: int
-    """The launcher's pid."""
     directory: Path
-    """The directory of the cluster's configuration, with the path spelled as the launcher uses it."""
+    """That of its configuration, with the path spelled as the launcher uses it."""
 
 
 def find_launched_cluster(environ: Mapping[str, str], file: Path, name: str | None) -> LaunchedCluster | None:
     """Return the running cluster of a configuration, if it has a launcher.
 
     Args:
-        environ: the environment, which says where this user's clusters are.
         file: the configuration. A cluster that was started from it is found even if its name has changed there since.
         name: the cluster's name in the configuration; None: the file cannot be read, so any cluster that was started
             from its directory, or from another release of it, is found.
     """
     found: list[tuple[int, Path, Path]] = []
-    for directory, known in _iter_running_clusters(environ):
+    for directory, known in _iter_running(environ):
         if known is not None and _is_same_file(known, file):
             found.append((0, directory, known.parent))
         elif known is not None and name is None and _is_same_file(known.parent, file.parent):
@@ -67,29 +65,19 @@ def find_launched_cluster(environ: Mapping[str, str], file: Path, name: str | No
 def find_running_host(environ: Mapping[str, str], file: Path, name: str | None) -> str | None:
     """Return the host as which the cluster of a configuration runs here, or None if it does not, or has no hosts.
 
-    Args:
-        environ: the environment, which says where this user's clusters are.
-        file: the configuration. A cluster that was started from it counts before one that only has its name.
-        name: the cluster's name in the configuration.
+    A cluster that was started from `file` counts before one that only has the configuration's `name`.
     """
-    running = list(_iter_running_clusters(environ))
+    running = list(_iter_running(environ))
     of_file = [directory for directory, known in running if known is not None and _is_same_file(known, file)]
     of_name = [directory for directory, _ in running if directory.name == name]
     records = map(runtime_directory.read_system_record, of_file or of_name)
-    return next((record.configured_host_name for record in records if record and record.configured_host_name), None)
+    return next((record.configured_as for record in records if record and record.configured_as), None)
 
 
 def find_config_directory(environ: Mapping[str, str], name: str | None) -> Path | None:
-    """Return the directory of a running cluster's configuration.
-
-    Args:
-        environ: the environment, which says where this user's clusters are.
-        name: the cluster; None: the only one that runs.
-    """
-    files = {
-        directory.name: file for directory, file in _iter_running_clusters(environ) if name in {None, directory.name}
-    }
-    possible = select_default_cluster_candidates(sorted(files))
+    """Return that of the named running cluster, or for None that of the only one."""
+    files = {directory.name: file for directory, file in _iter_running(environ) if name in {None, directory.name}}
+    possible = select_defaults(sorted(files))
     file = files[possible[0]] if len(possible) == 1 else None
     return None if file is None else file.parent
 
@@ -108,7 +96,7 @@ def copy_env_and_cwd_from_process(pid: int) -> None:
             os.environb[name] = value
 
 
-def _iter_running_clusters(environ: Mapping[str, str]) -> Iterator[tuple[Path, Path | None]]:
+def _iter_running(environ: Mapping[str, str]) -> Iterator[tuple[Path, Path | None]]:
     """Yield the runtime directories of this user's running clusters, each with its configuration file."""
     places = (
         runtime_directory.find_runtime_base_directory(environ),

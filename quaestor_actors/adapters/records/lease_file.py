@@ -25,7 +25,6 @@ class SavedLease:
 
     lease: int
     ttl_s: float
-    """The lease's time to live, in seconds."""
     kept_incarnations: Annotated[Mapping[str, tuple[int, int]], Key("carried")] = field(default_factory=dict)
     """The incarnation numbers that this registry has given out for locations registered by other clusters.
 
@@ -34,31 +33,23 @@ class SavedLease:
 
 
 class LeaseFile:
-    """The file that holds the registry's lease. A damaged file counts as missing."""
+    """A damaged file counts as missing."""
 
     def __init__(self, directory: Path) -> None:
-        """Store the file's path, without opening it."""
         self._path = directory / LEASE_FILE_NAME
 
     def load(self) -> SavedLease | None:
-        """Return the lease of the previous registry actor, or None."""
         try:
             return records.loads(SavedLease, self._path.read_bytes())
         except (FileNotFoundError, *records.DAMAGED):
             return None
 
-    def save(self, saved_lease: SavedLease) -> None:
-        """Write the registry's lease to its file.
-
-        Raises:
-            OSError: the file could not be written.
-        """
-        write_atomically(self._path, records.dumps(saved_lease))
+    def save(self, saved: SavedLease) -> None:
+        """Raise an OSError if the file cannot be written."""
+        write_atomically(self._path, records.dumps(saved))
 
     def exists(self) -> bool:
-        """Return whether the lease file still exists."""
         return self._path.exists()
 
     def remove(self) -> None:
-        """Remove the lease file, if it exists."""
         self._path.unlink(missing_ok=True)

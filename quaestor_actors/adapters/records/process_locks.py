@@ -18,7 +18,7 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util import system_calls
 
 _PROC_LOCKS = Path("/proc/locks")
-_DELETED_LOCK_PATH_SUFFIX = "/launcher.lock (deleted)"
+_DELETED_LOCK = "/launcher.lock (deleted)"
 """The suffix that /proc shows for a launcher's lock file after its directory was removed.
 
 It is the only way to find launchers of version 0.1.0 in that case, because they hold no process lock.
@@ -26,8 +26,6 @@ It is the only way to find launchers of version 0.1.0 in that case, because they
 
 
 class ProcessRole(StrEnum):
-    """The role that the holder of a process lock has in its cluster."""
-
     LAUNCHER = "launcher"
     ACTOR_SYSTEM = "actors"
     PEERS_DAEMON = "peers"
@@ -37,19 +35,12 @@ class ProcessLock:
     """A lock in memory through which others can find this process by its role and runtime directory."""
 
     def __init__(self, role: ProcessRole, directory: Path) -> None:
-        """Create and hold the lock.
-
-        Args:
-            role: the role of this process.
-            directory: the cluster's runtime directory.
-        """
         self._descriptor = _create_memory_file(f"quaestor-{role}")
         if self._descriptor is not None:
             os.write(self._descriptor, os.fsencode(directory.absolute()))
             fcntl.lockf(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
     def release(self) -> None:
-        """Release the lock."""
         if self._descriptor is not None:
             os.close(self._descriptor)
 
@@ -76,7 +67,6 @@ def find_lock_holders(role: ProcessRole) -> dict[Path, ProcessId]:
 
 
 def find_lock_holder(role: ProcessRole, directory: Path) -> ProcessId | None:
-    """Return the other process that holds a role's process lock for a runtime directory, or None."""
     return find_lock_holders(role).get(directory.absolute())
 
 
@@ -89,7 +79,7 @@ def find_launchers_without_lock(base: Path) -> dict[Path, int]:
     found = {}
     for pid, _, target in _iter_open_files(_read_locked_inodes()):
         # If its file system is gone, too, as after a logout, the path begins at the previous root of that.
-        lost = target.removesuffix(_DELETED_LOCK_PATH_SUFFIX) if target.endswith(_DELETED_LOCK_PATH_SUFFIX) else ""
+        lost = target.removesuffix(_DELETED_LOCK) if target.endswith(_DELETED_LOCK) else ""
         directory = base.absolute() / Path(lost).name
         if (
             pid not in with_lock
@@ -117,7 +107,7 @@ def _iter_open_files(pids: Iterable[int]) -> Iterator[tuple[int, str, str]]:
 
 def _is_locked_file(inodes: Container[int], file: str) -> bool:
     """Return whether the process has locked a file, and not only opened another process's lock to read it."""
-    found = _read_device_and_inode(Path(file))
+    found = _identify(Path(file))
     return found is not None and found[1] in inodes
 
 
@@ -149,13 +139,13 @@ def _is_same_directory(pid: int, directory: Path) -> bool:
     In a container it may not.
     """
     for each in (directory, *directory.parents):
-        here, there = _read_device_and_inode(each), _read_device_and_inode(Path(f"/proc/{pid}/root{each}"))
+        here, there = _identify(each), _identify(Path(f"/proc/{pid}/root{each}"))
         if here or there:
             return here == there
     return False
 
 
-def _read_device_and_inode(path: Path) -> tuple[int, int] | None:
+def _identify(path: Path) -> tuple[int, int] | None:
     try:
         found = path.stat()
     except OSError:

@@ -8,13 +8,7 @@ REFUSED_CONFIG_FILE_NAME = "refused.txt"
 
 
 def read_configuration_refusal(directory: Path) -> tuple[str, ...]:
-    """Return the lines that say why the launcher has refused the changed configuration.
-
-    The result is empty if the configuration is in force.
-
-    Args:
-        directory: the cluster's runtime directory. An earlier version has left no record.
-    """
+    """Return the lines of the reason in a runtime directory. There are none if the files are in force."""
     try:
         text = (directory / REFUSED_CONFIG_FILE_NAME).read_text(encoding="utf-8", errors="replace")
     except OSError:

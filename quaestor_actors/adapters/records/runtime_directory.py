@@ -37,47 +37,35 @@ ACTOR_SYSTEM_FILE_NAME = "system.json"
 ACTOR_SYSTEM_PID_FILE_NAME = "admin.pid"
 _DEFAULT_ADDRESS = "127.0.0.1"
 LOG_DIRECTORY_ERROR_FILE_NAME = "logs.error"
-"""The name of the file that says why the launcher cannot write the log directory.
+"""It says why the launcher cannot write the log directory.
 
 Commands and actors read this file instead of testing the log directory themselves, which could hang for ever.
 """
 COOKIE_COPY_FILE_NAME = "groups.cookie"
-"""The name of the runtime directory's copy of the cookie that several hosts share.
-
-The copy is needed because the cookie may exist only in the launcher's environment, or in a file whose file system
-hangs.
-"""
+"""The copy of the cookie that several hosts share, which may exist only in the environment, or on a disk that hangs."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorSystemRecord:
-    """The record that tells commands how to reach a running cluster, and how it was started."""
+    """It tells commands how to reach a running cluster, and how that was started."""
 
     admin_port: int
     root_address: str
-    """The address of the root actor, as `host:port`."""
+    """As `host:port`."""
     configuration: str | None = None
     """The path of the main configuration file, or None if the cluster was started from Python."""
     address: str = _DEFAULT_ADDRESS
-    """The network address of this host on which the actor system listens.
-
-    A process that connects to the actor system must listen on the same address.
-    """
+    """Where the actor system listens. A process that connects to it must listen on the same address."""
     cookie_file: str | None = None
-    """The path of the cookie, or None if it is in the cluster's runtime directory."""
+    """None if the cookie is in the cluster's runtime directory."""
     host: str = ""
-    """The name of this host in a cluster of several hosts, or empty if there is only one."""
-    configured_host_name: Annotated[str, Key("configured_as")] = ""
-    """The name of this host in the configuration, or empty if it has none.
-
-    It is set even if the configuration has only one host.
-    """
+    """Empty if there is only one."""
+    configured_as: str = ""
+    """The name of this host in the configuration, even if that has only one."""
     log_directory: Annotated[str | None, Key("logs")] = None
-    """The cluster's log directory, or None if an earlier version wrote this record."""
+    """None if an earlier version wrote this record, as for the next two."""
     boot: str | None = field(default_factory=read_boot_id)
-    """The id of the boot in which the actor system runs, or None in a record of an earlier version."""
     quaestor_installation: Annotated[QuaestorInstallation | None, Key("code")] = None
-    """The installation of quaestor that the actor system runs, or None if it is unknown."""
 
 
 def find_runtime_base_directory(environ: Mapping[str, str]) -> Path:
@@ -93,10 +81,10 @@ def find_runtime_base_directory(environ: Mapping[str, str]) -> Path:
         return Path("/run/quaestor")
     if xdg := environ.get("XDG_RUNTIME_DIR"):
         return Path(xdg) / "quaestor"
-    return _build_temp_base_directory()
+    return _temp_base()
 
 
-def _build_temp_base_directory() -> Path:
+def _temp_base() -> Path:
     return Path(tempfile.gettempdir()) / f"quaestor-{os.geteuid()}"
 
 
@@ -107,7 +95,7 @@ def list_alternative_runtime_base_dirs(environ: Mapping[str, str]) -> tuple[Path
     """
     if environ.get("QUAESTOR_RUNTIME_DIR") or os.geteuid() == 0:
         return ()
-    places = (Path(f"/run/user/{os.geteuid()}/quaestor"), _build_temp_base_directory())
+    places = (Path(f"/run/user/{os.geteuid()}/quaestor"), _temp_base())
     return tuple(place for place in places if place != find_runtime_base_directory(environ))
 
 
@@ -121,14 +109,11 @@ def find_default_log_directory(environ: Mapping[str, str], cluster: str) -> Path
         return Path(state) / "quaestor" / cluster
     if (home := find_home_directory(environ)) is not None:
         return home / ".local" / "state" / "quaestor" / cluster
-    return _build_temp_base_directory().with_name(f"{_build_temp_base_directory().name}-logs") / cluster
+    return _temp_base().with_name(f"{_temp_base().name}-logs") / cluster
 
 
 def find_home_directory(environ: Mapping[str, str]) -> Path | None:
-    """Return this user's home directory, or None if there is none.
-
-    A uid without a name in a container has none.
-    """
+    """A uid without a name in a container has none."""
     if (home := environ.get("HOME", "")) not in {"", "/"}:
         return Path(home)
     try:
@@ -149,9 +134,7 @@ def find_log_directory(environ: Mapping[str, str], directory: Path) -> Path:
 def make_private_directory(directory: Path, *, variables: str = "QUAESTOR_RUNTIME_DIR or QUAESTOR_LOG_DIR") -> Path:
     """Create a private directory and its parents. Refuse an existing one that others could have prepared.
 
-    Args:
-        directory: the directory.
-        variables: the environment variables that can name another one, for people.
+    `variables` are those that can name another one, for people.
 
     Raises:
         OperationError: the directory cannot be created, belongs to another user, or others may write in it.
@@ -167,12 +150,12 @@ def make_private_directory(directory: Path, *, variables: str = "QUAESTOR_RUNTIM
             f"cannot create the directory {directory}: {error.strerror}; make it for this user, or name another one in "
             f"{variables}"
         ) from error
-    if problem := _explain_why_not_private(directory, found, variables):
+    if problem := _explain_flaw(directory, found, variables):
         raise OperationError(f"{directory} is not a directory that only this user can write: {problem}")
     return directory
 
 
-def _explain_why_not_private(directory: Path, found: os.stat_result, variables: str) -> str:
+def _explain_flaw(directory: Path, found: os.stat_result, variables: str) -> str:
     """Return why a directory is not private, with the remedy, or an empty string if it is private."""
     elsewhere = f"name another one in {variables}"
     if stat.S_ISLNK(found.st_mode):
@@ -195,23 +178,23 @@ class LauncherLock:
     """The lock of a cluster's launcher. It ends with the process that took it."""
 
     def __init__(self, directory: Path, cluster: str) -> None:
-        """Acquire the launcher lock of a cluster.
+        """Take the lock.
 
         Raises:
             ConflictError: another launcher runs the cluster; the message names its pid.
             OperationError: the lock's file cannot be written.
         """
         self._directory = directory
-        self._cluster_name = cluster
-        self._file = self._acquire_file_lock()
+        self._cluster = cluster
+        self._file = self._lock_file()
         # If the directory of another launcher was removed, its file lock is lost, but not its process lock. Each
         # launcher takes its process lock before it searches for others, so two that start at once cannot both continue.
         self._process_lock = ProcessLock(ProcessRole.LAUNCHER, directory)
-        if (holder := _find_launcher_by_process_lock(directory)) is not None:
+        if (holder := _find_by_process_lock(directory)) is not None:
             self.release()
-            raise self._build_conflict_error(holder)
+            raise self._conflict(holder)
 
-    def _acquire_file_lock(self) -> IO[str]:
+    def _lock_file(self) -> IO[str]:
         # A POSIX record lock: the forked actors, which outlive the launcher, do not inherit it.
         path = self._directory / LOCK_FILE_NAME
         try:
@@ -228,13 +211,13 @@ class LauncherLock:
                 raise OperationError(
                     f"cannot lock {path}: {error.strerror}; name a directory on a local disk in QUAESTOR_RUNTIME_DIR"
                 ) from error
-            raise self._build_conflict_error(find_launcher_pid(self._directory)) from error
+            raise self._conflict(find_launcher_pid(self._directory)) from error
         return file
 
-    def _build_conflict_error(self, holder: int | None) -> ConflictError:
-        end = shlex.join(("quaestor", "down", "--cluster", self._cluster_name))
+    def _conflict(self, holder: int | None) -> ConflictError:
+        end = shlex.join(("quaestor", "down", "--cluster", self._cluster))
         return ConflictError(
-            f"the cluster {self._cluster_name!r} is running already (launcher pid {holder}): `{end}` stops it; or "
+            f"the cluster {self._cluster!r} is running already (launcher pid {holder}): `{end}` stops it; or "
             "give this one another clusterConfig.name"
         )
 
@@ -253,11 +236,10 @@ class LauncherLock:
             ConflictError: another launcher has locked it.
             OperationError: the file cannot be written.
         """
-        previous, self._file = self._file, self._acquire_file_lock()
+        previous, self._file = self._file, self._lock_file()
         previous.close()
 
     def release(self) -> None:
-        """Release the lock."""
         self._file.close()
         self._process_lock.release()
 
@@ -270,22 +252,19 @@ def find_launcher_pid(directory: Path) -> int | None:
             question = struct.pack("@hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
             kind, _, _, _, pid = struct.unpack("@hhqqi4x", fcntl.fcntl(file, fcntl.F_GETLK, question))
     except OSError:
-        return _find_launcher_by_process_lock(directory)
-    return _find_launcher_by_process_lock(directory) if kind == fcntl.F_UNLCK else int(pid)
+        return _find_by_process_lock(directory)
+    return _find_by_process_lock(directory) if kind == fcntl.F_UNLCK else int(pid)
 
 
-def _find_launcher_by_process_lock(directory: Path) -> int | None:
+def _find_by_process_lock(directory: Path) -> int | None:
     """Return the pid of the other process that launched the cluster, even if its directory was removed, or None."""
     launcher = process_locks.find_lock_holder(ProcessRole.LAUNCHER, directory)
     unmarked = process_locks.find_launchers_without_lock(directory.parent)
     return unmarked.get(directory.absolute()) if launcher is None else launcher.pid
 
 
-def read_actor_system_process(directory: Path) -> ProcessId | None:
-    """Return the recorded process of a cluster's actor system, or None if there is no record.
-
-    The process may have ended.
-    """
+def read_admin(directory: Path) -> ProcessId | None:
+    """Return the recorded process of a cluster's actor system, which may have ended."""
     try:
         pid, ticks = (directory / ACTOR_SYSTEM_PID_FILE_NAME).read_text(encoding="ascii").split()
         return ProcessId(pid=int(pid), start_ticks=int(ticks))
@@ -293,8 +272,7 @@ def read_actor_system_process(directory: Path) -> ProcessId | None:
         return None
 
 
-def format_actor_system_pid_file(process: ProcessId) -> bytes:
-    """Return the content of the actor system's pid file, which has its pid and start time."""
+def format_admin(process: ProcessId) -> bytes:
     return f"{process.pid} {process.start_ticks}".encode()
 
 
@@ -303,7 +281,7 @@ def find_running_actor_system(directory: Path) -> ProcessId | None:
 
     A runtime directory on a disk survives a reboot. After that, another program may have the same pid and start time.
     """
-    admin = read_actor_system_process(directory)
+    admin = read_admin(directory)
     if admin is None or proc_stat.read_start_ticks(admin.pid) != admin.start_ticks:
         return None
     record = read_system_record(directory)
@@ -322,7 +300,6 @@ def is_cluster_running(directory: Path) -> bool:
 
 
 def serialize_system_record(record: ActorSystemRecord) -> bytes:
-    """Return the JSON content of the file that tells commands how to reach the actor system."""
     return records.dumps(record).encode()
 
 

@@ -31,11 +31,7 @@ def load_silences(directory: Path) -> tuple[SilenceView, ...]:
 
 
 def save_silences(directory: Path, silences: Iterable[SilenceView]) -> None:
-    """Write the file, and wait for the disk.
-
-    Raises:
-        OSError: it cannot be written.
-    """
+    """Write the file and wait for the disk, or raise an OSError."""
     path = directory / SILENCE_FILE_NAME
     bounded.write_with_timeout(path, _write_file, path, records.dumps({"silences": silences}))
 

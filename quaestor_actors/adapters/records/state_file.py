@@ -28,10 +28,7 @@ from quaestor_actors.util.atomic_file import write_atomically
 FORMAT_VERSION = 3
 
 MAX_OUTDATED_LINES = 200
-"""The number of outdated lines that a state file may gather before it is rewritten without them.
-
-In addition to this number, one outdated line per member is allowed.
-"""
+"""A file with more outdated lines, and one for each member, is rewritten without them."""
 
 _KEYS_OF_FIRST_RELEASE = """
     member_id state reason since incarnation retired process port foreign fingerprint configured wanted planned forced
@@ -50,19 +47,12 @@ _Line = dict[str, Any]
 
 
 class AgentStateFile:
-    """The file that stores the state of one agent and its members, as a journal of changes."""
-
     def __init__(self, path: Path) -> None:
-        """Store the file's path, without opening it."""
         self.path = path
-        self._saved_agent_state: AgentState | None = None
-        """The agent state that was last written to the file, or None if the file's content is unknown.
-
-        With None, the next save rewrites the whole file instead of appending the changes.
-        """
+        self._saved: AgentState | None = None
+        """None if the file's content is unknown. The next save then rewrites it."""
         self._line_count = 0
-        self._saved_inode_and_size: tuple[int, int] | None = None
-        """The inode and size of the file after the last save, or None if they are unknown."""
+        self._stamp: tuple[int, int] | None = None
 
     def save(self, group: AgentState) -> None:
         """Save an agent's state by appending the changes since the last save.
@@ -72,23 +62,23 @@ class AgentStateFile:
         Raises:
             OSError: the write has failed; the next save writes a whole new file.
         """
-        before, self._saved_agent_state = self._saved_agent_state, None
+        before, self._saved = self._saved, None
         is_long = self._line_count > 2 * len(group.members) + MAX_OUTDATED_LINES
-        if before is None or is_long or _read_inode_and_size(self.path) != self._saved_inode_and_size:
+        if before is None or is_long or _read_stamp(self.path) != self._stamp:
             self._rewrite_file(group)
-        elif changes := list(_iter_journal_lines_for_changes(before, group)):
+        elif changes := list(_iter_changes(before, group)):
             self._append_lines(changes)
-        self._saved_agent_state = group
+        self._saved = group
 
     def _rewrite_file(self, group: AgentState) -> None:
         header: _Line = {"version": FORMAT_VERSION, "boot": read_boot_id()}
-        lines = [header, *_iter_journal_lines_for_changes(AgentState(), group)]
-        write_atomically(self.path, _format_json_lines(lines))
+        lines = [header, *_iter_changes(AgentState(), group)]
+        write_atomically(self.path, _format_lines(lines))
         self._line_count = len(lines)
-        self._saved_inode_and_size = _read_inode_and_size(self.path)
+        self._stamp = _read_stamp(self.path)
 
     def _append_lines(self, lines: list[_Line]) -> None:
-        data = _format_json_lines(lines).encode()
+        data = _format_lines(lines).encode()
         journal = os.open(self.path, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
         try:
             if os.write(journal, data) < len(data):
@@ -96,13 +86,10 @@ class AgentStateFile:
         finally:
             os.close(journal)
         self._line_count += len(lines)
-        self._saved_inode_and_size = _read_inode_and_size(self.path)
+        self._stamp = _read_stamp(self.path)
 
     def load(self) -> AgentState:
-        """Load the agent's state from the file, or return an empty state if the file is missing or unusable.
-
-        The state does not include the agent's configuration.
-        """
+        """Return the state without the agent's configuration. It is empty if the file is missing or unusable."""
         try:
             lines = self.path.read_text(encoding="utf-8", errors="replace").splitlines()
         except FileNotFoundError:
@@ -111,7 +98,7 @@ class AgentStateFile:
             # Running members are found by the tags in their environment.
             logging.getLogger("state file").warning("cannot read %s: %s", self.path, error.strerror or error)
             return AgentState()
-        found = [record for line in lines if (record := _parse_json_line(line)) is not None]
+        found = [record for line in lines if (record := _parse_line(line)) is not None]
         if not found or (found[0].get("version"), found[0].get("boot")) != (FORMAT_VERSION, read_boot_id()):
             return AgentState()
         group = AgentState()
@@ -132,10 +119,10 @@ class AgentStateFile:
     def remove(self) -> None:
         """Remove the file, after all members have stopped."""
         self.path.unlink(missing_ok=True)
-        self._saved_agent_state = None
+        self._saved = None
 
 
-def _read_inode_and_size(path: Path) -> tuple[int, int] | None:
+def _read_stamp(path: Path) -> tuple[int, int] | None:
     try:
         found = path.stat()
     except FileNotFoundError:
@@ -143,11 +130,11 @@ def _read_inode_and_size(path: Path) -> tuple[int, int] | None:
     return found.st_ino, found.st_size
 
 
-def _format_json_lines(lines: list[_Line]) -> str:
+def _format_lines(lines: list[_Line]) -> str:
     return "".join(json.dumps(line, separators=(",", ":")) + "\n" for line in lines)
 
 
-def _parse_json_line(line: str) -> _Line | None:
+def _parse_line(line: str) -> _Line | None:
     try:
         record = json.loads(line)
     except ValueError:
@@ -155,7 +142,7 @@ def _parse_json_line(line: str) -> _Line | None:
     return record if isinstance(record, dict) else None
 
 
-def _iter_journal_lines_for_changes(before: AgentState, after: AgentState) -> Iterator[_Line]:
+def _iter_changes(before: AgentState, after: AgentState) -> Iterator[_Line]:
     changed, removed = list_member_changes(before.members, after.members)
     yield from map(_serialize_member, changed)
     for name, member in after.successors.items():

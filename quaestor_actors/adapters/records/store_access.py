@@ -20,20 +20,20 @@ from quaestor_actors.util import system_calls
 from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.peer_credentials import read_peer_uid
 
-LAUNCHER_REQUEST_TIMEOUT_S = 10.0
-_BYTES_AS_JSON_TEXT_ENCODING = "latin-1"
+REQUEST_TIMEOUT_S = 10.0
+_BYTES_AS_TEXT = "latin-1"
 
 
 if TYPE_CHECKING:
 
-    class _EtcdFilesResponseJson(TypedDict):
+    class _Answer(TypedDict):
         files: dict[str, str]
         refusal: str
 
 
-def derive_launcher_socket_address(directory: Path) -> str:
+def launcher_address(directory: Path) -> str:
     """Return the abstract socket address at which a cluster's launcher hands out its etcd settings."""
-    return f"\0quaestor-etcd-{_hash_directory_path(directory)}"
+    return f"\0quaestor-etcd-{_hash_path(directory)}"
 
 
 def build_copy_directory_path(directory: Path) -> Path:
@@ -41,14 +41,14 @@ def build_copy_directory_path(directory: Path) -> Path:
 
     It is below the daemon's working directory.
     """
-    return Path(f"cluster-{_hash_directory_path(directory)}").absolute()
+    return Path(f"cluster-{_hash_path(directory)}").absolute()
 
 
-def _hash_directory_path(directory: Path) -> str:
+def _hash_path(directory: Path) -> str:
     return hashlib.sha256(os.fsencode(directory.absolute())).hexdigest()[:16]
 
 
-def send_etcd_access_files(connection: socket.socket, files: Mapping[str, bytes], *, refusal: str = "") -> None:
+def send_files(connection: socket.socket, files: Mapping[str, bytes], *, refusal: str = "") -> None:
     """Send the files with etcd's settings to a peers daemon, or the reason for refusing them.
 
     Only the descriptor of an in-memory file with this answer is sent, so that sending never blocks.
@@ -56,8 +56,8 @@ def send_etcd_access_files(connection: socket.socket, files: Mapping[str, bytes]
     Raises:
         OSError: the other side has gone.
     """
-    texts = {name: content.decode(_BYTES_AS_JSON_TEXT_ENCODING) for name, content in files.items()}
-    answer: _EtcdFilesResponseJson = {"files": texts, "refusal": refusal}
+    texts = {name: content.decode(_BYTES_AS_TEXT) for name, content in files.items()}
+    answer: _Answer = {"files": texts, "refusal": refusal}
     with os.fdopen(system_calls.memfd_create("quaestor-etcd"), "w+b") as file:
         file.write(json.dumps(answer).encode())
         file.seek(0)
@@ -73,7 +73,7 @@ def update_etcd_access_files(directory: Path) -> None:
         OperationError: it does not answer or refuses, or the files cannot be written.
     """
     try:
-        answer: _EtcdFilesResponseJson = json.loads(_request_files_from_launcher(directory))
+        answer: _Answer = json.loads(_fetch(directory))
     except OSError as error:
         raise OperationError(f"its launcher does not answer: {error.strerror or error}") from error
     if answer["refusal"]:
@@ -82,7 +82,7 @@ def update_etcd_access_files(directory: Path) -> None:
     try:
         copy.mkdir(mode=0o700, exist_ok=True)
         for name, text in answer["files"].items():
-            path, content = copy / name, text.encode(_BYTES_AS_JSON_TEXT_ENCODING)
+            path, content = copy / name, text.encode(_BYTES_AS_TEXT)
             if not path.exists() or path.read_bytes() != content:
                 write_atomically(path, content)
         for path in copy.iterdir():
@@ -92,10 +92,10 @@ def update_etcd_access_files(directory: Path) -> None:
         raise OperationError(f"cannot write {copy}: {error.strerror}") from error
 
 
-def _request_files_from_launcher(directory: Path) -> bytes:
+def _fetch(directory: Path) -> bytes:
     with socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(LAUNCHER_REQUEST_TIMEOUT_S)
-        connection.connect(derive_launcher_socket_address(directory))
+        connection.settimeout(REQUEST_TIMEOUT_S)
+        connection.connect(launcher_address(directory))
         # Anyone may take an abstract address, and only root starts members as other users.
         if (uid := read_peer_uid(connection)) != 0:
             raise OperationError(f"a process of uid {uid} answers in place of its launcher")

@@ -22,10 +22,7 @@ from quaestor_actors.util.data_classes import dataclass
 
 STORES_FILE_NAME = "stores.json"
 IDENTITY_FILE_NAME = "groups.identity"
-"""The name of the file with the certificate and key for a peers daemon that runs as another user.
-
-That daemon does not get the cookie, and uses this file in its place.
-"""
+"""The certificate and key that a peers daemon of another user gets in place of the cookie."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,26 +57,17 @@ class ClusterEtcdSettings:
     """A cluster's etcd servers, with what the peers daemon must know about its hosts and services."""
 
     stores: tuple[StoreSpec, ...]
-    """The connection settings of the cluster's etcds, or an empty tuple if it has none."""
     has_other_hosts: bool
     has_managed_etcd: bool = False
     """Whether quaestor itself runs the cluster's etcd. Such an etcd can be relied on to keep its data."""
     services: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """The services that each agent registers for its members."""
     this_host: ClusterHost | None = None
-    """The name, address and cookie file of this host, or None if it is the cluster's only host.
-
-    It is also None if an earlier version has written the file.
-    """
+    """None on the cluster's only host, and if an earlier version has written the file."""
 
 
 def serialize_cluster_etcd_settings(spec: ClusterSpec, environ: Mapping[str, str]) -> bytes:
-    """Return the content of `stores.json`, which tells the peers daemon about a cluster's etcd.
-
-    Args:
-        spec: the cluster.
-        environ: has the user of a store that names none.
-    """
+    """Return the content of `stores.json`. `environ` has the user of a store that names none."""
     user = environ.get(STORE_USER_VARIABLE)
     services = {each.agent_type: each.service_names for each in spec.agents if not each.exclude_from_registry}
     own = next(((host.name, host.address) for host in spec.hosts if host.name == spec.host), None)

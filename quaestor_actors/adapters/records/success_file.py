@@ -14,11 +14,7 @@ from quaestor_actors.util import bounded, paths
 
 
 def read_successful_runs(path: Path) -> frozenset[str]:
-    """Return the runs in the file, or none if there is no file.
-
-    Raises:
-        OSError: the file cannot be read.
-    """
+    """Return none if there is no file. Raise an OSError if it cannot be read."""
     try:
         return frozenset(
             bounded.read_with_timeout(path, paths.read_regular_file, path).decode(errors="replace").split()
@@ -28,11 +24,7 @@ def read_successful_runs(path: Path) -> frozenset[str]:
 
 
 def add_successful_runs(path: Path, runs: Iterable[str]) -> None:
-    """Append runs to the file.
-
-    Raises:
-        OSError: they could not be written.
-    """
+    """Raise an OSError if they cannot be written."""
     # A full disk may have cut the last word short.
     bounded.write_with_timeout(path, _append, path, f" {' '.join(sorted(runs))}\n")
 

@@ -39,23 +39,18 @@ class SavedLeaseTerm:
     """The members that may run, each with its fencing token. The file has them as rows, in `granted`."""
 
     @property
-    def floating_members_must_stop_at(self) -> float:
+    def stop_at(self) -> float:
         """The time from which no floating member may run, in seconds since the boot."""
         return -math.inf if self.lease_and_expiry is None else self.lease_and_expiry.expires_at - self.kill_margin_s
 
 
 class LeaseTermFile:
-    """The file that says which floating members this host may run, and until when.
-
-    A damaged file, or one of an earlier boot, counts as missing.
-    """
+    """A damaged file, or one of an earlier boot, counts as missing."""
 
     def __init__(self, directory: Path) -> None:
-        """Store the file's path, without opening it."""
         self._path = directory / TERM_FILE_NAME
 
     def load(self) -> SavedLeaseTerm | None:
-        """Return the saved term of the host's lease, or None if there is no usable file."""
         try:
             document = json.loads(self._path.read_text(encoding="utf-8"))
             if (document["version"], document["boot"]) != (FORMAT_VERSION, read_boot_id()):
@@ -66,31 +61,20 @@ class LeaseTermFile:
         except (FileNotFoundError, *records.DAMAGED):
             return None
 
-    def save(self, saved_term: SavedLeaseTerm) -> None:
-        """Write the term of the host's lease, with its floating members, to the file.
-
-        Raises:
-            OSError: the file could not be written.
-        """
-        rows = [(slot.agent, slot.number, token) for slot, token in sorted(saved_term.fencing_tokens_by_slot.items())]
-        document = {"version": FORMAT_VERSION, "boot": read_boot_id(), **records.encode(saved_term), "granted": rows}
+    def save(self, term: SavedLeaseTerm) -> None:
+        """Raise an OSError if the file cannot be written."""
+        rows = [(slot.agent, slot.number, token) for slot, token in sorted(term.fencing_tokens_by_slot.items())]
+        document = {"version": FORMAT_VERSION, "boot": read_boot_id(), **records.encode(term), "granted": rows}
         write_atomically(self._path, json.dumps(document))
 
     def remove(self) -> None:
-        """Remove the file, if it exists."""
         self._path.unlink(missing_ok=True)
 
-    def explain_why_member_may_not_start(self, slot: Slot, token: int, *, now: float) -> str | None:
-        """Return why a floating member must not start now, or None if it may.
-
-        Args:
-            slot: the member.
-            token: its fencing token.
-            now: seconds of the clock since boot.
-        """
+    def find_objection(self, slot: Slot, token: int, *, now: float) -> str | None:
+        """Return why a floating member with this fencing token must not start. `now` is by the clock since boot."""
         found = self.load()
         if found is None or found.fencing_tokens_by_slot.get(slot) != token:
             return "this host may not run it now"
-        if now >= found.floating_members_must_stop_at:
+        if now >= found.stop_at:
             return "this host may not run it any more: its lease could not be kept alive"
         return None

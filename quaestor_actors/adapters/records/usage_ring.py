@@ -14,13 +14,9 @@ from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.atomic_file import write_atomically
 
 USAGE_DIRECTORY_NAME = "usage"
-"""The name of the directory with the usage samples, in the cluster's log directory."""
+"""In the cluster's log directory."""
 SAMPLE_INTERVAL_S = 60.0
-"""The seconds between two samples of the members' CPU use, memory and load.
-
-The interval is long because each sample reads all processes in /proc, and the `api` actor must use almost no CPU while
-it is idle.
-"""
+"""It is long because each sample reads all processes in /proc, and an idle `api` actor must use almost no CPU."""
 RETENTION_S = 3600.0
 
 UsageSample = tuple[float | None, int | None, float | None]
@@ -28,28 +24,15 @@ UsageSample = tuple[float | None, int | None, float | None]
 
 
 def write_samples(logs: Path, at: float, samples: Mapping[str, UsageSample]) -> None:
-    """Write one usage sample of every member, replacing the file from an hour earlier.
-
-    Args:
-        logs: the cluster's log directory.
-        at: seconds since the epoch.
-        samples: by member.
-
-    Raises:
-        OSError: the file cannot be written.
-    """
+    """Replace the file from an hour earlier, or raise an OSError. `at` is in seconds since the epoch."""
     # The encoder is called once for all members. A quote within a name has a backslash.
     lines = json.dumps([[member, *sample] for member, sample in samples.items()], separators=(",", ":"))[1:-1]
     text = lines.replace('],["', ']\n["')
-    bounded.write_with_timeout(
-        logs / USAGE_DIRECTORY_NAME,
-        _write_sample_file,
-        logs / USAGE_DIRECTORY_NAME / str(int(at % RETENTION_S // SAMPLE_INTERVAL_S)),
-        f"{at:.1f}\n{text}\n",
-    )
+    directory, minute = logs / USAGE_DIRECTORY_NAME, int(at % RETENTION_S // SAMPLE_INTERVAL_S)
+    bounded.write_with_timeout(directory, _write_file, directory / str(minute), f"{at:.1f}\n{text}\n")
 
 
-def _write_sample_file(path: Path, text: str) -> None:
+def _write_file(path: Path, text: str) -> None:
     path.parent.mkdir(mode=0o700, exist_ok=True)
     write_atomically(path, text)
 
@@ -61,15 +44,14 @@ def read_samples(logs: Path, member: str, now: float) -> list[tuple[float, Usage
         UnresponsiveError: the directory does not answer.
     """
     line_prefix = f"\n[{json.dumps(member)},".encode()
-    found = bounded.read_with_timeout(
-        logs / USAGE_DIRECTORY_NAME, _read_member_samples, logs / USAGE_DIRECTORY_NAME, line_prefix
-    )
+    directory = logs / USAGE_DIRECTORY_NAME
+    found = bounded.read_with_timeout(directory, _read_files, directory, line_prefix)
     # A clock that was set back leaves samples in the future.
     recent = [each for each in found if each is not None and now - RETENTION_S <= each[0] <= now + 1]
     return sorted(recent, key=lambda each: each[0])
 
 
-def _read_member_samples(directory: Path, line_prefix: bytes) -> list[tuple[float, UsageSample] | None]:
+def _read_files(directory: Path, line_prefix: bytes) -> list[tuple[float, UsageSample] | None]:
     return [_read_sample(path, line_prefix) for path in directory.glob("[0-9]*")]
 
 

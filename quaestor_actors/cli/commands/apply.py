@@ -143,7 +143,7 @@ def _read_as_launcher(cluster: RunningCluster, *, previous: Configuration | None
     ):
         read: Callable[[Path | None], ConfigurationReadResult] = partial(read_load_balancer_config, previous=previous)
     else:
-        read = partial(read_cluster_config, host=record.configured_host_name or None, previous=previous)
+        read = partial(read_cluster_config, host=record.configured_as or None, previous=previous)
     try:
         return ConfigurationReader(
             partial(read_with_launcher_environment, read, file=file), file.parent
@@ -152,7 +152,7 @@ def _read_as_launcher(cluster: RunningCluster, *, previous: Configuration | None
         if previous is None or not error.has_fault(ConfigFaultKind.NO_HOSTS):
             raise
         raise ConflictError(
-            f"that configuration has no hosts, and this machine is now the host {record.configured_host_name}; copy "
+            f"that configuration has no hosts, and this machine is now the host {record.configured_as}; copy "
             "what you need from `quaestor history NUMBER --files` into the files, and apply them"
         ) from error
 

@@ -68,7 +68,7 @@ class FloatingAgents:
         self._is_leaving = False
 
         term = LeaseTermFile(plans.start.state_directory).load() if plans.floating_agents else None
-        is_valid = term is not None and root.env.boot_clock() < term.floating_members_must_stop_at
+        is_valid = term is not None and root.env.boot_clock() < term.stop_at
         tokens = term.fencing_tokens_by_slot if term is not None and is_valid else {}
         self._grant = FloatingMemberGrant(number=0, token_by_member=tokens)
         self._applied: dict[str, int] = {}

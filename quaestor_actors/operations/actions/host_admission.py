@@ -96,8 +96,8 @@ def _add_second_host(cluster: RunningCluster, options: AdmissionOptions, run: Co
     if record.configuration is None:
         raise ConflictError("this cluster was started from Python, and has no configuration files")
     new = ListedHost(name=options.name, address=options.address, admin_port=options.admin_port or ADMIN_PORT)
-    own = [] if record.configured_host_name else [_describe_own(new, options)]
-    own_name = record.configured_host_name or own[0].name
+    own = [] if record.configured_as else [_describe_own(new, options)]
+    own_name = record.configured_as or own[0].name
     if own_name.lower() == new.name.lower():
         raise ConflictError(f"{own_name} is the name of this machine; give the new host another one")
     edit = HostListEdit(added=(*own, new), cookie_file=COOKIE_FILE)

@@ -143,7 +143,7 @@ class ChangeQueue:
             return None
         # A file's metadata miss a write within the same tick of the kernel's clock.
         contents = planned.spec.origin.contents_with_env_files if request.configuration is None else {}
-        return None if self._source.writers.find_file_being_written(contents) else planned.spec
+        return None if self._source.writers.find_unfinished(contents) else planned.spec
 
     def read_past(self, configuration: Configuration) -> ClusterSpec | None:
         """Read a configuration before the cluster runs, blocking. If it cannot be used, say so and return None."""

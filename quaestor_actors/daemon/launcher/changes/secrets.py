@@ -32,7 +32,7 @@ class SavedSecrets:
     def poll_files(self) -> bool:
         # The launcher reports a runtime directory that cannot be written.
         try:
-            kept_secrets.rewrite_missing_secret_files(self._files)
+            kept_secrets.restore_files(self._files)
         except (OSError, OperationError):
             return True
         return False
@@ -40,7 +40,7 @@ class SavedSecrets:
     def restore_after_boot(self) -> None:
         if self._persistent is not None:
             try:
-                kept_secrets.copy_secrets_from_disk(self._persistent, self._runtime)
+                kept_secrets.copy_from_disk(self._persistent, self._runtime)
             except (OSError, OperationError) as error:
                 self._say(f"the secrets from before the last boot cannot be used: {error}")
 
@@ -63,7 +63,7 @@ class SavedSecrets:
             return
         if self._persistent is not None:
             try:
-                kept_secrets.copy_secrets_to_disk(self._files, self._persistent)
+                kept_secrets.copy_to_disk(self._files, self._persistent)
             except (OSError, OperationError) as error:
                 self._say(
                     f"the secrets cannot be kept over a reboot, so the next boot will use those in the files: {error}"

@@ -117,7 +117,7 @@ class FileWatcher:
         self._missing_since: dict[str, float] = {}
         if source.refusal:
             # Its cause may pass without a further change of the files, as that of an open file does.
-            self._detector.mark_files_changed()
+            self._detector.mark_changed()
 
     @property
     def watched_patterns(self) -> tuple[str, ...]:
@@ -131,7 +131,7 @@ class FileWatcher:
     def reset(self) -> None:
         """Report only the changes from now on, and drop a postponed request."""
         self._postponed = None
-        self._detector.reset_baseline()
+        self._detector.reset()
         self._read_at_ns = time.time_ns()
 
     def poll_files(self) -> bool:
@@ -164,7 +164,7 @@ class FileWatcher:
             return ""
         writers, patterns = self._source.writers, (*self._patterns, *read.watched)
         writers.watch_files((*map(str, self._source.files), *read.contents_with_env_files, *patterns))
-        open_file = writers.find_file_being_written(read.contents_with_env_files)
+        open_file = writers.find_unfinished(read.contents_with_env_files)
         if not request.is_unattended:
             return "" if open_file is None else unfinished_files.describe_open_file(open_file)
         # The remedy may be a change of a file that only the refused configuration names.

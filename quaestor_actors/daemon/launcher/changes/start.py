@@ -104,7 +104,7 @@ class LaunchCommand:
         if read is None:
             return None
         self.writers.watch_files((*read.contents_with_env_files, *read.watched))
-        return self.writers.find_file_being_written(read.contents_with_env_files)
+        return self.writers.find_unfinished(read.contents_with_env_files)
 
     def _read_in_force(
         self, files: ConfigurationReadResult | ConfigError, *, is_unfinished: bool

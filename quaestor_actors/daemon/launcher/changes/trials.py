@@ -390,7 +390,7 @@ class Trials:
         self._report_error()
 
     def retry_writes(self) -> None:
-        self.store.write_pending_entries()
+        self.store.write_pending()
         self._report_error()
 
     def _report_error(self) -> None:

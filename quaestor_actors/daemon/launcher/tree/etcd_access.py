@@ -17,7 +17,7 @@ from pathlib import Path
 from quaestor_actors.adapters.members.launching import look_up_account
 from quaestor_actors.adapters.records import store_file
 from quaestor_actors.adapters.records.drain_file import DRAIN_FILE_NAME
-from quaestor_actors.adapters.records.store_access import derive_launcher_socket_address, send_etcd_access_files
+from quaestor_actors.adapters.records.store_access import launcher_address, send_files
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
@@ -72,7 +72,7 @@ class EtcdAccess:
         if not self._agents:
             self.close()
         elif self._listener is None:
-            listener, address = socket.socket(socket.AF_UNIX), derive_launcher_socket_address(self._runtime)
+            listener, address = socket.socket(socket.AF_UNIX), launcher_address(self._runtime)
             try:
                 listener.bind(address)
                 listener.listen()
@@ -92,9 +92,9 @@ class EtcdAccess:
         with contextlib.suppress(OSError), listener.accept()[0] as connection:
             try:
                 self._authorize(read_peer_uid(connection))
-                send_etcd_access_files(connection, self._collect_files())
+                send_files(connection, self._collect_files())
             except OperationError as error:
-                send_etcd_access_files(connection, {}, refusal=str(error))
+                send_files(connection, {}, refusal=str(error))
 
     def close(self) -> None:
         if self._listener is not None:

@@ -77,7 +77,7 @@ class MemberLimits:
     def _enable(self, home: Path, controllers: Collection[CgroupController]) -> Iterator[str]:
         """Enable controllers for the members' cgroups, and reapply the limits of the cgroups that exist."""
         file = home / "cgroup.subtree_control"
-        new = [each for each in controllers if each not in control_groups.read_control_file_words(file)]
+        new = [each for each in controllers if each not in control_groups.read_words(file)]
         if new:
             control_groups.write_control_file(file, " ".join(f"+{each}" for each in new))
         self._enabled.update(controllers)

@@ -14,7 +14,7 @@ from quaestor_actors.adapters.machine.path_watch import escape_paths
 from quaestor_actors.adapters.records.runtime_directory import (
     ACTOR_SYSTEM_FILE_NAME,
     ACTOR_SYSTEM_PID_FILE_NAME,
-    format_actor_system_pid_file,
+    format_admin,
 )
 from quaestor_actors.core.changes.verdict import edit_previous
 from quaestor_actors.core.restart import Backoff
@@ -71,7 +71,7 @@ class TreeRunner:
         peers = endpoint.peer_admin_addresses
         self._tree = tree = ActorTree(setup.admin, port, self._callbacks, peers=peers, host=endpoint.name, logs=logs)
         self._log = SystemLog(setup.directories.system_log, tree.admin.process, self._say)
-        setup.files.keep(ACTOR_SYSTEM_PID_FILE_NAME, format_actor_system_pid_file(tree.admin.process))
+        setup.files.keep(ACTOR_SYSTEM_PID_FILE_NAME, format_admin(tree.admin.process))
         tree.start_root(self.build_start(deploys), *([StopActor()] if is_stopping else []), agents=len(spec.agents))
         return tree
 

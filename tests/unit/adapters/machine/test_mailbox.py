@@ -5,7 +5,7 @@ from __future__ import annotations
 import select
 import threading
 
-from quaestor_actors.adapters.machine.mailbox import PollableQueue
+from quaestor_actors.adapters.machine.descriptors import PollableQueue
 
 
 def test__items__come_in_order_and_make_the_descriptor_readable() -> None:

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.adapters.machine.inotify import Inotify
-from quaestor_actors.adapters.machine.path_watch import POLLS_UNTIL_WATCHING_IS_RETRIED, PathWatch, escape_paths
+from quaestor_actors.adapters.machine.path_watch import POLLS_UNTIL_RETRY, PathWatch, escape_paths
 
 
 @pytest.fixture
@@ -100,4 +100,4 @@ def test__no_watches_left__is_polled_until_there_are_some(
     with monkeypatch.context() as exhausted:
         exhausted.setattr(Inotify, "_add_watch", lambda *_: -1)
         assert not any(watch.renew(patterns) for _ in range(3))
-    assert any(watch.renew(patterns) for _ in range(2 * POLLS_UNTIL_WATCHING_IS_RETRIED))
+    assert any(watch.renew(patterns) for _ in range(2 * POLLS_UNTIL_RETRY))

@@ -472,12 +472,12 @@ def test__another_user__without_being_root__is_refused() -> None:
 CROWDED_SUPERVISOR = """
 import os, resource, sys
 from pathlib import Path
-from quaestor_actors.adapters.machine import file_limit
+from quaestor_actors.adapters.machine import inheritance
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.spec import AgentSpec
 resource.setrlimit(resource.RLIMIT_NOFILE, (32, 256))
-file_limit.raise_open_file_limit()
+inheritance.raise_open_file_limit()
 for directory in (None, "/", None, "/"):
     for _ in range(32):
         os.dup(0)

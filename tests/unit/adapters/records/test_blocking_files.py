@@ -188,8 +188,8 @@ def test__history__keeps_entries_until_its_directory_answers_and_overwrites_none
         launched_meanwhile = ConfigurationHistoryStore(tmp_path)
         assert add(launched_meanwhile, "unaware").number == 1
         assert history.write_error == f"{tmp_path} does not answer"
-    history.write_pending_entries()
-    launched_meanwhile.write_pending_entries()
+    history.write_pending()
+    launched_meanwhile.write_pending()
     assert (second.number, second.former, history.write_error) == (2, 1, "")
     assert [each.configuration.digest for each in ConfigurationHistoryStore(tmp_path).read().entries] == [
         "first",
@@ -204,7 +204,7 @@ def test__file_that_does_not_answer__counts_as_unchanged_and_hides_no_other_chan
         file.write_text("1")
     watch, signature = FileChangeDetector([own]), read_file_signature(shared)
     watch.watch_patterns([str(shared)], read_at_ns=time.time_ns() + 10**9)
-    watch.reset_baseline()
+    watch.reset()
     with unresponsive("the configuration", shared.parent):
         shared.unlink()
         assert read_file_signature(shared) == signature
@@ -278,7 +278,7 @@ def test__unwritten_history__reaches_the_next_launcher(tmp_path):
         history.record_result(add(history, "second"), ConfigurationOutcome.GOOD)
     successor = ConfigurationHistoryStore(folder, runtime=runtime)
     assert successor.read().entry_in_force.configuration.digest == "second"
-    successor.write_pending_entries()
+    successor.write_pending()
     assert ConfigurationHistoryStore(folder).read().last_good_entry.number == 2
     assert not list(runtime.iterdir())
 

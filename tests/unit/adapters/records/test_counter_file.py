@@ -41,7 +41,7 @@ def test__index_beyond_the_end__makes_the_file_grow(tmp_path: Path) -> None:
 
 
 def test__histogram__counts_a_bucket_and_a_sum(tmp_path: Path) -> None:
-    MetricCounterFile(tmp_path / "a.tally").record_duration_in_histogram(PROBE_LATENCY_BUCKETS, 0.003, base=10)
+    MetricCounterFile(tmp_path / "a.tally").add_duration(PROBE_LATENCY_BUCKETS, 0.003, base=10)
     numbers = read_counters(tmp_path / "a.tally")
     assert PROBE_LATENCY_BUCKETS.compute_cumulative_counts(numbers[10:])[:3] == [0.0, 0.0, 1.0]
     assert numbers[10 + PROBE_LATENCY_BUCKETS.sum_index] == 0.003
@@ -66,10 +66,10 @@ def test__missing_file_or_folder__is_written_again_with_all_counters(
     tally = MetricCounterFile(folder / "a.tally")
     tally.add(FAR, 2.0)
     shutil.rmtree(folder, ignore_errors=True)
-    tally.restore_file_if_removed()
+    tally.restore_file()
     tally.add(FAR)
     folder.mkdir()
-    tally.restore_file_if_removed()
+    tally.restore_file()
     assert read_counters(folder / "a.tally")[FAR] == 3.0
     tally.add(FAR)
     assert read_counters(folder / "a.tally")[FAR] == 4.0

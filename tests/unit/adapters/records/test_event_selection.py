@@ -32,12 +32,12 @@ def small_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def write_history(path: Path, draw: random.Random, now: float) -> None:
     """Write events across boots, steps of the clock, power cuts and a rotation; some are late or simultaneous."""
-    log, true_time, booted = EventLog(path, max_bytes=9000), now - 1000, event_log._compute_boot_time()
-    for boot in ("first", "second", *[event_log._read_short_boot_id()] * 2):
+    log, true_time, booted = EventLog(path, max_bytes=9000), now - 1000, event_log._read_boot_time()
+    for boot in ("first", "second", *[event_log._read_boot_tag()] * 2):
         error_s = draw.choice([0, 0, 500, -500]) + draw.randrange(20)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(event_log, "_read_short_boot_id", lambda: boot)  # noqa: B023 - used at once
-            patch.setattr(event_log, "_compute_boot_time", lambda: booted + error_s)  # noqa: B023 - likewise
+            patch.setattr(event_log, "_read_boot_tag", lambda: boot)  # noqa: B023 - used at once
+            patch.setattr(event_log, "_read_boot_time", lambda: booted + error_s)  # noqa: B023 - likewise
             for number in range(draw.randrange(30)):
                 true_time += draw.choice([0, 1, 40])
                 at, subject = true_time + error_s - draw.choice([0, 0, 0, 9]), f"{path.stem}/{draw.randrange(2)}"

@@ -151,7 +151,7 @@ def test__folders_in_place_of_files__are_not_taken_for_a_running_cluster(tmp_pat
     ):
         (tmp_path / name).mkdir()
     assert runtime_directory.read_system_record(tmp_path) is None
-    assert runtime_directory.read_actor_system_process(tmp_path) is None
+    assert runtime_directory.read_admin(tmp_path) is None
     assert runtime_directory.find_launcher_pid(tmp_path) is None
     with pytest.raises(OperationError, match=r"launcher\.lock: Is a directory"):
         LauncherLock(tmp_path, "demo")

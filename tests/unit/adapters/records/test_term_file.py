@@ -48,17 +48,17 @@ def test__file_of_another_boot__counts_as_missing(tmp_path: Path, monkeypatch: p
 
 
 def test__floating_members__stop_the_margin_before_the_end_of_the_term() -> None:
-    assert HELD.floating_members_must_stop_at == 99.0
-    assert SavedLeaseTerm(lease_and_expiry=None, kill_margin_s=1.0).floating_members_must_stop_at == -math.inf
+    assert HELD.stop_at == 99.0
+    assert SavedLeaseTerm(lease_and_expiry=None, kill_margin_s=1.0).stop_at == -math.inf
 
 
 def test__start__is_refused_without_the_grant_and_when_the_term_is_over(tmp_path: Path) -> None:
     file = LeaseTermFile(tmp_path)
-    assert file.explain_why_member_may_not_start(CRON, 7, now=0.0) == "this host may not run it now"
+    assert file.find_objection(CRON, 7, now=0.0) == "this host may not run it now"
     file.save(HELD)
-    assert file.explain_why_member_may_not_start(CRON, 7, now=98.9) is None
-    assert file.explain_why_member_may_not_start(CRON, 6, now=98.9) == "this host may not run it now"
-    assert file.explain_why_member_may_not_start(Slot("Cron", 2), 7, now=98.9) == "this host may not run it now"
-    assert file.explain_why_member_may_not_start(CRON, 7, now=99.0) == (
+    assert file.find_objection(CRON, 7, now=98.9) is None
+    assert file.find_objection(CRON, 6, now=98.9) == "this host may not run it now"
+    assert file.find_objection(Slot("Cron", 2), 7, now=98.9) == "this host may not run it now"
+    assert file.find_objection(CRON, 7, now=99.0) == (
         "this host may not run it any more: its lease could not be kept alive"
     )

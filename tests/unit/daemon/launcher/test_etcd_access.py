@@ -19,7 +19,7 @@ from cryptography import x509
 from support.other_user import NOBODY, needs_root
 
 from quaestor_actors.adapters.connections.cookie_identity import make_identity
-from quaestor_actors.adapters.records.store_access import derive_launcher_socket_address
+from quaestor_actors.adapters.records.store_access import launcher_address
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, HostSpec, StoreSpec
 from quaestor_actors.daemon.launcher.callbacks import Callbacks
@@ -109,7 +109,7 @@ def test__the_address_is_taken__the_launcher_says_so_once_and_listens_when_it_is
     said, callbacks = [], Callbacks()
     with closing(EtcdAccess(tmp_path, {}, callbacks, said.append)) as access:
         with socket.socket(socket.AF_UNIX) as other:
-            other.bind(derive_launcher_socket_address(tmp_path))
+            other.bind(launcher_address(tmp_path))
             access.configure(ClusterSpec(name="c"), [AgentSpec(agent_type="Shop", user=str(NOBODY))])
             callbacks.run_due()
         assert ["Address already in use" in each for each in said] == [True]
