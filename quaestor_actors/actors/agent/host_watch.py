@@ -114,7 +114,7 @@ class HostWatch:
             del self._directories[key]
 
     def _on_files_changed(self) -> None:
-        changed, is_incomplete = self._inotify.read_triggered_watches()
+        changed, is_incomplete = self._inotify.read_fired()
         for number in list(self._files) if is_incomplete else changed:
             self._report_file(number)
 

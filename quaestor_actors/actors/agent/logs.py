@@ -183,11 +183,11 @@ class Logs:
         if limits != self._limits:
             self._limits, self._polled = limits, dict(self._files)
         for number, (member_id, file) in enumerate(list(self._polled.items()), self._poll_count):
-            if file.has_no_recent_output and number % POLLS_PER_IDLE_CHECK:
+            if file.is_quiet and number % POLLS_PER_IDLE_CHECK:
                 continue
             if self._check(member_id, file) and self._retry_times.get(member_id, now) <= now:
                 self._rotate(member_id, file, limits)
-            idle = None if member_id in self._retry_times else file.inode_and_size_if_idle
+            idle = None if member_id in self._retry_times else file.idle_mark
             if idle and self._host.watch_file(self._agent, file.path, idle, partial(self._poll_again, member_id, file)):
                 del self._polled[member_id]
         if self._polled:
@@ -246,7 +246,7 @@ class LastOutput:
         """`foreign` has the shapes of the lines of the member's other process, or is None if it has none."""
         self._directory, self._is_adopted = directory, is_adopted
         self._is_shared, self._foreign = foreign is not None, foreign or frozenset()
-        buffer = file.buffered_output_path
+        buffer = file.buffer_path
         self._path, self._since = (file.path, since) if buffer is None else (buffer, 0)
         try:
             status = paths.stat(self._path)

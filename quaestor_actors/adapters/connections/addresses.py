@@ -14,28 +14,18 @@ from quaestor_actors.adapters.connections.tcp import describe_connection_error, 
 from quaestor_actors.util.data_classes import dataclass
 
 ADDRESS_TTL_S = 30.0
-"""The seconds for which a resolved IP address is cached as fresh.
-
-After that, a request still gets the cached address at once, but also starts a new lookup in the background.
-"""
+"""After this time, a request still gets the cached address at once, but also starts a lookup in the background."""
 
 FAILED_LOOKUP_TTL_S = 1.0
-"""The seconds after which a name without a usable address is looked up again."""
 
-UNUSED_ADDRESS_EXPIRY_S = 600.0
-"""The seconds without a lookup after which an address is dropped from the cache.
+UNUSED_EXPIRY_S = 600.0
+"""An address without a lookup for this long is dropped, because members keep taking new free ports."""
 
-Members keep taking new free ports.
-"""
-
-MAX_CONCURRENT_LOOKUPS = 32
-"""The maximum number of host name lookups that run at the same time.
-
-Each may take a thread, which a dead name service blocks for long.
-"""
+MAX_LOOKUPS = 32
+"""At the same time. Each may take a thread, which a dead name service blocks for long."""
 
 CONNECT_TIMEOUT_S = 1.0
-"""The connect timeout for each address of a name that has several."""
+"""For each address of a name that has several."""
 
 _log = logging.getLogger(__name__)
 
@@ -43,34 +33,25 @@ _HostAndPort = tuple[str, int]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _HostNameLookupResult:
-    """The result of one lookup of a host name."""
-
+class _Found:
     address: str = ""
-    """The IP address that was found, or empty if there is none."""
     failure: str = ""
-    """The reason why the lookup has failed, or empty if it has succeeded."""
-    lookup_finished_at: float
+    at: float
 
     def is_stale(self, now: float) -> bool:
-        """Return whether it is time for another lookup."""
-        return now >= self.lookup_finished_at + (FAILED_LOOKUP_TTL_S if self.failure else ADDRESS_TTL_S)
+        return now >= self.at + (FAILED_LOOKUP_TTL_S if self.failure else ADDRESS_TTL_S)
 
 
 class AddressResolver:
-    """Resolves and caches the IP address at which a server answers.
-
-    It belongs to one asyncio loop.
-    """
+    """Resolves and caches the IP address at which a server answers. It belongs to one asyncio loop."""
 
     def __init__(self) -> None:
-        """Create a resolver with an empty cache."""
-        self._lookup_results: dict[_HostAndPort, _HostNameLookupResult] = {}
+        self._found: dict[_HostAndPort, _Found] = {}
         """The result of the last lookup of each server, oldest first."""
-        self._lookup_tasks: dict[_HostAndPort, asyncio.Task[_HostNameLookupResult]] = {}
-        self._first_lookup_started_at: dict[_HostAndPort, float] = {}
+        self._lookups: dict[_HostAndPort, asyncio.Task[_Found]] = {}
+        self._first_began_at: dict[_HostAndPort, float] = {}
         """When each running lookup began, for the servers that have no result yet."""
-        self._lookup_semaphore = asyncio.Semaphore(MAX_CONCURRENT_LOOKUPS)
+        self._semaphore = asyncio.Semaphore(MAX_LOOKUPS)
 
     async def resolve(self, host_name: str, port: int) -> str:
         """Return the IP address of a location as a literal.
@@ -86,11 +67,7 @@ class AddressResolver:
             return address
         server = host_name, port
         # The other callers keep waiting if this one is cancelled.
-        result = (
-            await asyncio.shield(self._lookup_tasks[server])
-            if server in self._lookup_tasks
-            else self._lookup_results[server]
-        )
+        result = await asyncio.shield(self._lookups[server]) if server in self._lookups else self._found[server]
         if not result.address:
             raise OSError(result.failure)
         return result.address
@@ -100,42 +77,37 @@ class AddressResolver:
         if is_ip_literal(host_name):
             return host_name
         server = host_name, port
-        result = self._lookup_results.get(server)
-        if server not in self._lookup_tasks and (result is None or result.is_stale(asyncio.get_running_loop().time())):
-            self._lookup_tasks[server] = asyncio.create_task(self._look_up(server, result))
+        result = self._found.get(server)
+        if server not in self._lookups and (result is None or result.is_stale(asyncio.get_running_loop().time())):
+            self._lookups[server] = asyncio.create_task(self._look_up(server, result))
             if result is None:
-                self._first_lookup_started_at[server] = asyncio.get_running_loop().time()
+                self._first_began_at[server] = asyncio.get_running_loop().time()
         return None if result is None else result.address or None
 
-    async def wait_for_first_lookups(self, servers: Iterable[_HostAndPort], *, max_age_s: float) -> None:
+    async def await_first(self, servers: Iterable[_HostAndPort], *, max_age_s: float) -> None:
         """Wait for the servers' first lookups that are running, until they end or are all `max_age_s` old."""
-        now, started_at = asyncio.get_running_loop().time(), self._first_lookup_started_at
+        now, started_at = asyncio.get_running_loop().time(), self._first_began_at
         young = [each for each in servers if each in started_at and now < started_at[each] + max_age_s]
         if young:
             timeout_s = max(started_at[each] for each in young) + max_age_s - now
-            await asyncio.wait([self._lookup_tasks[each] for each in young], timeout=timeout_s)
+            await asyncio.wait([self._lookups[each] for each in young], timeout=timeout_s)
 
     def forget(self, host_name: str, port: int) -> None:
-        """Drop a server's cached address, so that the next request waits for a new lookup.
+        """Let the next request wait for a new lookup. A lost server may come back elsewhere."""
+        self._found.pop((host_name, port), None)
+        self._lookups.pop((host_name, port), None)
+        self._first_began_at.pop((host_name, port), None)
 
-        Call this for a lost server, which may come back elsewhere.
-        """
-        self._lookup_results.pop((host_name, port), None)
-        self._lookup_tasks.pop((host_name, port), None)
-        self._first_lookup_started_at.pop((host_name, port), None)
-
-    async def _look_up(self, server: _HostAndPort, previous: _HostNameLookupResult | None) -> _HostNameLookupResult:
+    async def _look_up(self, server: _HostAndPort, previous: _Found | None) -> _Found:
         loop, (host_name, port) = asyncio.get_running_loop(), server
         try:
-            async with self._lookup_semaphore:
-                result = _HostNameLookupResult(
-                    address=await _find_accepting_address(host_name, port), lookup_finished_at=loop.time()
-                )
+            async with self._semaphore:
+                result = _Found(address=await _find_accepting(host_name, port), at=loop.time())
         except OSError as error:
-            result = _HostNameLookupResult(
+            result = _Found(
                 address="" if previous is None else previous.address,
                 failure=describe_connection_error(error),
-                lookup_finished_at=loop.time(),
+                at=loop.time(),
             )
             if previous is None or previous.failure != result.failure:
                 _log.warning(
@@ -144,23 +116,20 @@ class AddressResolver:
                     port,
                     result.failure,
                 )
-        if self._lookup_tasks.get(server) is asyncio.current_task():
-            del self._lookup_tasks[server]
-            self._first_lookup_started_at.pop(server, None)
-            self._lookup_results.pop(server, None)
-            self._lookup_results[server] = result
-            self._forget_unused_addresses(result.lookup_finished_at)
+        if self._lookups.get(server) is asyncio.current_task():
+            del self._lookups[server]
+            self._first_began_at.pop(server, None)
+            self._found.pop(server, None)
+            self._found[server] = result
+            self._forget_unused(result.at)
         return result
 
-    def _forget_unused_addresses(self, now: float) -> None:
-        while (
-            self._lookup_results[oldest := next(iter(self._lookup_results))].lookup_finished_at
-            < now - UNUSED_ADDRESS_EXPIRY_S
-        ):
-            del self._lookup_results[oldest]
+    def _forget_unused(self, now: float) -> None:
+        while self._found[oldest := next(iter(self._found))].at < now - UNUSED_EXPIRY_S:
+            del self._found[oldest]
 
 
-async def _find_accepting_address(host_name: str, port: int) -> str:
+async def _find_accepting(host_name: str, port: int) -> str:
     found = [address for _, address in await resolve_host_name(host_name)]
     if len(found) == 1:
         return found[0]
@@ -178,7 +147,6 @@ async def _find_accepting_address(host_name: str, port: int) -> str:
 
 @lru_cache(maxsize=4096)
 def is_ip_literal(host_name: str) -> bool:
-    """Return whether a host name is an IP address."""
     try:
         ipaddress.ip_address(host_name)
     except ValueError:

@@ -32,24 +32,18 @@ if TYPE_CHECKING:
 
 CERTIFICATE_HOST_NAME = "quaestor"
 """The host name for which every cookie certificate is valid, whatever its host's address is."""
-IDENTITY_SUBPROCESS_TIMEOUT_S = 20.0
+TIMEOUT_S = 20.0
 
 _CURVE_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 """The order of the elliptic curve P-256, which is the upper bound for a private key."""
 _NOT_VALID_BEFORE = datetime(1970, 1, 1, tzinfo=UTC)
 _NOT_VALID_AFTER = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
-"""The certificate expiry date that means "never expires" (RFC 5280, 4.1.2.5).
-
-So a host with a wrong clock still accepts the certificates. Only changing the cookie invalidates them.
-"""
+"""Means "never expires" (RFC 5280, 4.1.2.5). So a host with a wrong clock still accepts the certificates."""
 _HKDF_INFO = b"quaestor-actors authority between hosts 1"
 
 
 class CookieIdentity(NamedTuple):
-    """A host's TLS certificate and private key, with the certificate of the CA that has signed it.
-
-    All are in PEM form.
-    """
+    """A host's TLS certificate and private key, with the certificate of the CA that has signed it, in PEM form."""
 
     authority: str
     certificate: str
@@ -57,20 +51,14 @@ class CookieIdentity(NamedTuple):
 
 
 def make_identity_in_subprocess(cookie_file: str, addresses: Iterable[str]) -> CookieIdentity:
-    """Create this host's TLS certificate and key from the cookie, in a subprocess.
-
-    Raises:
-        OperationError: the cookie cannot be used; the message says why.
-    """
+    """Raises `OperationError` if the cookie cannot be used."""
     command = [
         *running_code.build_module_command("quaestor_actors.adapters.connections.cookie_identity"),
         cookie_file,
         *addresses,
     ]
     try:
-        done = subprocess.run(
-            command, capture_output=True, text=True, check=False, timeout=IDENTITY_SUBPROCESS_TIMEOUT_S
-        )
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise OperationError(f"cannot make a certificate from {cookie_file}: {error}") from error
     if done.returncode:
@@ -96,12 +84,7 @@ def make_identity_for_cookies(cookies: Sequence[bytes], addresses: Iterable[str]
 
 
 def make_identity(cookie: bytes, addresses: Iterable[str]) -> CookieIdentity:
-    """Return a new TLS certificate and key for this host, signed by the CA that the cookie determines.
-
-    Args:
-        cookie: the secret that all hosts share.
-        addresses: the names and IP addresses of this host.
-    """
+    """Return a new certificate and key for a host's names and addresses, signed by the cookie's CA."""
     # Imported here, so that the peers daemon can import this module.
     from cryptography import x509  # noqa: PLC0415
     from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415
@@ -120,16 +103,14 @@ def make_identity(cookie: bytes, addresses: Iterable[str]) -> CookieIdentity:
     key_id = x509.SubjectKeyIdentifier.from_public_key(ca_key.public_key())
     both_ways = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
     ca_certificate = (
-        _create_certificate_builder(issuer, issuer, ca_key.public_key(), is_ca=True)
+        _begin_certificate(issuer, issuer, ca_key.public_key(), is_ca=True)
         .add_extension(key_id, critical=False)
         .sign(ca_key, SHA256())
     )
     certificate = (
-        _create_certificate_builder(issuer, build_name(CERTIFICATE_HOST_NAME), key.public_key(), is_ca=False)
+        _begin_certificate(issuer, build_name(CERTIFICATE_HOST_NAME), key.public_key(), is_ca=False)
         .add_extension(both_ways, critical=False)
-        .add_extension(
-            x509.SubjectAlternativeName(_build_alternative_names({CERTIFICATE_HOST_NAME, *addresses})), critical=False
-        )
+        .add_extension(x509.SubjectAlternativeName(_build_names({CERTIFICATE_HOST_NAME, *addresses})), critical=False)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(key_id), critical=False)
         .sign(ca_key, SHA256())
     )
@@ -140,7 +121,7 @@ def make_identity(cookie: bytes, addresses: Iterable[str]) -> CookieIdentity:
     )
 
 
-def _create_certificate_builder(
+def _begin_certificate(
     issuer: x509.Name, subject: x509.Name, key: ec.EllipticCurvePublicKey, *, is_ca: bool
 ) -> x509.CertificateBuilder:
     from cryptography import x509  # noqa: PLC0415
@@ -169,7 +150,7 @@ def _create_certificate_builder(
     )
 
 
-def _build_alternative_names(addresses: Iterable[str]) -> list[x509.GeneralName]:
+def _build_names(addresses: Iterable[str]) -> list[x509.GeneralName]:
     from cryptography import x509  # noqa: PLC0415
 
     found: list[x509.GeneralName] = []
@@ -182,7 +163,6 @@ def _build_alternative_names(addresses: Iterable[str]) -> list[x509.GeneralName]
 
 
 def main(cookie_file: str, *addresses: str) -> None:
-    """Print a new TLS certificate, its key and the CA's certificate as JSON."""
     cookies = read_accepted_cookies(
         Path(cookie_file), remedy="write one with (umask 077; head -c 32 /dev/urandom > cookie)"
     )

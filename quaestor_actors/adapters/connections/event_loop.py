@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 STOP_DEADLINE_S = 5.0
-"""The seconds that `stop` waits for the loop's tasks to end after they were cancelled."""
+"""For the loop's tasks to end after they were cancelled."""
 
 _POLLER = "PollerCompletionQueue._handle_events"
 """The function with which grpc.aio reads its events on a loop."""
@@ -32,45 +32,30 @@ class LoopThread:
     """
 
     def __init__(self, *, name: str, on_crash: Callable[[BaseException], None]) -> None:
-        """Store the settings, without starting the thread until `start` is called.
+        """`on_crash` is called on the thread with each exception that escapes from anything in the loop.
 
-        Args:
-            name: The thread's name.
-            on_crash: Called on the thread with every exception that escapes from a task of `spawn`, from a
-                callback of `post`, or from anything else in the loop. Afterwards the state of the loop is undefined,
-                and the owner must end its process.
+        The state of the loop is then undefined, and the owner must end its process.
         """
         self._name = name
         self._on_crash = on_crash
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
-        self._stop_event: asyncio.Event | None = None
+        self._stopping: asyncio.Event | None = None
         self._tasks: set[asyncio.Task[None]] = set()
 
     @property
     def is_running(self) -> bool:
-        """Whether the thread has started and not ended."""
         return self._thread is not None and self._thread.is_alive()
 
     def start(self) -> None:
-        """Start the thread, and return when its loop is running.
-
-        Raises:
-            OSError: The loop cannot be created, for example without a free file descriptor.
-        """
+        """Return when the loop runs. Raises `OSError` without a free file descriptor."""
         running = Future[None]()
         self._thread = threading.Thread(target=self._run, args=(running,), name=self._name, daemon=True)
         self._thread.start()
         running.result()
 
     def stop(self) -> None:
-        """Cancel everything on the loop and end the thread, if it is running.
-
-        Do not call this on the loop.
-
-        Raises:
-            TimeoutError: A task did not end within `STOP_DEADLINE_S`.
-        """
+        """Cancel everything on the loop and end the thread, or raise `TimeoutError`. Do not call this on the loop."""
         if self._thread is None or not self.is_running:
             return
         self.post(self._request_stop)
@@ -79,10 +64,7 @@ class LoopThread:
             raise TimeoutError(f"the thread {self._name} did not end within {STOP_DEADLINE_S:g} s")
 
     def call(self, coroutine: Coroutine[Any, Any, T]) -> Future[T]:
-        """Run a coroutine on the loop from another thread, and return a future for its result or error.
-
-        Only that future gets the error.
-        """
+        """Run a coroutine on the loop from another thread. Only the returned future gets its error."""
         return asyncio.run_coroutine_threadsafe(coroutine, self._require_loop())
 
     def post(self, callback: Callable[[], None]) -> None:
@@ -90,17 +72,14 @@ class LoopThread:
         self._require_loop().call_soon_threadsafe(callback)
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run a coroutine as a task whose unhandled exception counts as a crash.
-
-        Call this only on the loop.
-        """
+        """Run a coroutine as a task whose unhandled exception counts as a crash. Call this only on the loop."""
         task = self._require_loop().create_task(coroutine)
         self._tasks.add(task)  # The loop itself has only weak references to tasks.
         task.add_done_callback(self._on_task_done)
         return task
 
     def call_later(self, delay_s: float, callback: Callable[[], None]) -> asyncio.TimerHandle:
-        """Run a callback after a delay, unless the returned handle is cancelled. Call this only on the loop."""
+        """Call this only on the loop."""
         return self._require_loop().call_later(delay_s, callback)
 
     def time(self) -> float:
@@ -120,7 +99,7 @@ class LoopThread:
             running.set_exception(error)
             return
         with runner:
-            self._loop.set_exception_handler(self._on_loop_exception)
+            self._loop.set_exception_handler(self._on_exception)
             main = self._loop.create_task(self._run_until_stopped(running))
             while not main.done():
                 try:
@@ -132,9 +111,9 @@ class LoopThread:
                         raise
 
     async def _run_until_stopped(self, running: Future[None]) -> None:
-        self._stop_event = asyncio.Event()
+        self._stopping = asyncio.Event()
         running.set_result(None)
-        await self._stop_event.wait()
+        await self._stopping.wait()
         if self._tasks:
             for task in self._tasks:
                 task.cancel()
@@ -144,8 +123,8 @@ class LoopThread:
         gc.collect()
 
     def _request_stop(self) -> None:
-        if self._stop_event is not None:
-            self._stop_event.set()
+        if self._stopping is not None:
+            self._stopping.set()
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
@@ -155,12 +134,12 @@ class LoopThread:
         if error is not None:
             self._on_crash(error)
 
-    def _on_loop_exception(self, _loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    def _on_exception(self, _loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
         if error is None:
             error = RuntimeError(context["message"])
         functions = _list_functions(error)
-        is_stopping = self._stop_event is not None and self._stop_event.is_set()
+        is_stopping = self._stopping is not None and self._stopping.is_set()
         if isinstance(error, OSError) and error.errno == errno.EBADF and (is_stopping or functions[-1:] == [_POLLER]):
             # grpc.aio closes its socket with its last channel, even if it is about to read from there. The garbage
             # collector may delete that channel at any time, and the next channel gets a new socket.

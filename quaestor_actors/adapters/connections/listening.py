@@ -26,19 +26,15 @@ def listen(
 
     `localhost` stands for both loopback addresses, if the machine has them, whatever its hosts file says.
 
-    Args:
-        server: A server that has not started yet.
-        host_name: Name or literal address of this machine.
-        port: TCP port; 0: any free port, on the first address only.
-        certificate: None: plain text.
-        is_shared: Other processes of this user may already listen on the port, if they share it, too.
+    With port 0, it listens on the first address only. Without a certificate, it speaks plain text. If the port
+    `is_shared`, other processes of this user may already listen on it, if they share it, too.
 
     Raises:
         ConflictError: Another process listens on the port. The message names the process, if it can be found.
         OperationError: The name is unknown or not of this machine, the port needs more rights, or gRPC cannot use the
             certificate.
     """
-    addresses = _list_bindable_addresses(host_name, port, is_shared=is_shared)
+    addresses = _list_bindable(host_name, port, is_shared=is_shared)
     ports = [_bind(server, address, certificate) for address in addresses]
     return ports[0]
 
@@ -47,29 +43,26 @@ def _bind(server: grpc.Server | grpc.aio.Server, address: str, certificate: Serv
     try:
         if certificate is None:
             return server.add_insecure_port(address)
-        return server.add_secure_port(address, certificate.create_port_credentials())
+        return server.add_secure_port(address, certificate.create_credentials())
     except RuntimeError as error:
         # gRPC reports only in its log whether the certificate or the port is the reason.
-        if certificate is not None and not _is_certificate_usable(certificate):
+        if certificate is not None and not _is_usable(certificate):
             raise OperationError(f"gRPC refuses {certificate}; use another certificate") from error
         # The port was free a moment ago.
         raise ConflictError(f"gRPC cannot listen on {address}; probably another process has just taken it") from error
 
 
-def _is_certificate_usable(certificate: ServerCertificate) -> bool:
-    """Return whether gRPC accepts a server certificate.
-
-    The test uses an abstract socket, which is never taken.
-    """
+def _is_usable(certificate: ServerCertificate) -> bool:
+    """Ask gRPC on an abstract socket, which is never taken."""
     trial = grpc.server(ThreadPoolExecutor(max_workers=1))
     try:
-        trial.add_secure_port(f"unix-abstract:quaestor-{os.urandom(16).hex()}", certificate.create_port_credentials())
+        trial.add_secure_port(f"unix-abstract:quaestor-{os.urandom(16).hex()}", certificate.create_credentials())
     except RuntimeError:
         return False
     return True
 
 
-def _list_bindable_addresses(host_name: str, port: int, *, is_shared: bool) -> tuple[str, ...]:
+def _list_bindable(host_name: str, port: int, *, is_shared: bool) -> tuple[str, ...]:
     """Return the addresses to listen on in gRPC's form, after checking that they can be bound.
 
     gRPC itself only reports "failed to bind".
@@ -89,7 +82,7 @@ def _list_bindable_addresses(host_name: str, port: int, *, is_shared: bool) -> t
 
 
 def _is_bindable(family: int, host: str, *, host_name: str, port: int, is_shared: bool) -> bool:
-    """Return whether a socket can be bound to the address, or False if this machine does not have it."""
+    """Return False if this machine does not have the address. Other reasons are raised."""
     try:
         try_to_bind(family, host, port, is_shared=is_shared)
     except OSError as error:

@@ -17,47 +17,34 @@ from quaestor_actors.util.ports import describe_port_conflict, is_taken
 
 METRICS_PATH = "/metrics"
 REQUEST_DEADLINE_S = 5.0
-"""The seconds that an HTTP request may take, from the connection to the last byte of the answer."""
+"""From the connection to the last byte of the answer."""
 MAX_CONNECTIONS = 16
-"""The maximum number of open connections to the metrics server.
-
-The server closes further connections without an answer.
-"""
+"""Further connections are closed without an answer."""
 MAX_REQUEST_BYTES = 16_384
-"""The size limit of a request in bytes, with all headers."""
 
 PageRenderer = Callable[[], Awaitable[str]]
 """A function that returns the text of the metrics page, or raises TimeoutError if that takes too long."""
 
 
 class MetricsServer:
-    """An HTTP server that answers `GET /metrics`.
-
-    Call its methods on the loop; only the constructor works on any thread.
-    """
+    """Answers `GET /metrics`. Call its methods on the loop; only the constructor works on any thread."""
 
     def __init__(self, *, host: str, port: int, content_type: str, page: PageRenderer) -> None:
-        """Store the address and the page renderer, without listening until `start` is called."""
         self._host = host
         self._port = port
         self._content_type = content_type
         self._render_page = page
         self._server: asyncio.Server | None = None
-        self._open_connections = 0
+        self._connections = 0
 
     async def start(self) -> None:
-        """Start listening.
-
-        Raises:
-            ConflictError: another process uses the port; the message names it.
-            OperationError: the host or the port cannot be used.
-        """
+        """Raises `ConflictError` if the port is taken, and `OperationError` if the address cannot be used."""
         where = join_address(self._host, self._port)
         if is_taken(self._host, self._port):
             raise ConflictError(describe_port_conflict("the metrics'", "metrics", self._host, self._port))
         try:
             self._server = await asyncio.start_server(
-                self._handle_connection, self._host, self._port, limit=MAX_REQUEST_BYTES, reuse_address=True
+                self._on_connection, self._host, self._port, limit=MAX_REQUEST_BYTES, reuse_address=True
             )
         except OSError as error:
             raise OperationError(
@@ -65,35 +52,32 @@ class MetricsServer:
             ) from error
 
     async def close(self) -> None:
-        """Stop listening for connections.
-
-        Requests that are under way end with the loop.
-        """
+        """Stop listening. Requests that are under way end with the loop."""
         if self._server is not None:
             self._server.close()
 
-    async def _handle_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._open_connections += 1
+    async def _on_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._connections += 1
         try:
-            if self._open_connections <= MAX_CONNECTIONS:
+            if self._connections <= MAX_CONNECTIONS:
                 async with asyncio.timeout(REQUEST_DEADLINE_S):
-                    await self._serve_request(reader, writer)
+                    await self._serve(reader, writer)
         except (TimeoutError, OSError):
             # The client is too slow, or has gone.
             writer.transport.abort()
         finally:
-            self._open_connections -= 1
+            self._connections -= 1
             writer.close()
 
-    async def _serve_request(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             head = await reader.readuntil(b"\r\n\r\n")
         except asyncio.IncompleteReadError:
             return
         except asyncio.LimitOverrunError:
-            writer.write(_format_response("431 Request Header Fields Too Large", "the request is too long\n"))
+            writer.write(_format("431 Request Header Fields Too Large", "the request is too long\n"))
         else:
-            writer.write(await self._respond_to_request(head))
+            writer.write(await self._respond(head))
         await writer.drain()
         writer.write_eof()
         # Closing with bytes unread would reset the connection, and the answer with it.
@@ -101,23 +85,23 @@ class MetricsServer:
             while await reader.read(MAX_REQUEST_BYTES):
                 pass
 
-    async def _respond_to_request(self, head: bytes) -> bytes:
+    async def _respond(self, head: bytes) -> bytes:
         match head.split(b"\r\n", 1)[0].split(b" "):
             case [b"GET" | b"HEAD" as method, target, version] if version.startswith(b"HTTP/1."):
                 if target.split(b"?", 1)[0] != METRICS_PATH.encode():
-                    return _format_response("404 Not Found", f"the metrics are at {METRICS_PATH}\n")
+                    return _format("404 Not Found", f"the metrics are at {METRICS_PATH}\n")
                 try:
                     page = await self._render_page()
                 except TimeoutError:
-                    return _format_response("503 Service Unavailable", "the cluster does not answer at the moment\n")
-                return _format_response("200 OK", page, content_type=self._content_type, with_body=method == b"GET")
+                    return _format("503 Service Unavailable", "the cluster does not answer at the moment\n")
+                return _format("200 OK", page, content_type=self._content_type, with_body=method == b"GET")
             case [_, _, version] if version.startswith(b"HTTP/1."):
-                return _format_response("405 Method Not Allowed", "only GET\n", extra_headers="Allow: GET, HEAD\r\n")
+                return _format("405 Method Not Allowed", "only GET\n", extra_headers="Allow: GET, HEAD\r\n")
             case _:
-                return _format_response("400 Bad Request", "this is no HTTP\n")
+                return _format("400 Bad Request", "this is no HTTP\n")
 
 
-def _format_response(
+def _format(
     status: str,
     body: str,
     *,
@@ -134,15 +118,9 @@ def _format_response(
 
 
 def start_server(loop: LoopThread, server: MetricsServer) -> None:
-    """Start a server on its loop, from another thread.
-
-    Raises:
-        ConflictError: the port is taken.
-        OperationError: the host or the port cannot be used.
-    """
+    """Start a server on its loop, from another thread. Raises what `MetricsServer.start` raises."""
     loop.call(server.start()).result(REQUEST_DEADLINE_S)
 
 
 def stop_server(loop: LoopThread, server: MetricsServer) -> None:
-    """Stop a server on its loop, from another thread."""
     loop.call(server.close()).result(REQUEST_DEADLINE_S)

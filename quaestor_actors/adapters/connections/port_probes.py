@@ -13,7 +13,7 @@ from quaestor_actors.core.diagnosis.blocked_ports import REFUSED, PortProbe, lis
 from quaestor_actors.core.spec import ClusterSpec
 
 CONNECT_TIMEOUT_S = 2.0
-"""The seconds that a connection may take. The kernel repeats a lost first packet after one."""
+"""The kernel repeats a lost first packet after one second."""
 
 
 class PortProber:
@@ -65,13 +65,11 @@ class PortProber:
         return tuple(replace(probe, error=error) for probe, error in self._errors.items())
 
     def wait(self) -> tuple[PortProbe, ...]:
-        """Wait for the results."""
         while (probes := self.poll()) is None:
             self._epoll.poll(max(0.0, self.deadline - time.monotonic()))
         return probes
 
     def close(self) -> None:
-        """End the remaining attempts."""
         for connection, _ in self._pending.values():
             connection.close()
         self._epoll.close()

@@ -1,6 +1,4 @@
-"""Relays connections to one particular process among several that share a port.
-
-The processes share it with SO_REUSEPORT, see socket(7).
+"""Relays connections to one particular process among several that share a port with SO_REUSEPORT.
 
 The kernel gives each new connection to one of the processes, and a client cannot choose. So the relay connects again
 and again until the right process has accepted, and then passes on everything. The others see connections that end at
@@ -26,24 +24,20 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util.backoff import grow_delay
 
 RECONNECT_DELAY_S = 0.005
-"""The initial delay before the relay reconnects after it has reached the wrong process.
+"""The first delay after the relay has reached the wrong process.
 
 Later it is a 25th of the time since the first connection, so that the others have little work if the right process
 never accepts.
 """
 
-FIRST_ACCEPT_TIMEOUT_S = 0.02
-"""The seconds that the relay's first connection attempt waits for any process to accept it.
+ACCEPT_TIMEOUT_S = 0.02
+"""How long the first attempt waits for any process to accept it.
 
 Each later attempt may wait as long as all earlier ones together. The wait starts short because a wrong process may
 hang, and grows because the right one may be busy.
 """
 
-FIRST_ACCEPT_POLL_DELAY_S = 0.0005
-"""The initial delay between checks of whether a process has accepted the connection.
-
-It doubles each time.
-"""
+FIRST_POLL_S = 0.0005
 
 CHUNK_BYTES = 65_536
 
@@ -51,33 +45,25 @@ _LOOPBACK_HOSTS = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 class ProcessRelay:
-    """A TCP proxy that forwards connections to one particular process on a shared port.
-
-    It belongs to one asyncio loop.
+    """A TCP proxy to one process on a shared port, for an `async with` block on one asyncio loop.
 
     Only this machine can use it, at all its addresses. So clients keep the host name of the process, and can verify its
     certificate.
     """
 
     def __init__(self, process: ProcessId, host_name: str, port: int) -> None:
-        """Store the target process, its host name, and the port that it shares.
-
-        The relay is open during its `async with` block.
-        """
         self.port = 0
         """The port on which the relay itself listens."""
         self._process = process
         self._host_name = host_name
         self._shared_port = port
-        self._shared_port_listeners: list[ListeningSocket] = []
+        self._listeners: list[ListeningSocket] = []
         """The sockets that listened on the shared port at the last check."""
-        self._process_addresses: list[str] = []
+        self._addresses: list[str] = []
         """The addresses at which the target process listens on the shared port."""
         self._tasks: set[asyncio.Task[None]] = set()
-        """The tasks that relay the connections, one for each."""
 
     async def __aenter__(self) -> Self:
-        """Start the relay on a free port."""
         is_dual = socket.has_dualstack_ipv6()
         family = socket.AF_INET6 if is_dual else socket.AF_INET
         own = socket.create_server(("", 0), family=family, dualstack_ipv6=is_dual)
@@ -92,7 +78,6 @@ class ProcessRelay:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Close the port and all connections."""
         # asyncio takes three iterations of its loop to set up an accepted connection, and loses it if the server
         # closes.
         asyncio.get_running_loop().remove_reader(self._server.sockets[0])
@@ -106,7 +91,7 @@ class ProcessRelay:
         if self._tasks:
             await asyncio.wait(self._tasks)
 
-    def replace_relay_port_in_message(self, text: str) -> str:
+    def hide_port(self, text: str) -> str:
         """Replace the relay's port by the shared port in a message for users."""
         return text.replace(str(self.port), str(self._shared_port))
 
@@ -114,15 +99,15 @@ class ProcessRelay:
         """Return why the target process cannot be reached, or None if it listens on the shared port."""
         try:
             found = list_listening_sockets(self._shared_port)
-            if found != self._shared_port_listeners:
+            if found != self._listeners:
                 own = await self._find_open_sockets(each.inode for each in found)
-                self._shared_port_listeners = found
-                self._process_addresses = [each.address for each in found if each.inode in own]
+                self._listeners = found
+                self._addresses = [each.address for each in found if each.inode in own]
         except OSError as error:
             # Another user's process, or a service manager that forbids netlink.
             cause = error.strerror if error.filename is None else f"{error.filename}: {error.strerror}"
             return f"the port is in use, and the cluster cannot see by which process: {cause}"
-        if self._process_addresses:
+        if self._addresses:
             return None
         if found:
             return f"pid {self._process.pid} does not listen, while another process does"
@@ -133,22 +118,21 @@ class ProcessRelay:
         return await asyncio.to_thread(find_open_sockets, self._process, frozenset(inodes))
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.create_task(self._relay_connection(reader, writer))
+        task = asyncio.create_task(self._relay(reader, writer))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         # Also if the task is cancelled before it has begun.
         task.add_done_callback(lambda _: writer.close())
 
-    async def _relay_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Pass a client's connection on to the process."""
+    async def _relay(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with suppress(OSError):
-            connection = await self._connect_to_process(writer.get_extra_info("socket"))
+            connection = await self._connect(writer.get_extra_info("socket"))
             if connection is not None:
                 server_reader, server_writer = await asyncio.open_connection(sock=connection)
                 with closing(server_writer):
-                    await asyncio.gather(_forward_stream(reader, server_writer), _forward_stream(server_reader, writer))
+                    await asyncio.gather(_forward(reader, server_writer), _forward(server_reader, writer))
 
-    async def _connect_to_process(self, client: socket.socket) -> socket.socket | None:
+    async def _connect(self, client: socket.socket) -> socket.socket | None:
         """Reconnect to the shared port until the target process accepts, and return that connection.
 
         Return None if the process does not listen, or the client has gone.
@@ -156,15 +140,15 @@ class ProcessRelay:
         loop = asyncio.get_running_loop()
         began = loop.time()
         # The first one is that of the client's choice.
-        addresses = deque([client.getsockname()[0], *self._process_addresses])
+        addresses = deque([client.getsockname()[0], *self._addresses])
         # Clients on other machines are not allowed here, and count as gone.
         while addresses and find_peer_inode(client) is not None and await self.explain_unreachable() is None:
             family = socket.AF_INET6 if ":" in addresses[0] else socket.AF_INET
             with socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as connection:
                 try:
-                    async with asyncio.timeout(max(FIRST_ACCEPT_TIMEOUT_S, loop.time() - began)):
+                    async with asyncio.timeout(max(ACCEPT_TIMEOUT_S, loop.time() - began)):
                         await loop.sock_connect(connection, (addresses[0], self._shared_port))
-                        inode = await _wait_for_accepted_inode(connection)
+                        inode = await _await_accept(connection)
                 except ConnectionRefusedError:
                     addresses.popleft()
                     continue
@@ -178,17 +162,16 @@ class ProcessRelay:
         return None
 
 
-async def _wait_for_accepted_inode(connection: socket.socket) -> int:
+async def _await_accept(connection: socket.socket) -> int:
     """Wait until a process has accepted the connection, and return the inode of that process's socket."""
-    delay_s = FIRST_ACCEPT_POLL_DELAY_S
+    delay_s = FIRST_POLL_S
     while (inode := find_peer_inode(connection)) is None:
         await asyncio.sleep(delay_s)
         delay_s = grow_delay(delay_s)
     return inode
 
 
-async def _forward_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Copy all data from `reader` to `writer`, and then forward the end of the stream."""
+async def _forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     with suppress(OSError):
         while piece := await reader.read(CHUNK_BYTES):
             writer.write(piece)

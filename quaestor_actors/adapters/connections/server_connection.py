@@ -18,16 +18,10 @@ from quaestor_actors.errors import OperationError
 Credentials = Callable[[], grpc.ChannelCredentials]
 
 ServerTarget = tuple[str, Credentials | None]
-"""A gRPC server's address and the credentials for connecting to it.
-
-The credentials are compared by identity.
-"""
+"""An address, and credentials that are compared by identity."""
 
 MAX_CONNECT_TIMEOUT_S = 10.0
-"""The maximum seconds to wait for a gRPC connection.
-
-gRPC itself gives up after 20 s, which would look like an answer.
-"""
+"""gRPC itself gives up after 20 s, which would look like an answer."""
 
 _CHANNEL_OPTIONS = (
     # A connection of its own for each channel, because a shared one would also share its reconnect backoff.
@@ -42,9 +36,9 @@ _CHANNEL_OPTIONS = (
     ("grpc.http2.bdp_probe", 0),
 )
 
-_CONNECT_RESULT_STATES = frozenset({grpc.ChannelConnectivity.READY, grpc.ChannelConnectivity.TRANSIENT_FAILURE})
+_FINAL_STATES = frozenset({grpc.ChannelConnectivity.READY, grpc.ChannelConnectivity.TRANSIENT_FAILURE})
 
-_BROKEN_CONNECTION_CODES = frozenset(
+_BROKEN_CODES = frozenset(
     {
         grpc.StatusCode.UNAVAILABLE,
         grpc.StatusCode.CANCELLED,
@@ -53,21 +47,15 @@ _BROKEN_CONNECTION_CODES = frozenset(
         grpc.StatusCode.UNKNOWN,
     }
 )
-"""The gRPC status codes of calls whose stream or connection has ended.
+"""Of calls whose stream or connection has ended. The server may be healthy nevertheless."""
 
-The server may be healthy nevertheless.
-"""
+_NOISE = re.compile(r"(?:: OK|: Invalid certificate verification context| \(\d+\))+$")
+"""Some versions of gRPC add these to their messages, even twice. They say nothing about the cause."""
 
-_UNHELPFUL_ERROR_SUFFIX_PATTERN = re.compile(r"(?:: OK|: Invalid certificate verification context| \(\d+\))+$")
-"""The pattern of suffixes in gRPC's error messages that say nothing about the cause.
+MAX_DETAIL_LENGTH = 200
 
-Some versions add them, even twice.
-"""
-
-MAX_ERROR_DETAIL_LENGTH = 200
-
-MAX_CONNECT_LIMIT_GROWTH = 4
-"""The factor by which slow servers may raise the limit of a `ConcurrentConnectLimiter`."""
+MAX_LIMIT_GROWTH = 4
+"""The factor by which slow servers may raise the limit of a `ConnectLimiter`."""
 
 MAX_IDLE_CPU_SHARE = 0.3
 """The share of a CPU below which a process counts as waiting for slow servers."""
@@ -87,25 +75,19 @@ def connect(server: ServerTarget) -> grpc.aio.Channel:
     return grpc.aio.secure_channel(address, credentials(), options=_CHANNEL_OPTIONS)
 
 
-async def wait_for_connection_state(channel: grpc.aio.Channel) -> grpc.ChannelConnectivity:
+async def await_connection(channel: grpc.aio.Channel) -> grpc.ChannelConnectivity:
     """Connect a gRPC channel, and return the resulting state, `READY` or `TRANSIENT_FAILURE`."""
-    while (state := channel.get_state(try_to_connect=True)) not in _CONNECT_RESULT_STATES:
+    while (state := channel.get_state(try_to_connect=True)) not in _FINAL_STATES:
         await channel.wait_for_state_change(state)
     return state
 
 
 async def call_with_retry(call: Callable[[], Awaitable[T]]) -> T:
-    """Make a gRPC call and return its answer, with one retry if the connection ends.
-
-    Healthy servers end connections, too.
-
-    Raises:
-        grpc.aio.AioRpcError: The call failed.
-    """
+    """Make a gRPC call, with one retry if the connection ends. Healthy servers end connections, too."""
     try:
         return await call()
     except grpc.aio.AioRpcError as error:
-        if error.code() not in _BROKEN_CONNECTION_CODES:
+        if error.code() not in _BROKEN_CODES:
             raise
     return await call()
 
@@ -117,7 +99,7 @@ def explain_connection_failure(channel: grpc.aio.Channel, error: grpc.aio.AioRpc
     if channel.get_state() is not grpc.ChannelConnectivity.TRANSIENT_FAILURE:
         return None
     # gRPC's text is a chain of causes. The last one helps users.
-    details = _UNHELPFUL_ERROR_SUFFIX_PATTERN.sub("", error.details() or "")
+    details = _NOISE.sub("", error.details() or "")
     _, is_from_tls, cause = details.rpartition("OPENSSL_internal:")
     return cause if is_from_tls else describe_other_protocol(details) or details.rsplit(": ", maxsplit=1)[-1]
 
@@ -129,10 +111,6 @@ async def is_server_responsive(server: ServerTarget, *, timeout_s: float) -> boo
     transport, like the answers to pings. The kernel accepts connections for a process that is stopped or hangs, but it
     sends no settings. Pings on the old connection would not work: servers disconnect a client that sends more than one
     in five minutes without a call (`too_many_pings`). A refused connection counts as an answer, too.
-
-    Args:
-        server: The server.
-        timeout_s: Timeout. A live server answers within milliseconds, or later on an overloaded machine.
     """
     try:
         channel = connect(server)
@@ -141,7 +119,7 @@ async def is_server_responsive(server: ServerTarget, *, timeout_s: float) -> boo
         return True
     try:
         async with AwakeTimeout(min(timeout_s, MAX_CONNECT_TIMEOUT_S)):
-            await wait_for_connection_state(channel)
+            await await_connection(channel)
     except TimeoutError:
         return False
     finally:
@@ -149,7 +127,7 @@ async def is_server_responsive(server: ServerTarget, *, timeout_s: float) -> boo
     return True
 
 
-def to_printable_line(details: str | None, *, max_length: int = MAX_ERROR_DETAIL_LENGTH) -> str:
+def to_printable_line(details: str | None, *, max_length: int = MAX_DETAIL_LENGTH) -> str:
     """Return untrusted text from a server as one printable line of at most `max_length` characters.
 
     A text that was cut gets `...` after them.
@@ -159,7 +137,7 @@ def to_printable_line(details: str | None, *, max_length: int = MAX_ERROR_DETAIL
     return printable if len(text) <= max_length else f"{printable}..."
 
 
-class ConcurrentConnectLimiter:
+class ConnectLimiter:
     """Limits the work of the connections that are opened at the same time, and queues the others.
 
     The next one begins when another has finished, so a busy machine gets no more than it can handle. Only when none
@@ -173,12 +151,12 @@ class ConcurrentConnectLimiter:
         """Set the total size of the connections that may be opened at once. A larger one is admitted alone."""
         self._limit = self._usual_limit = limit
         self._stall_timeout_s = stall_timeout_s
-        self._sizes_by_holder: dict[Hashable, int] = {}
+        self._sizes: dict[Hashable, int] = {}
         self._waiters: deque[tuple[Hashable, int, asyncio.Future[None]]] = deque()
         self._stall_timer: asyncio.TimerHandle | None = None
         self._pacing_lock = asyncio.Lock()
 
-    async def throttle_to_one_per_loop_iteration(self) -> None:
+    async def pace(self) -> None:
         """Let one caller through per iteration of the event loop, so that other ready tasks run in between."""
         async with self._pacing_lock:
             await asyncio.sleep(0)
@@ -187,35 +165,35 @@ class ConcurrentConnectLimiter:
         """Wait until a connection of this size fits under the limit. `release` must follow, also if it is cancelled."""
         admission = asyncio.get_running_loop().create_future()
         self._waiters.append((holder, size, admission))
-        self._admit_waiters()
+        self._admit()
         await admission
 
     def release(self, holder: Hashable) -> None:
         """Record that a connection has finished, if it still counts, and admit the next ones."""
-        if self._sizes_by_holder.pop(holder, None) is not None:
+        if self._sizes.pop(holder, None) is not None:
             self._limit = self._usual_limit
             if self._stall_timer is not None:
                 self._stall_timer.cancel()
                 self._stall_timer = None
-            self._admit_waiters()
+            self._admit()
 
     def reduce(self, holder: Hashable, size: int) -> None:
         """Record that a connection, if it still counts, has only this much of its work left."""
-        if holder in self._sizes_by_holder:
-            self._sizes_by_holder[holder] = size
-            self._admit_waiters()
+        if holder in self._sizes:
+            self._sizes[holder] = size
+            self._admit()
 
-    def _admit_waiters(self) -> None:
+    def _admit(self) -> None:
         while self._waiters:
             holder, size, admission = self._waiters[0]
             if not admission.cancelled():
-                if self._sizes_by_holder and sum(self._sizes_by_holder.values()) + size > self._limit:
+                if self._sizes and sum(self._sizes.values()) + size > self._limit:
                     if self._stall_timer is None:
                         self._stall_timer = admission.get_loop().call_later(
                             self._stall_timeout_s, self._on_stall, time.process_time()
                         )
                     return
-                self._sizes_by_holder[holder] = size
+                self._sizes[holder] = size
                 admission.set_result(None)
             self._waiters.popleft()
 
@@ -223,6 +201,6 @@ class ConcurrentConnectLimiter:
         self._stall_timer = None
         # In a busy process, the answers may only be waiting to be read.
         if time.process_time() - cpu_time_before_s < MAX_IDLE_CPU_SHARE * self._stall_timeout_s:
-            self._sizes_by_holder.clear()
-            self._limit = min(2 * self._limit, MAX_CONNECT_LIMIT_GROWTH * self._usual_limit)
-        self._admit_waiters()
+            self._sizes.clear()
+            self._limit = min(2 * self._limit, MAX_LIMIT_GROWTH * self._usual_limit)
+        self._admit()

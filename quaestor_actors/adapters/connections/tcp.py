@@ -19,14 +19,11 @@ from contextlib import asynccontextmanager, suppress
 from quaestor_actors.adapters.connections.server_connection import to_printable_line
 from quaestor_actors.util.ports import resolve_addresses
 
-_CACHED_NAME_LOOKUP_WAIT_S = 0.1
-"""The seconds to wait for a fresh lookup of a host name before its cached addresses are used."""
+_LOOKUP_WAIT_S = 0.1
+"""After this time without a fresh answer, the cached addresses of a name are used."""
 
 MAX_LINE_BYTES = 8_192
-"""The maximum length in bytes of a line that is read from a TCP connection.
-
-The other side may send anything.
-"""
+"""The other side may send anything."""
 
 
 @asynccontextmanager
@@ -87,36 +84,31 @@ async def resolve_host_name(host_name: str) -> list[tuple[int, str]]:
     """
     if host_name.casefold() == "localhost":
         return resolve_addresses(host_name)
-    name = _caches_by_host_name.setdefault(host_name, _HostNameCache())
+    name = _names.setdefault(host_name, _Name())
     lookup = name.look_up(host_name)
     known = name.addresses
     with suppress(TimeoutError):
-        async with asyncio.timeout(
-            name.lookup_started_at + _CACHED_NAME_LOOKUP_WAIT_S - time.monotonic() if known else None
-        ):
+        async with asyncio.timeout(name.asked_at + _LOOKUP_WAIT_S - time.monotonic() if known else None):
             await asyncio.wrap_future(lookup)
     return name.addresses or known
 
 
-class _HostNameCache:
-    """The cached addresses of one host name, and its running lookup.
-
-    While the name service does not answer, its last answer counts.
-    """
+class _Name:
+    """A host name's cached addresses. While the name service does not answer, its last answer counts."""
 
     def __init__(self) -> None:
         self.addresses: list[tuple[int, str]] = []
-        self.lookup_started_at = 0.0
-        self._latest_lookup_future: Future[None] | None = None
+        self.asked_at = 0.0
+        self._lookup: Future[None] | None = None
 
     def look_up(self, host_name: str) -> Future[None]:
-        """Return the future of the host name's running lookup, after starting one if none is running."""
-        if self._latest_lookup_future is None or self._latest_lookup_future.done():
-            self._latest_lookup_future, self.lookup_started_at = Future(), time.monotonic()
-            self._latest_lookup_future.set_running_or_notify_cancel()
+        """Return the running lookup, or start one."""
+        if self._lookup is None or self._lookup.done():
+            self._lookup, self.asked_at = Future(), time.monotonic()
+            self._lookup.set_running_or_notify_cancel()
             # A lookup may block for many seconds, and asyncio's own threads would keep the process alive.
-            threading.Thread(target=self._run_lookup, args=(host_name, self._latest_lookup_future), daemon=True).start()
-        return self._latest_lookup_future
+            threading.Thread(target=self._run_lookup, args=(host_name, self._lookup), daemon=True).start()
+        return self._lookup
 
     def _run_lookup(self, host_name: str, lookup: Future[None]) -> None:
         try:
@@ -134,8 +126,8 @@ class _HostNameCache:
         lookup.set_result(None)
 
 
-_caches_by_host_name: dict[str, _HostNameCache] = {}
-os.register_at_fork(after_in_child=_caches_by_host_name.clear)
+_names: dict[str, _Name] = {}
+os.register_at_fork(after_in_child=_names.clear)
 
 
 def _build_os_error(number: int) -> OSError:
@@ -143,7 +135,6 @@ def _build_os_error(number: int) -> OSError:
 
 
 def describe_connection_error(error: OSError) -> str:
-    """Return a message for users that says why a connection has failed or broken."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return to_printable_line(f"the certificate is not accepted: {error.verify_message}")
     if isinstance(error, ssl.SSLError):

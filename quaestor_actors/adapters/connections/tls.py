@@ -42,60 +42,46 @@ if TYPE_CHECKING:
 # `util.pem` is imported where files are read: it takes 3 MB, which clusters without TLS do not need. gRPC takes 8 MB,
 # which servers of another protocol do not need.
 
-TLS_FILE_CHECK_INTERVAL_S = 1.0
-"""The minimum seconds between two checks for changed certificate files.
+CHECK_INTERVAL_S = 1.0
+"""A server looks for changed files at most this often, and only when a client connects."""
 
-A server checks only when a client connects.
-"""
-
-CERTIFICATE_SWAP_DELAY_S = 0.5
-"""The seconds for which a port holds back new connections before it switches to a new certificate.
+SWAP_DELAY_S = 0.5
+"""How long a port holds back new connections before it switches to a new certificate.
 
 gRPC crashes if it frees the old certificate while a connection is starting with it. Such a start needs microseconds;
-
 the rest of the delay is for an overloaded machine.
 """
 
-_CREDENTIALS_CACHE_SIZE = 32
-"""The number of different client credentials that are cached.
+_CACHE_SIZE = 32
+"""Making credentials means parsing the trusted roots."""
 
-Making one means parsing the trusted roots.
-"""
-
-_FILE_DESCRIPTOR_PATH_PREFIXES = ("/dev/fd/", "/proc/self/fd/", "/dev/stdin")
-_SERVER_TLS_CONFIG_KEYS = ("certificate", "privateKeyFile", "caCertificateFile")
+_DESCRIPTOR_PATHS = ("/dev/fd/", "/proc/self/fd/", "/dev/stdin")
 
 _log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _TlsFiles:
-    """The paths of the certificate, the private key and the trusted roots of a TLS client or server.
-
-    `key` is None without a certificate, or if the certificate file has the key.
-    """
-
     certificate: str | None = None
     key: str | None = None
+    """None without a certificate, or if the certificate's file has the key."""
     ca_file: str | None = None
-    """The file with the trusted root certificates, or None for the roots that gRPC itself trusts."""
+    """None for the roots that gRPC itself trusts."""
 
-    def read_change_fingerprint(self) -> tuple[FileSignature, ...]:
-        """Return a fingerprint of the TLS files that differs after each change to them."""
+    def read_signature(self) -> tuple[FileSignature, ...]:
         return tuple(
             read_file_signature(Path(path)) for path in (self.certificate, self.key, self.ca_file) if path is not None
         )
 
 
-class _UnusableTlsFileError(Exception):
-    """A certificate, key or CA file cannot be used."""
+class _UnusableError(Exception):
+    """A file cannot be used. `key` is the one that names it in the balancer's configuration."""
 
-    def __init__(self, file: str, message: str, *, setting_index: int) -> None:
-        """Store the file, the reason, and the file's index in `_SERVER_TLS_CONFIG_KEYS`."""
+    def __init__(self, file: str, message: str, key: str) -> None:
         super().__init__(f"{file} {message}")
         self.file = file
         self.message = message
-        self.config_key_index = setting_index
+        self.key = key
 
 
 def load_server_certificate(
@@ -103,10 +89,7 @@ def load_server_certificate(
 ) -> ServerCertificate | None:
     """Return the balancer's certificate, or None for plain text if the configuration names none.
 
-    Args:
-        spec: With `enforce_mutual_tls`, clients must present a trusted certificate.
-        ca_certificate_file: The CAs of these clients; None: the system's roots.
-        clock: Returns monotonic seconds.
+    With `enforce_mutual_tls`, clients must present a certificate of a CA in the file, or else of the system's roots.
 
     Raises:
         ConfigError: One of these: a file cannot be read, is not PEM, or is encrypted; the key does not belong to the
@@ -138,11 +121,7 @@ def load_channel_credentials(
     client_certificate: str | None = None,
     client_private_key_file: str | None = None,
 ) -> grpc.ChannelCredentials:
-    """Return gRPC client credentials from the current content of the TLS files.
-
-    Call this for each new connection.
-
-    It checks whether the files have changed, and reads them only then.
+    """Return gRPC client credentials for one new connection. The files are read again only if they have changed.
 
     Args:
         ca_certificate_file: The CAs of the servers; None: the system's roots, or gRPC's own if it has none.
@@ -153,7 +132,7 @@ def load_channel_credentials(
         OperationError: A file is missing or unusable, or there is a key without a certificate.
     """
     files = _collect_client_files(ca_certificate_file, client_certificate, client_private_key_file)
-    return _build_channel_credentials(files, files.read_change_fingerprint())
+    return _build_channel_credentials(files, files.read_signature())
 
 
 def load_client_context(
@@ -162,35 +141,22 @@ def load_client_context(
     client_certificate: str | None = None,
     client_private_key_file: str | None = None,
 ) -> ssl.SSLContext:
-    """Return an `SSLContext` for a client without gRPC, from the current content of the TLS files.
-
-    The arguments are those of `load_channel_credentials`.
-
-    Raises:
-        OperationError: As in `load_channel_credentials`.
-    """
+    """Like `load_channel_credentials`, for a client without gRPC."""
     files = _collect_client_files(ca_certificate_file, client_certificate, client_private_key_file)
-    return _build_client_context(files, files.read_change_fingerprint())
+    return _build_client_context(files, files.read_signature())
 
 
 def load_server_context(certificate: str, key: str) -> ssl.SSLContext:
-    """Return an `SSLContext` for a server without gRPC, which reloads its certificate when the files change.
+    """Return a context for a server without gRPC. A new connection gets the certificate that the files have then.
 
-    A new connection gets the certificate that the files have then.
-
-    Args:
-        certificate: PEM file with the chain.
-        key: PEM file with the private key.
-
-    Raises:
-        OperationError: A file is missing or unusable.
+    Raises `OperationError` if a file is missing or unusable.
     """
     files = _TlsFiles(certificate=certificate, key=key)
-    context = _build_server_context(files, files.read_change_fingerprint())
+    context = _build_server_context(files, files.read_signature())
 
     def renew(connection: ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> None:
         try:
-            connection.context = _build_server_context(files, files.read_change_fingerprint())
+            connection.context = _build_server_context(files, files.read_signature())
         except OperationError as error:
             _log.error("the previous certificate stays in use: %s", error)
 
@@ -207,85 +173,66 @@ class ServerCertificate:
     """
 
     def __init__(self, certificate: str, key: str, *, roots: str | None, clock: Callable[[], float]) -> None:
-        """Read the certificate, key and CA files.
-
-        Args:
-            certificate: PEM file with the chain.
-            key: PEM file with the private key.
-            roots: PEM file with the CAs of the clients, which must then present a certificate.
-            clock: Returns monotonic seconds.
-
-        Raises:
-            ConfigError: A file is unusable.
-        """
+        """With `roots`, clients must present a certificate. Raises `ConfigError` if a file is unusable."""
         self._certificate = certificate
-        self._tls_file_paths = _TlsFiles(certificate=certificate, key=key, ca_file=roots)
+        self._files = _TlsFiles(certificate=certificate, key=key, ca_file=roots)
         self._clock = clock
         self._lock = threading.Lock()
         self._checked_at = clock()
         # Taken before the files are read, so that the next check finds a change in between.
-        self._file_signature = self._tls_file_paths.read_change_fingerprint()
+        self._signature = self._files.read_signature()
         try:
-            self._current_configuration = self._load_configuration()
-        except _UnusableTlsFileError as error:
-            raise _build_config_error(
-                error.file, _SERVER_TLS_CONFIG_KEYS[error.config_key_index], error.message
-            ) from error
+            self._current = self._load()
+        except _UnusableError as error:
+            raise _build_config_error(error.file, error.key, error.message) from error
 
     def __str__(self) -> str:
-        """Return a description of the certificate and key files for users."""
-        return f"the certificate in {self._certificate} with the key in {self._tls_file_paths.key}"
+        return f"the certificate in {self._certificate} with the key in {self._files.key}"
 
-    def create_port_credentials(self) -> grpc.ServerCredentials:
-        """Return new gRPC server credentials for one listening port.
-
-        Each port needs its own, because gRPC must get each change once for each port.
-        """
+    def create_credentials(self) -> grpc.ServerCredentials:
+        """Each port needs credentials of its own, because gRPC must get each change once for each port."""
         import grpc  # noqa: PLC0415
 
-        port = _PortCertificateFetcher(self)
+        port = _Fetcher(self)
         return grpc.dynamic_ssl_server_credentials(
-            port.certificate_config_in_use,
+            port.in_use,
             port,  # type: ignore[arg-type] # gRPC accepts None for "unchanged"; its types do not
-            self._tls_file_paths.ca_file is not None,
+            self._files.ca_file is not None,
         )
 
-    def get_latest_configuration(self) -> grpc.ServerCertificateConfiguration:
-        """Return the current gRPC certificate configuration, which is a new object after the files change.
-
-        Thread-safe; does not raise.
-        """
+    def latest(self) -> grpc.ServerCertificateConfiguration:
+        """Return the configuration, which is a new object after the files change. Thread-safe; does not raise."""
         with self._lock:
             now = self._clock()
-            if now - self._checked_at >= TLS_FILE_CHECK_INTERVAL_S:
+            if now - self._checked_at >= CHECK_INTERVAL_S:
                 self._checked_at = now
                 self._reload_if_changed()
-            return self._current_configuration
+            return self._current
 
     def _reload_if_changed(self) -> None:
-        signature = self._tls_file_paths.read_change_fingerprint()
-        if signature == self._file_signature:
+        signature = self._files.read_signature()
+        if signature == self._signature:
             return
-        self._file_signature = signature
+        self._signature = signature
         try:
-            self._current_configuration = self._load_configuration()
-        except _UnusableTlsFileError as error:
+            self._current = self._load()
+        except _UnusableError as error:
             _log.error("the previous certificate stays in use: %s", error)
             if isinstance(error.__cause__, UnresponsiveError):
                 # The same files may be usable at the next check.
-                self._file_signature = ()
+                self._signature = ()
         else:
             _log.info("new connections get the new certificate in %s", self._certificate)
 
-    def _load_configuration(self) -> grpc.ServerCertificateConfiguration:
+    def _load(self) -> grpc.ServerCertificateConfiguration:
         import grpc  # noqa: PLC0415
 
-        pair = _read_key_and_chain(self._certificate, self._tls_file_paths.key)
-        roots = None if self._tls_file_paths.ca_file is None else _read_root_certificates(self._tls_file_paths.ca_file)
+        pair = _read_pair(self._certificate, self._files.key)
+        roots = None if self._files.ca_file is None else _read_roots(self._files.ca_file)
         return grpc.ssl_server_certificate_configuration([pair], root_certificates=roots)
 
 
-class _PortCertificateFetcher:
+class _Fetcher:
     """The callback through which gRPC fetches a renewed certificate for one port.
 
     gRPC calls it on its own threads, one at a time, for each new connection.
@@ -297,68 +244,62 @@ class _PortCertificateFetcher:
 
     def __init__(self, certificate: ServerCertificate) -> None:
         self._certificate = certificate
-        self.certificate_config_in_use = certificate.get_latest_configuration()
+        self.in_use = certificate.latest()
 
     def __call__(self) -> grpc.ServerCertificateConfiguration | None:
-        """Return the certificate configuration if it has changed since the last call, else None.
-
-        This does not raise.
-        """
-        latest = self._certificate.get_latest_configuration()
-        if latest is self.certificate_config_in_use:
+        """Return the configuration if it has changed since the last call, else None. This does not raise."""
+        latest = self._certificate.latest()
+        if latest is self.in_use:
             return None
         # gRPC starts no other call of this object meanwhile, so no new connection begins during the delay.
-        time.sleep(CERTIFICATE_SWAP_DELAY_S)
-        self.certificate_config_in_use = latest
+        time.sleep(SWAP_DELAY_S)
+        self.in_use = latest
         return latest
 
 
-@lru_cache(maxsize=_CREDENTIALS_CACHE_SIZE)
+@lru_cache(maxsize=_CACHE_SIZE)
 def _build_channel_credentials(files: _TlsFiles, _signature: tuple[FileSignature, ...]) -> grpc.ChannelCredentials:
     import grpc  # noqa: PLC0415
 
     key = chain = roots = None
     try:
         if files.certificate is not None:
-            key, chain = _read_key_and_chain(files.certificate, files.key)
+            key, chain = _read_pair(files.certificate, files.key)
         if files.ca_file is not None:
-            roots = _read_root_certificates(files.ca_file)
-    except _UnusableTlsFileError as error:
+            roots = _read_roots(files.ca_file)
+    except _UnusableError as error:
         raise OperationError(str(error)) from error
     return grpc.ssl_channel_credentials(root_certificates=roots, private_key=key, certificate_chain=chain)
 
 
-@lru_cache(maxsize=_CREDENTIALS_CACHE_SIZE)
+@lru_cache(maxsize=_CACHE_SIZE)
 def _build_server_context(files: _TlsFiles, _signature: tuple[FileSignature, ...]) -> ssl.SSLContext:
     try:
-        pair = _read_key_and_chain(files.certificate or "", files.key)
-    except _UnusableTlsFileError as error:
+        pair = _read_pair(files.certificate or "", files.key)
+    except _UnusableError as error:
         raise OperationError(str(error)) from error
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    _add_certificate_to_context(b"".join(pair), context)
+    _load_into(b"".join(pair), context)
     return context
 
 
-@lru_cache(maxsize=_CREDENTIALS_CACHE_SIZE)
+@lru_cache(maxsize=_CACHE_SIZE)
 def _build_client_context(files: _TlsFiles, _signature: tuple[FileSignature, ...]) -> ssl.SSLContext:
     try:
-        roots = None if files.ca_file is None else _read_root_certificates(files.ca_file).decode("ascii")
+        roots = None if files.ca_file is None else _read_roots(files.ca_file).decode("ascii")
         context = ssl.create_default_context(cadata=roots)
         # From Python 3.13 on, this flag refuses certificates of private CAs that gRPC, curl and browsers
         # accept.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if files.certificate is not None:
-            _add_certificate_to_context(b"".join(_read_key_and_chain(files.certificate, files.key)), context)
-    except (_UnusableTlsFileError, OSError) as error:
+            _load_into(b"".join(_read_pair(files.certificate, files.key)), context)
+    except (_UnusableError, OSError) as error:
         raise OperationError(str(error)) from error
     return context
 
 
-def _add_certificate_to_context(identity: bytes, context: ssl.SSLContext) -> None:
-    """Load a PEM certificate and key into an `SSLContext`.
-
-    The context reads only files, so this uses a file in memory.
-    """
+def _load_into(identity: bytes, context: ssl.SSLContext) -> None:
+    """Load a PEM certificate and key. A context reads only files, so this uses a file in memory."""
     descriptor = system_calls.memfd_create("identity")
     try:
         with open(descriptor, "wb", closefd=False) as stream:
@@ -374,49 +315,41 @@ def _collect_client_files(ca: str | None, certificate: str | None, key: str | No
     return _TlsFiles(certificate=certificate, key=key, ca_file=ca or find_system_roots())
 
 
-def _read_key_and_chain(file: str, key_file: str | None) -> tuple[bytes, bytes]:
-    """Read a private key and its certificate chain, and return both in the form that gRPC needs.
-
-    Raises:
-        _UnusableTlsFileError: One of them is unusable, or they do not belong together.
-    """
+def _read_pair(file: str, key_file: str | None) -> tuple[bytes, bytes]:
+    """Return a private key and its certificate chain, in the form that gRPC needs."""
     from quaestor_actors.util.pem import UnusablePemError, parse_certificate_with_key  # noqa: PLC0415
 
-    chain = _read_tls_file(file, PRIVATE_KEY_FILE_RULES if key_file is None else ALLOW_ALL_FLAWS_RULES, setting_index=0)
-    key = chain if key_file is None else _read_tls_file(key_file, PRIVATE_KEY_FILE_RULES, setting_index=1)
+    chain = _read(file, PRIVATE_KEY_FILE_RULES if key_file is None else ALLOW_ALL_FLAWS_RULES, "certificate")
+    key = chain if key_file is None else _read(key_file, PRIVATE_KEY_FILE_RULES, "privateKeyFile")
     try:
         identity = parse_certificate_with_key(chain, key)
     except UnusablePemError as error:
-        raise _translate_pem_error(error.problem, file, key_file or file) from error
-    _warn_if_out_of_validity(file, identity.certificate)
+        raise _explain(error.problem, file, key_file or file) from error
+    _check_dates(file, identity.certificate)
     return identity.key, identity.chain
 
 
-def _translate_pem_error(problem: PemProblem, file: str, key_file: str) -> _UnusableTlsFileError:
+def _explain(problem: PemProblem, file: str, key_file: str) -> _UnusableError:
     from quaestor_actors.util.pem import SUPPORTED_KEY_TYPES, PemProblem  # noqa: PLC0415
 
     match problem:
         case PemProblem.NO_CERTIFICATE:
-            return _UnusableTlsFileError(
-                file, "is unusable: it is not a certificate chain in PEM form", setting_index=0
-            )
+            return _UnusableError(file, "is unusable: it is not a certificate chain in PEM form", "certificate")
         case PemProblem.UNUSABLE_KIND:
-            return _UnusableTlsFileError(
-                file, f"is unusable: gRPC takes certificates of {SUPPORTED_KEY_TYPES}", setting_index=0
-            )
+            return _UnusableError(file, f"is unusable: gRPC takes certificates of {SUPPORTED_KEY_TYPES}", "certificate")
         case PemProblem.NOT_FOR_SIGNING:
-            return _UnusableTlsFileError(file, "is unusable: its keyUsage lacks digitalSignature", setting_index=0)
+            return _UnusableError(file, "is unusable: its keyUsage lacks digitalSignature", "certificate")
         case PemProblem.NO_KEY:
             message = "is unusable: it holds no private key in PEM form without a password"
-            return _UnusableTlsFileError(key_file, message, setting_index=1)
+            return _UnusableError(key_file, message, "privateKeyFile")
         case PemProblem.OTHER_KEY:
             message = f"is unusable: it is not the key of {file} (KEY_VALUES_MISMATCH)"
-            return _UnusableTlsFileError(key_file, message, setting_index=1)
+            return _UnusableError(key_file, message, "privateKeyFile")
         case _:
             assert_never(problem)
 
 
-def _warn_if_out_of_validity(file: str, leaf: x509.Certificate) -> None:
+def _check_dates(file: str, leaf: x509.Certificate) -> None:
     # Not an error, because clocks differ, and only the peer's clock counts.
     now = datetime.now(UTC)
     if now > leaf.not_valid_after_utc:
@@ -425,15 +358,13 @@ def _warn_if_out_of_validity(file: str, leaf: x509.Certificate) -> None:
         _log.warning("%s is not valid before %s", file, leaf.not_valid_before_utc.isoformat())
 
 
-def _read_root_certificates(file: str) -> bytes:
+def _read_roots(file: str) -> bytes:
     from quaestor_actors.util.pem import parse_ca_bundle  # noqa: PLC0415
 
     try:
-        return parse_ca_bundle(_read_tls_file(file, ALLOW_ALL_FLAWS_RULES, setting_index=2)).pem
+        return parse_ca_bundle(_read(file, ALLOW_ALL_FLAWS_RULES, "caCertificateFile")).pem
     except ValueError as error:
-        raise _UnusableTlsFileError(
-            file, "is unusable: it holds no certificates in PEM form", setting_index=2
-        ) from error
+        raise _UnusableError(file, "is unusable: it holds no certificates in PEM form", "caCertificateFile") from error
 
 
 def find_system_roots() -> str | None:
@@ -449,16 +380,16 @@ def find_system_roots() -> str | None:
     return named
 
 
-def _read_tls_file(path: str, rules: SecretFileRules, *, setting_index: int) -> bytes:
+def _read(path: str, rules: SecretFileRules, key: str) -> bytes:
     try:
         # A shell hands a command the output of another one in this way: `--client-key <(...)`.
-        return Path(path).read_bytes() if path.startswith(_FILE_DESCRIPTOR_PATH_PREFIXES) else load_secret(path, rules)
+        return Path(path).read_bytes() if path.startswith(_DESCRIPTOR_PATHS) else load_secret(path, rules)
     except RefusedFileError as error:
-        raise _UnusableTlsFileError(path, f"is unusable: {error}", setting_index=setting_index) from error
+        raise _UnusableError(path, f"is unusable: {error}", key) from error
     except UnresponsiveError as error:
-        raise _UnusableTlsFileError(path, "does not answer", setting_index=setting_index) from error
+        raise _UnusableError(path, "does not answer", key) from error
     except OSError as error:
-        raise _UnusableTlsFileError(path, f"cannot be read: {error.strerror}", setting_index=setting_index) from error
+        raise _UnusableError(path, f"cannot be read: {error.strerror}", key) from error
 
 
 def _build_config_error(file: str, key: str, message: str) -> ConfigError:

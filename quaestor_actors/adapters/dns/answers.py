@@ -223,7 +223,7 @@ class DnsResponder:
             return places, failure
         if places:
             servers = ((choice.location.host_name, choice.location.port) for choice in choices)
-            await self._resolver.wait_for_first_lookups(servers, max_age_s=NEW_LOCATION_LOOKUP_TIMEOUT_S)
+            await self._resolver.await_first(servers, max_age_s=NEW_LOCATION_LOOKUP_TIMEOUT_S)
         else:
             failure = await self._await_addresses([choice.location for choice in choices])
         return self._list_resolved(choices), failure

@@ -33,15 +33,15 @@ from quaestor_actors.adapters.connections.awake_timeout import AwakeTimeout, sle
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.process_relay import ProcessRelay
 from quaestor_actors.adapters.connections.server_connection import (
-    ConcurrentConnectLimiter,
+    ConnectLimiter,
     Credentials,
     ServerTarget,
+    await_connection,
     call_with_retry,
     connect,
     explain_connection_failure,
     is_server_responsive,
     to_printable_line,
-    wait_for_connection_state,
 )
 from quaestor_actors.adapters.connections.tcp import describe_connection_error, open_tcp_connection
 from quaestor_actors.core.diagnosis.other_protocol import HTTP1_ANSWER_TEXT, UNKNOWN_ANSWER_TEXT
@@ -185,7 +185,7 @@ class HealthWatch(Generic[Key]):
         self._loop, self._timing = loop, timing
         self._on_report, self._on_check = on_report, on_check
         self._may_use_other_protocol = may_use_other_protocol
-        self._connect_limit = ConcurrentConnectLimiter(MAX_CONNECTING_SERVICES, stall_timeout_s=STALL_TIMEOUT_S)
+        self._connect_limit = ConnectLimiter(MAX_CONNECTING_SERVICES, stall_timeout_s=STALL_TIMEOUT_S)
         self._watched: dict[Key, _Watched[Key]] = {}
         self._reusable: dict[ServerTarget, _SharedLink[Key]] = {}
         self._lost: set[_SharedLink[Key]] = set()
@@ -346,7 +346,7 @@ class HealthLink:
         server: ServerTarget,
         process: ProcessId | None = None,
         timing: HealthTiming,
-        connect_limit: ConcurrentConnectLimiter,
+        connect_limit: ConnectLimiter,
         choose_delay: Callable[[float, str | None], float],
         explain_unreachable: Callable[[], Awaitable[str | None]],
         on_change: Callable[[Collection[str]], None],
@@ -431,7 +431,7 @@ class HealthLink:
             # A task group that is cancelled while one of its tasks fails loses the cancellation, so it takes a flag.
             while not self._is_dropped:
                 # A connection takes a millisecond of the loop. With thousands at once, nothing else would run.
-                await self._connect_limit.throttle_to_one_per_loop_iteration()
+                await self._connect_limit.pace()
                 if (obstacle := await self._explain_unreachable()) is None:
                     await self._run_session()
                 elif self._loss is None or self._process is not None:
@@ -473,7 +473,7 @@ class HealthLink:
 
     async def _follow_channel(self, channel: grpc.aio.Channel) -> None:
         """End the session when the connection is lost. A server without `Watch` has no stream that would break."""
-        while await wait_for_connection_state(channel) is not grpc.ChannelConnectivity.READY:
+        while await await_connection(channel) is not grpc.ChannelConnectivity.READY:
             # The calls that wait for a connection fail now and end the session.
             await channel.wait_for_state_change(grpc.ChannelConnectivity.TRANSIENT_FAILURE)
         self._connected.set()
@@ -484,7 +484,7 @@ class HealthLink:
             await channel.wait_for_state_change(grpc.ChannelConnectivity.READY)
             try:
                 async with AwakeTimeout(RECONNECT_TIMEOUT_S):
-                    state = await wait_for_connection_state(channel)
+                    state = await await_connection(channel)
             except TimeoutError:
                 raise self._end_session("closed by the server, which accepts no new one") from None
             if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:

@@ -238,7 +238,7 @@ async def _check_through(relay: ProcessRelay, target: PlainTarget, check: Check)
     if (obstacle := await relay.explain_unreachable()) is not None:
         return _unreachable(target.host_name, target.port or 0, obstacle)
     result = await check()
-    return replace(result, detail=relay.replace_relay_port_in_message(result.detail))
+    return replace(result, detail=relay.hide_port(result.detail))
 
 
 # TCP and HTTP

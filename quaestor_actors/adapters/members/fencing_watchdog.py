@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import IO
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
-from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
+from quaestor_actors.adapters.machine.proc_stat import identify_self
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.adapters.members import membership, processes
 from quaestor_actors.adapters.members.launching import drop_uninherited
@@ -83,7 +83,8 @@ def main() -> None:
         lock.truncate(0)
         # Whoever finds the pid relies on this watchdog, so it must know the term by then.
         term = LeaseTermFile(directory).load()
-        lock.write(f"{os.getpid()} {read_start_ticks(os.getpid())}\n")
+        own = identify_self()
+        lock.write(f"{own.pid} {own.start_ticks}\n")
         lock.flush()
         _guard(directory, term)
 

@@ -22,53 +22,48 @@ class FileChangeDispatcher:
     """
 
     def __init__(self) -> None:
-        """Create a dispatcher that has no readers yet."""
-        self._file_watch: OneShotFileWatch | None = None
-        self._paths_by_watch: dict[int, set[Path]] = {}
+        self._watch: OneShotFileWatch | None = None
+        self._paths: dict[int, set[Path]] = {}
         self._readers: set[FileChangeSubscription] = set()
 
     def add_reader(self, reader: FileChangeSubscription) -> None:
-        """Register a reader, which is then notified of file changes until it is removed."""
-        if self._file_watch is None:
-            self._file_watch = OneShotFileWatch()
-            if self._file_watch.fd is not None:
-                asyncio.get_running_loop().add_reader(self._file_watch.fd, self._dispatch_changes)
+        if self._watch is None:
+            self._watch = OneShotFileWatch()
+            if self._watch.fd is not None:
+                asyncio.get_running_loop().add_reader(self._watch.fd, self._dispatch)
         self._readers.add(reader)
 
     def remove_reader(self, reader: FileChangeSubscription) -> None:
-        """Remove a reader, and close the inotify instance after the last one."""
         self._readers.discard(reader)
-        if not self._readers and self._file_watch is not None:
-            if self._file_watch.fd is not None:
-                asyncio.get_running_loop().remove_reader(self._file_watch.fd)
-            self._file_watch.close()
-            self._file_watch = None
-            self._paths_by_watch.clear()
+        if not self._readers and self._watch is not None:
+            if self._watch.fd is not None:
+                asyncio.get_running_loop().remove_reader(self._watch.fd)
+            self._watch.close()
+            self._watch = None
+            self._paths.clear()
 
-    def watch_next_change(self, path: Path) -> bool:
+    def watch_next(self, path: Path) -> bool:
         """Watch for a file's next change, or a directory's next new file; return whether that is possible."""
-        if self._file_watch is None:
+        if self._watch is None:
             return False
         try:
-            number = bounded.write_with_timeout(path, _add_watch, self._file_watch, path)
+            number = bounded.write_with_timeout(path, _add_watch, self._watch, path)
         except UnresponsiveError:
             return False
         if number is None:
             return False
-        self._paths_by_watch.setdefault(number, set()).add(path)
+        self._paths.setdefault(number, set()).add(path)
         return True
 
-    def _dispatch_changes(self) -> None:
-        if self._file_watch is None:
+    def _dispatch(self) -> None:
+        if self._watch is None:
             return
-        numbers, is_incomplete = self._file_watch.read_triggered_watches()
+        numbers, is_incomplete = self._watch.read_fired()
         changed = {
-            path
-            for each in (list(self._paths_by_watch) if is_incomplete else numbers)
-            for path in self._paths_by_watch.pop(each, ())
+            path for each in (list(self._paths) if is_incomplete else numbers) for path in self._paths.pop(each, ())
         }
         for reader in self._readers:
-            reader.notify_changes(changed)
+            reader.notify(changed)
 
 
 def _add_watch(watch: OneShotFileWatch, path: Path) -> int | None:
@@ -85,43 +80,40 @@ class FileChangeSubscription:
     """Tracks which of one reader's files and directories have changed since it last read them."""
 
     def __init__(self, changes: FileChangeDispatcher, paths: Iterable[Path]) -> None:
-        """Start with all files counted as changed, because the reader has read none."""
         self._dispatcher = changes
         self._paths = set(paths)
-        self._changed_paths = set(self._paths)
-        self._unwatched_paths: set[Path] = set()
-        self._change_event = asyncio.Event()
-        self._change_event.set()
+        self._changed = set(self._paths)  # the reader has read none yet
+        self._unwatched: set[Path] = set()
+        self._woken = asyncio.Event()
+        self._woken.set()
         changes.add_reader(self)
 
-    def notify_changes(self, paths: set[Path]) -> None:
-        """Record which of the reader's files are among these changed paths, and wake it if any are."""
+    def notify(self, paths: set[Path]) -> None:
         if found := self._paths & paths:
-            self._changed_paths |= found
-            self._change_event.set()
+            self._changed |= found
+            self._woken.set()
 
     async def wait_for_changes(self, timeout_s: float | None = None) -> set[Path]:
         """Wait until files have changed and return them, or return an empty set after the timeout."""
         try:
             async with asyncio.timeout(
-                min(timeout_s or POLL_INTERVAL_S, POLL_INTERVAL_S) if self._unwatched_paths else timeout_s
+                min(timeout_s or POLL_INTERVAL_S, POLL_INTERVAL_S) if self._unwatched else timeout_s
             ):
-                await self._change_event.wait()
+                await self._woken.wait()
         except TimeoutError:
-            self._changed_paths |= self._unwatched_paths
-        self._change_event.clear()
-        found, self._changed_paths = self._changed_paths, set()
+            self._changed |= self._unwatched
+        self._woken.clear()
+        found, self._changed = self._changed, set()
         # The reader reads the files after this, so it misses no change.
-        self._unwatched_paths -= found
-        self._unwatched_paths |= {path for path in found if not self._dispatcher.watch_next_change(path)}
+        self._unwatched -= found
+        self._unwatched |= {path for path in found if not self._dispatcher.watch_next(path)}
         return found
 
     def wake_reader(self) -> None:
         """Wake the reader although no file has changed."""
-        self._change_event.set()
+        self._woken.set()
 
     def close(self) -> None:
-        """Stop reporting changes to the reader."""
         self._dispatcher.remove_reader(self)
 
 
@@ -135,16 +127,16 @@ class DirectorySubscription(FileChangeSubscription):
         """Start with the directory counted as changed. One of `paths` should be in it, to notice its replacement."""
         super().__init__(changes, paths)
         self._directory, self._suffix = directory, suffix
-        self._written_paths: set[Path] = set()
+        self._written: set[Path] = set()
         self._watch_number: int | None = None
         self._inotify = inotify.Inotify()
         if self._inotify.fd is not None:
-            asyncio.get_running_loop().add_reader(self._inotify.fd, self._collect_written_paths)
+            asyncio.get_running_loop().add_reader(self._inotify.fd, self._collect)
 
-    def _collect_written_paths(self) -> None:
+    def _collect(self) -> None:
         for _, what, name in self._inotify.read_events():
             if not name or name.endswith(self._suffix):
-                self._written_paths.add(self._directory / name if what & inotify.CLOSE_WRITE else self._directory)
+                self._written.add(self._directory / name if what & inotify.CLOSE_WRITE else self._directory)
                 self.wake_reader()
 
     async def wait_for_changes(self, timeout_s: float | None = None) -> set[Path]:
@@ -153,7 +145,7 @@ class DirectorySubscription(FileChangeSubscription):
         found = await super().wait_for_changes(
             min(timeout_s or POLL_INTERVAL_S, POLL_INTERVAL_S) if is_polled else timeout_s
         )
-        found, self._written_paths = found | self._written_paths, set()
+        found, self._written = found | self._written, set()
         number = self._inotify.add_watch(self._directory, inotify.CLOSE_WRITE | inotify.MOVED_TO | inotify.MOVE_SELF)
         if number is None or number != self._watch_number:
             found.add(self._directory)
@@ -163,7 +155,6 @@ class DirectorySubscription(FileChangeSubscription):
         return found
 
     def close(self) -> None:
-        """Stop reporting changes to the reader."""
         if self._inotify.fd is not None:
             asyncio.get_running_loop().remove_reader(self._inotify.fd)
         self._inotify.close()

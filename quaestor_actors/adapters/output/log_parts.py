@@ -16,58 +16,44 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.util import paths
 from quaestor_actors.util.data_classes import dataclass
 
-_READ_BLOCK_BYTES = 65536
-"""The number of bytes to read from a log at a time.
-
-A command may read the logs of a thousand members at once.
-"""
+_BLOCK_BYTES = 65536
+"""A command may read the logs of a thousand members at once."""
 MAX_LINE_BYTES = 16 << 20
 
 TimedLines = tuple[float | None, list[bytes]]
-"""A batch of log lines with the time at which they were written.
-
-The time is in seconds since the epoch, or None if it is not known.
-"""
+"""Lines with the time at which they were written, in seconds since the epoch, or None if that is not known."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogLineQuery:
-    """A query that selects lines of a log and of its rotated files."""
+    """Selects lines of a log and of its rotated files. None means no limit."""
 
     count: int | None = None
-    """The number of lines to read from the end of the log, or None for all lines."""
+    """Counted from the end."""
     end: int | None = None
-    """The offset in the log at which to stop reading, or None for its end."""
+    """The offset in the log at which to stop."""
     max_bytes: int | None = None
-    """The maximum number of bytes to read from the end of the log, or None for no limit.
-
-    If the log is longer, one byte more than the limit is returned, and the first line may lack its beginning.
-    """
+    """Counted from the end. Of a longer log, one byte more is returned, and the first line may lack its beginning."""
     since: float | None = None
-    """The time before which lines are left out, in seconds since the epoch."""
+    """In seconds since the epoch, as `until` is."""
     until: float | None = None
-    """The time after which lines are left out, in seconds since the epoch."""
     includes_times: bool = False
-    """Whether the time at which each line was written is returned with the line."""
-    is_log_watched_by_supervisor: bool = True
-    """Whether a running supervisor still records the times at which this log is written."""
+    is_watched: bool = True
+    """Whether a supervisor still records the times at which this log is written."""
     max_line_bytes: int = MAX_LINE_BYTES
-    """The maximum length of a line in bytes. A longer line is returned in parts."""
-    read_block_bytes: int = _READ_BLOCK_BYTES
-    """The number of bytes to read at a time, which stay in memory until their lines are consumed."""
+    """A longer line is returned in parts."""
+    read_block_bytes: int = _BLOCK_BYTES
+    """These stay in memory until their lines are consumed."""
 
     @property
     def needs_times(self) -> bool:
-        """Whether the times of the lines must be looked up."""
         return self.includes_times or self.since is not None or self.until is not None
 
 
 @dataclass(frozen=True, slots=True)
 class _FileRange:
-    """A range of bytes in an open file."""
-
     file: BinaryIO
-    start_offset: int
+    start: int
     end: int
     times: LogLineTimes | None
 
@@ -86,14 +72,10 @@ class RotatedAwayError(Exception):
 
 
 def read_lines_in_order(path: Path, wanted: LogLineQuery) -> Iterator[TimedLines]:
-    """Yield the wanted lines of a log, the oldest first.
-
-    Raises:
-        OperationError: a file cannot be read.
-    """
+    """Yield the wanted lines of a log, the oldest first. Raises `OperationError` if a file cannot be read."""
     with ExitStack() as files:
-        chunks = _read_chunks_with_write_times(_open_file_ranges(path, wanted, files), wanted.read_block_bytes)
-        yield from _split_into_lines(chunks, wanted.max_line_bytes)
+        chunks = _read_pieces(_open_ranges(path, wanted, files), wanted.read_block_bytes)
+        yield from _split(chunks, wanted.max_line_bytes)
 
 
 def read_lines_newest_first(path: Path, wanted: LogLineQuery) -> Iterator[LineBlock]:
@@ -104,39 +86,38 @@ def read_lines_newest_first(path: Path, wanted: LogLineQuery) -> Iterator[LineBl
         RotatedAwayError: the older lines are gone.
     """
     with ExitStack() as files:
-        chunks = _read_chunks_backwards(_open_file_ranges(path, wanted, files), wanted.read_block_bytes)
-        yield from _split_backwards_into_lines(chunks, wanted.max_line_bytes)
+        chunks = _read_backwards(_open_ranges(path, wanted, files), wanted.read_block_bytes)
+        yield from _split_backwards(chunks, wanted.max_line_bytes)
 
 
 def read_total_size(path: Path) -> int:
-    """Return the size of a log with its rotated files, in bytes."""
-    return sum(map(read_file_size, _iter_log_and_rotated_files(path)))
+    """Return the bytes of a log with its rotated files."""
+    return sum(map(read_file_size, _list_files(path)))
 
 
 def read_inode(path: Path) -> int | None:
-    """Return the inode of a file, or None if the file does not exist."""
     try:
         return path.stat().st_ino
     except FileNotFoundError:
         return None
 
 
-def _open_file_ranges(path: Path, wanted: LogLineQuery, files: ExitStack) -> list[_FileRange]:
-    """Return the ranges of `_find_file_ranges`. Their files stay open, so a later rotation does not matter."""
+def _open_ranges(path: Path, wanted: LogLineQuery, files: ExitStack) -> list[_FileRange]:
+    """Find the ranges. Their files stay open, so a later rotation does not matter."""
     rotated = read_inode(build_rotated_path(path, 1))
-    parts = _find_file_ranges(path, wanted, files)
+    parts = _find_ranges(path, wanted, files)
     if read_inode(build_rotated_path(path, 1)) == rotated:
         return parts
     # The files were renamed meanwhile. The next rotation is a second away at least.
     files.close()
-    return _find_file_ranges(path, wanted, files)
+    return _find_ranges(path, wanted, files)
 
 
-def _find_file_ranges(path: Path, wanted: LogLineQuery, files: ExitStack) -> list[_FileRange]:
+def _find_ranges(path: Path, wanted: LogLineQuery, files: ExitStack) -> list[_FileRange]:
     """Return the byte ranges of the log files that hold the requested lines, the oldest first."""
     found: list[_FileRange] = []
     missing, remaining_bytes = wanted.count, None if wanted.max_bytes is None else wanted.max_bytes + 1
-    names = list(_iter_log_and_rotated_files(path))
+    names = list(_list_files(path))
     for name in names:
         if missing == 0 or remaining_bytes == 0:
             break
@@ -144,11 +125,9 @@ def _find_file_ranges(path: Path, wanted: LogLineQuery, files: ExitStack) -> lis
             file = files.enter_context(paths.open_regular_file(name))
             status = os.fstat(file.fileno())
             times = (
-                load_line_times(path, name, status, names, is_watched=wanted.is_log_watched_by_supervisor)
-                if wanted.needs_times
-                else None
+                load_line_times(path, name, status, names, is_watched=wanted.is_watched) if wanted.needs_times else None
             )
-            first, last = _find_time_range_offsets(file, status.st_size, times, wanted)
+            first, last = _find_period(file, status.st_size, times, wanted)
             last = last if wanted.end is None or name != path else min(wanted.end, last)
             # The very last byte ends the last line. Do not count it as the end of an earlier one.
             begin, missing = _find_tail_start(file, first, last if found else last - 1, missing)
@@ -168,24 +147,21 @@ def _find_file_ranges(path: Path, wanted: LogLineQuery, files: ExitStack) -> lis
     return found[::-1]
 
 
-def _find_time_range_offsets(
-    file: BinaryIO, size: int, times: LogLineTimes | None, wanted: LogLineQuery
-) -> tuple[int, int]:
-    """Return the byte range of a log file that holds the lines of the requested period of time."""
+def _find_period(file: BinaryIO, size: int, times: LogLineTimes | None, wanted: LogLineQuery) -> tuple[int, int]:
     if times is None or (wanted.since is None and wanted.until is None):
         return 0, size
-    begin, end = times.find_offset_range(wanted.since, wanted.until)
+    begin, end = times.find_range(wanted.since, wanted.until)
     # A line belongs to the time of its end.
-    return begin if begin >= size else _find_line_start(file, begin), end if end >= size else _find_line_start(
-        file, end
+    return (
+        begin if begin >= size else _find_line_start(file, begin),
+        end if end >= size else _find_line_start(file, end),
     )
 
 
 def _find_line_start(file: BinaryIO, offset: int) -> int:
-    """Return the start of the line that contains an offset."""
     end = offset
     while end > 0 and offset - end < MAX_LINE_BYTES:
-        begin = max(0, end - _READ_BLOCK_BYTES)
+        begin = max(0, end - _BLOCK_BYTES)
         file.seek(begin)
         if (line_end := file.read(end - begin).rfind(b"\n")) >= 0:
             return begin + line_end + 1
@@ -194,14 +170,11 @@ def _find_line_start(file: BinaryIO, offset: int) -> int:
 
 
 def _find_tail_start(file: BinaryIO, first: int, end: int, missing: int | None) -> tuple[int, int | None]:
-    """Return the offset at which the last `missing` lines of a byte range begin, and a remaining count.
-
-    The count is the number of wanted lines that the range does not have, and that must come from older files.
-    """
+    """Return the offset at which the last `missing` lines of a range begin, and how many older files must add."""
     if missing is None:
         return first, None
     while end > first:
-        begin = max(first, end - _READ_BLOCK_BYTES)
+        begin = max(first, end - _BLOCK_BYTES)
         file.seek(begin)
         block = file.read(end - begin)
         lines = block.count(b"\n")
@@ -211,13 +184,8 @@ def _find_tail_start(file: BinaryIO, first: int, end: int, missing: int | None) 
     return first, missing
 
 
-def _read_chunks_with_write_times(
-    parts: Iterable[_FileRange], block_bytes: int
-) -> Iterator[tuple[float | None, bytes]]:
-    """Yield the bytes of log file ranges in pieces, each with the time at which it was written.
-
-    That is the time of the lines that end in the piece.
-    """
+def _read_pieces(parts: Iterable[_FileRange], block_bytes: int) -> Iterator[tuple[float | None, bytes]]:
+    """Yield the bytes of the ranges in pieces, each with the time of the lines that end in it."""
     for part in parts:
         for offset, data in _read_blocks(part, block_bytes):
             if part.times is None:
@@ -226,12 +194,11 @@ def _read_chunks_with_write_times(
                 yield from part.times.split_by_time(offset, data)
 
 
-def _read_chunks_backwards(parts: list[_FileRange], block_bytes: int) -> Iterator[tuple[float | None, bytes]]:
-    """Yield the pieces of `_read_chunks_with_write_times`, the newest first."""
+def _read_backwards(parts: list[_FileRange], block_bytes: int) -> Iterator[tuple[float | None, bytes]]:
     for part in reversed(parts):
-        for end in range(part.end, part.start_offset, -block_bytes):
-            begin = max(part.start_offset, end - block_bytes)
-            blocks = _read_blocks(replace(part, start_offset=begin, end=end), block_bytes)
+        for end in range(part.end, part.start, -block_bytes):
+            begin = max(part.start, end - block_bytes)
+            blocks = _read_blocks(replace(part, start=begin, end=end), block_bytes)
             data = b"".join([block for _, block in blocks])
             if len(data) < end - begin:
                 raise RotatedAwayError
@@ -239,9 +206,8 @@ def _read_chunks_backwards(parts: list[_FileRange], block_bytes: int) -> Iterato
 
 
 def _read_blocks(part: _FileRange, block_bytes: int) -> Iterator[tuple[int, bytes]]:
-    """Yield the blocks of a log file range with their offsets."""
     try:
-        offset = part.file.seek(part.start_offset)
+        offset = part.file.seek(part.start)
         while offset < part.end and (data := part.file.read(min(block_bytes, part.end - offset))):
             yield offset, data
             offset += len(data)
@@ -249,7 +215,7 @@ def _read_blocks(part: _FileRange, block_bytes: int) -> Iterator[tuple[int, byte
         raise build_read_error(Path(part.file.name), error) from error
 
 
-def _split_into_lines(pieces: Iterable[tuple[float | None, bytes]], longest: int) -> Iterator[TimedLines]:
+def _split(pieces: Iterable[tuple[float | None, bytes]], longest: int) -> Iterator[TimedLines]:
     at: float | None = None
     begun: list[bytes] = []
     length = 0
@@ -267,7 +233,7 @@ def _split_into_lines(pieces: Iterable[tuple[float | None, bytes]], longest: int
         yield at, [b"".join(begun)]
 
 
-def _split_backwards_into_lines(pieces: Iterable[tuple[float | None, bytes]], longest: int) -> Iterator[LineBlock]:
+def _split_backwards(pieces: Iterable[tuple[float | None, bytes]], longest: int) -> Iterator[LineBlock]:
     """Split pieces of a log that come newest first. A line has the time of the piece that holds its end."""
     line: bytes | None = None
     line_at, is_cut = None, False
@@ -294,7 +260,7 @@ def _split_backwards_into_lines(pieces: Iterable[tuple[float | None, bytes]], lo
         yield LineBlock(line_at, [line], may_be_cut_at_start=True, is_cut_at_end=is_cut)
 
 
-def _iter_log_and_rotated_files(path: Path) -> Iterator[Path]:
+def _list_files(path: Path) -> Iterator[Path]:
     """Yield a file and its rotated files, the newest first."""
     yield path
     for number in count(1):
@@ -304,5 +270,4 @@ def _iter_log_and_rotated_files(path: Path) -> Iterator[Path]:
 
 
 def build_read_error(file: Path, error: OSError) -> OperationError:
-    """Build the `OperationError` that tells the user why a log file cannot be read."""
     return OperationError(f"cannot read {file}: {error.strerror}")

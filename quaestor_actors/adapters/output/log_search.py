@@ -32,13 +32,12 @@ class MemberSearch:
     member: str
     path: Path
     query: LogLineQuery
-    """The lines to search."""
     count: int | None
-    """The number of lines after which the search ends, or None for no limit."""
+    """The search ends after this many lines."""
     max_bytes: int
     """The search ends when its lines take more than this."""
     deadline: float
-    """The monotonic time at which the search ends."""
+    """By the monotonic clock."""
     secrets: frozenset[str] = field(repr=False)
 
 

@@ -19,51 +19,30 @@ from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.data_classes import dataclass
 
 TimedLine = tuple[float | None, bytes]
-"""A log line with the time at which it was written.
+"""A line with the time at which it was written, in seconds since the epoch, or None if that is not known."""
 
-The time is in seconds since the epoch, or None if it is not known.
-"""
-
-_READ_BLOCK_BYTES = 65536
+_BLOCK_BYTES = 65536
 MAX_READ_BYTES = 4 << 20
-"""The maximum number of bytes that one call reads from a log file.
-
-The next calls read the rest.
-"""
-_MAX_PARTIAL_LINE_BYTES = 1 << 20
-"""The maximum bytes of an unfinished log line that a reader holds back until the line is complete.
-
-The limit exists because these bytes are part of the reader's position, which may be sent to another host and back.
-"""
-_MAX_ROTATION_DURATION_S = 5.0
+"""Of one file in one call. The next calls read the rest."""
+_MAX_REST_BYTES = 1 << 20
+"""Of an unfinished line. It is part of the reader's position, which may be sent to another host and back."""
+_MAX_ROTATION_S = 5.0
 """The seconds after which the writer of a log has certainly left the file that was rotated."""
 _EXCERPT_TAIL_BYTES = 8192
-"""The number of bytes that `read_log_excerpt` reads from the end of a file."""
-_ERROR_SEARCH_TAIL_BYTES = 32768
-"""The number of bytes at the end of a log in which `read_last_error` searches for an error.
-
-An error may be above a long stack trace.
-"""
+_ERROR_TAIL_BYTES = 32768
+"""An error may be above a long stack trace."""
 _MAX_LINE_CHARS = 4000
-"""The maximum number of characters that are read of a line."""
 _MAX_EXCERPT_CHARS = 500
-"""The maximum number of characters in an excerpt of a member's log.
-
-The status of thousands of failing members must fit one message.
-"""
-_MAX_FOREIGN_LINES_AFTER_ERROR = 10
-"""The maximum number of lines at the end of a log that are skipped in the search for an error line.
-
-This applies if two processes share the log, so that the other one may have written after the error.
-"""
-_EXCERPT_LINE_SEPARATOR = " | "
+"""The status of thousands of failing members must fit one message."""
+_MAX_FOREIGN_LINES = 10
+"""If two processes share a log, the other one may have written this many lines after the error."""
+_SEPARATOR = " | "
 _ELLIPSIS = "…"
 _NUMBERS = re.compile(r"\d+")
-_REPLACEMENT_CHARACTER_RUN = re.compile("\ufffd{2,}")
+_UNREADABLE_RUN = re.compile("\ufffd{2,}")
 
 
 def build_log_path(directory: Path, member_id: str) -> Path:
-    """Return the path of a member's log file."""
     return directory / f"{member_id.replace('/', '-')}.log"
 
 
@@ -86,32 +65,25 @@ def read_log_excerpt(
     until: int | None = None,
     count: int = 3,
     max_chars: int = _MAX_EXCERPT_CHARS,
-    separator: str = _EXCERPT_LINE_SEPARATOR,
+    separator: str = _SEPARATOR,
     foreign: Container[str] = (),
     mask: Callable[[str], str] = str,
 ) -> str:
-    """Return the last lines that were written to a file since it had a certain size, as one printable line.
+    """Return the last lines of a file as one printable line, or "" if there are none or it cannot be read.
 
     Lines are joined without empty lines, control characters and colours. If the last line alone is too long,
     its middle is left out: programs name the error at the beginning, and the remedy at the end. Invalid UTF-8 becomes
     replacement characters.
 
     Args:
-        path: the file.
-        since: its size when the writer started. If the file is shorter now, it was rotated, and all of it counts.
+        since: the file's size when the writer started. If it is shorter now, it was rotated, and all of it counts.
         until: its size when the writer ended; None: all of it counts.
-        count: the maximum number of lines.
-        max_chars: the maximum length of the result.
-        separator: between the lines.
         foreign: the result of `read_line_shapes` for another writer of the file. Such lines at the end are left out.
         mask: returns a line without secrets. It gets the line before that is cut to `max_chars`.
-
-    Returns:
-        The lines, oldest first; empty if there are none or the file cannot be read.
     """
-    pieces = _drop_foreign_end(_try_read_tail(path, since, until, _EXCERPT_TAIL_BYTES), foreign)
+    pieces = _drop_foreign_end(_try_tail(path, since, until, _EXCERPT_TAIL_BYTES), foreign)
     # Hundreds of members may end together, so this handles only the lines that will be shown.
-    cleaned = (_make_printable(mask(_truncate_line(piece, _MAX_LINE_CHARS))) for piece in reversed(pieces) if piece)
+    cleaned = (_make_printable(mask(_cut(piece, _MAX_LINE_CHARS))) for piece in reversed(pieces) if piece)
     masked_lines = (mask(line) for line in cleaned if line.strip(_ELLIPSIS))
     return _join_lines(list(islice(masked_lines, count)), max_chars, separator)
 
@@ -127,22 +99,16 @@ def read_last_error(
 ) -> str:
     """Return the log line with the error that ended a process, or an empty string if there is none.
 
-    Args:
-        path: the file.
-        since: its size when the writer started, as for `read_log_excerpt`.
-        until: its size when the writer ended, likewise.
-        is_shared: whether another process writes to the same file. Its lines may follow the error.
-        foreign: likewise.
-        mask: likewise.
+    If the file `is_shared`, lines of another process may follow the error. The rest is as for `read_log_excerpt`.
     """
     from quaestor_actors.core.member.last_error import find_error_line  # noqa: PLC0415 - its patterns are slow to compile
 
     lines = [
-        TERMINAL_SEQUENCE.sub("", _truncate_line(line, _MAX_LINE_CHARS))
-        for line in _drop_foreign_end(_try_read_tail(path, since, until, _ERROR_SEARCH_TAIL_BYTES), foreign)
+        TERMINAL_SEQUENCE.sub("", _cut(line, _MAX_LINE_CHARS))
+        for line in _drop_foreign_end(_try_tail(path, since, until, _ERROR_TAIL_BYTES), foreign)
     ]
     error = find_error_line(lines)
-    for count in range(1, min(len(lines), _MAX_FOREIGN_LINES_AFTER_ERROR + 1) if is_shared and not error else 0):
+    for count in range(1, min(len(lines), _MAX_FOREIGN_LINES + 1) if is_shared and not error else 0):
         if error := find_error_line(lines[:-count]):
             break
     return _join_lines([mask(_make_printable(mask(error)))], _MAX_EXCERPT_CHARS)
@@ -150,7 +116,7 @@ def read_last_error(
 
 def read_line_shapes(path: Path, *, since: int, until: int) -> frozenset[str]:
     """Return the last lines between two offsets without their numbers, to recognise further ones of their writer."""
-    lines = _try_read_tail(path, since, until, _ERROR_SEARCH_TAIL_BYTES) if since < until else []
+    lines = _try_tail(path, since, until, _ERROR_TAIL_BYTES) if since < until else []
     return frozenset(_NUMBERS.sub("", line) for line in lines)
 
 
@@ -160,8 +126,7 @@ def _drop_foreign_end(lines: list[str], foreign: Container[str]) -> list[str]:
     return lines
 
 
-def _try_read_tail(path: Path, since: int, until: int | None, max_bytes: int) -> list[str]:
-    """Return the last lines of a file between two offsets, or an empty list if it cannot be read."""
+def _try_tail(path: Path, since: int, until: int | None, max_bytes: int) -> list[str]:
     try:
         return bounded.read_with_timeout(path, _read_tail, path, since, until, max_bytes)
     except OSError:
@@ -183,11 +148,8 @@ def _read_tail(path: Path, since: int, until: int | None, max_bytes: int) -> lis
     return pieces[1:] if len(pieces) > 1 else [_ELLIPSIS + pieces[0]]
 
 
-def _truncate_line(line: str, max_chars: int) -> str:
-    """Cut a long line to a maximum length, and end it with an ellipsis.
-
-    The code that masks secrets needs the ellipsis to know that the line may end in the middle of a secret.
-    """
+def _cut(line: str, max_chars: int) -> str:
+    """Cut a long line. The ellipsis tells the masking that the line may end in the middle of a secret."""
     return line if len(line) <= max_chars else line[: max_chars - len(_ELLIPSIS)] + _ELLIPSIS
 
 
@@ -195,20 +157,17 @@ def _make_printable(text: str) -> str:
     plain = TERMINAL_SEQUENCE.sub("", text)
     if not plain.isprintable():
         plain = "".join(char if char.isprintable() else " " for char in plain)
-    return " ".join(_REPLACEMENT_CHARACTER_RUN.sub("\ufffd", plain).split())
+    return " ".join(_UNREADABLE_RUN.sub("\ufffd", plain).split())
 
 
-def _join_lines(newest_first: list[str], max_chars: int, separator: str = _EXCERPT_LINE_SEPARATOR) -> str:
-    """Join as many of the newest lines as fit into `max_chars`.
-
-    The very last line is shortened if it does not fit.
-    """
+def _join_lines(newest_first: list[str], max_chars: int, separator: str = _SEPARATOR) -> str:
+    """Join as many of the newest lines as fit. The very last line is shortened if it does not."""
     if not newest_first:
         return ""
     joined = newest_first[0]
     if len(joined) > max_chars:
         end = (max_chars - len(_ELLIPSIS)) // 2
-        joined = _truncate_line(joined, max_chars - end) + joined[len(joined) - end :]
+        joined = _cut(joined, max_chars - end) + joined[len(joined) - end :]
     for line in newest_first[1:]:
         longer = line + separator + joined
         if len(longer) > max_chars:
@@ -218,11 +177,7 @@ def _join_lines(newest_first: list[str], max_chars: int, separator: str = _EXCER
 
 
 def read_last_lines(path: Path, wanted: int | None) -> list[bytes]:
-    """Return the last `wanted` lines (None: all) of a log and its rotated files as a list, which must fit into memory.
-
-    Raises:
-        OperationError: a file cannot be read.
-    """
+    """Return the last lines (None: all) of a log and its rotated files, which must fit into memory."""
     return [line for _, lines in read_lines_in_order(path, LogLineQuery(count=wanted)) for line in lines]
 
 
@@ -253,23 +208,15 @@ class LogTailReader:
         max_read_bytes: int = MAX_READ_BYTES,
         max_line_bytes: int | None = None,
     ) -> None:
-        """Start reading after the log's current last whole line, or from a saved position.
-
-        Args:
-            path: the file.
-            position: where another reader has stopped, or None to start after the last whole line.
-            max_read_bytes: how many bytes one call reads at most of a file; the next calls read the rest.
-            max_line_bytes: a longer line may be returned in parts. None: as `max_read_bytes`.
-        """
+        """Start at `position`, or else after the last whole line. A line above `max_line_bytes` may come in parts."""
         self._path = path
         self._rotated_path = build_rotated_path(path, 1)
         self._max_read_bytes = max_read_bytes
-        self._max_rest_bytes = min(max_line_bytes or max_read_bytes, _MAX_PARTIAL_LINE_BYTES)
+        self._max_rest_bytes = min(max_line_bytes or max_read_bytes, _MAX_REST_BYTES)
         if position is None:
             position = OutputPosition(offset=_find_end_of_last_line(path), rotated=read_inode(self._rotated_path))
         self.start_offset = position.offset
         self.position = position
-        """The current position in the log, from which another reader can continue."""
         self.has_unread_output = False
         """Whether the last call of `read_new_lines` left some output unread."""
         self.has_missed_lines = False
@@ -285,7 +232,7 @@ class LogTailReader:
         # During a rotation, the newest rotated file has no name for a moment.
         rotated = read_inode(self._rotated_path) or at.rotated
         if rotated != at.rotated:
-            number, is_gone = self._find_rotation_number(at)
+            number, is_gone = self._find_number(at)
             if is_gone:
                 # Continue with the oldest content that is certainly new.
                 self.position = OutputPosition(
@@ -294,28 +241,28 @@ class LogTailReader:
                 self.has_missed_lines = self.has_unread_output = True
                 return []
             if number > 1:
-                return self._read_from_older_rotated_file(number, at)
+                return self._read_older(number, at)
             is_over = self._is_rotation_over()
-            missed = _read_at_offset(self._rotated_path, offset, max_bytes=self._max_read_bytes)
+            missed = _read_at(self._rotated_path, offset, max_bytes=self._max_read_bytes)
             data += missed
             if len(missed) == self._max_read_bytes or not is_over:
                 self.has_unread_output = len(missed) == self._max_read_bytes
                 self.last_write_at = _read_mtime(self._rotated_path)
-                lines, rest = self._split_whole_lines(data)
+                lines, rest = self._split(data)
                 self.position = replace(at, offset=offset + len(missed), rest=rest, is_rotating=True)
                 return lines
             offset = 0
         elif _read_size(self._path) < offset:
             # The file was truncated without a copy of its content.
             offset = 0
-        new = _read_at_offset(self._path, offset, max_bytes=self._max_read_bytes)
+        new = _read_at(self._path, offset, max_bytes=self._max_read_bytes)
         if read_inode(self._rotated_path) not in {None, rotated}:
             # The log was rotated in this moment.
             self.has_unread_output = True
             return []
         self.last_write_at = _read_mtime(self._path)
         self.has_unread_output = len(new) == self._max_read_bytes
-        lines, rest = self._split_whole_lines(data + new)
+        lines, rest = self._split(data + new)
         self.position = OutputPosition(offset=offset + len(new), rotated=rotated, rest=rest)
         return lines
 
@@ -325,49 +272,41 @@ class LogTailReader:
             copy = self._rotated_path.stat()
         except FileNotFoundError:
             return False
-        if time.time() - copy.st_ctime > _MAX_ROTATION_DURATION_S:
+        if time.time() - copy.st_ctime > _MAX_ROTATION_S:
             return True
         if (size := _read_size(self._path)) < copy.st_size:
             return size > 0
         # A busy member has soon written as much again. Before, the file begins with the content of the copy.
         begin = max(0, copy.st_size - _EXCERPT_TAIL_BYTES)
-        ends = {
-            _read_at_offset(path, begin, max_bytes=copy.st_size - begin) for path in (self._path, self._rotated_path)
-        }
+        ends = {_read_at(path, begin, max_bytes=copy.st_size - begin) for path in (self._path, self._rotated_path)}
         return len(ends) > 1
 
-    def _find_rotation_number(self, at: OutputPosition) -> tuple[int, bool]:
-        """Return the number N of the rotated file `NAME.N` that now holds a reader's position, and a flag.
-
-        The flag is True if the content at that position no longer exists.
-        """
+    def _find_number(self, at: OutputPosition) -> tuple[int, bool]:
+        """Return the N of the file `NAME.N` that now holds a position, and whether the content there is gone."""
         number = 1
         while (older := read_inode(build_rotated_path(self._path, number + 1))) not in {None, at.rotated}:
             number += 1
         # A reader may have got some lines that the copy lacks.
-        is_shorter = _read_size(build_rotated_path(self._path, number)) + _MAX_PARTIAL_LINE_BYTES < at.offset
+        is_shorter = _read_size(build_rotated_path(self._path, number)) + _MAX_REST_BYTES < at.offset
         return number, is_shorter or (number > 1 and older != at.rotated)
 
-    def _read_from_older_rotated_file(self, number: int, at: OutputPosition) -> list[bytes]:
-        """Return the next unread lines from `NAME.2` or an older file, and advance the position.
-
-        This is needed if the log was rotated several times since the last read.
-        """
+    def _read_older(self, number: int, at: OutputPosition) -> list[bytes]:
+        """Read on in `NAME.2` or an older file, after several rotations since the last read."""
         path = build_rotated_path(self._path, number)
-        new, inode = _read_at_offset(path, at.offset, max_bytes=self._max_read_bytes), read_inode(path)
+        new, inode = _read_at(path, at.offset, max_bytes=self._max_read_bytes), read_inode(path)
         self.has_unread_output = True
-        if self._find_rotation_number(at) != (number, False):
+        if self._find_number(at) != (number, False):
             # The files were renamed meanwhile.
             return []
         self.last_write_at = _read_mtime(path)
-        lines, rest = self._split_whole_lines(at.rest + new)
+        lines, rest = self._split(at.rest + new)
         if len(new) == self._max_read_bytes:
             self.position = replace(at, offset=at.offset + len(new), rest=rest)
         else:
             self.position = OutputPosition(offset=0, rotated=inode, rest=rest)
         return lines
 
-    def _split_whole_lines(self, data: bytes) -> tuple[list[bytes], bytes]:
+    def _split(self, data: bytes) -> tuple[list[bytes], bytes]:
         """Split bytes into whole lines and the beginning of an unfinished line."""
         whole, end, rest = data.rpartition(b"\n")
         if len(rest) > self._max_rest_bytes:
@@ -392,13 +331,13 @@ def _read_size(path: Path) -> int:
 
 def _find_end_of_last_line(path: Path) -> int:
     size = _read_size(path)
-    begin = max(0, size - _READ_BLOCK_BYTES)
-    data = _read_at_offset(path, begin)
+    begin = max(0, size - _BLOCK_BYTES)
+    data = _read_at(path, begin)
     # Do not wait for the end of a line that is longer than a block.
     return begin + (data.rfind(b"\n") + 1 if b"\n" in data or not begin else len(data))
 
 
-def _read_at_offset(path: Path, offset: int, *, max_bytes: int = MAX_READ_BYTES) -> bytes:
+def _read_at(path: Path, offset: int, *, max_bytes: int = MAX_READ_BYTES) -> bytes:
     try:
         with paths.open_regular_file(path) as file:
             file.seek(offset)

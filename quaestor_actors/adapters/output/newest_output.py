@@ -35,12 +35,12 @@ _ROUNDING_ERROR_S = 0.001
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutputSelection:
-    """The lines that are wanted of several members."""
+    """The lines that are wanted of several members. None means no limit."""
 
     count: int | None = None
-    """The greatest number of lines of each member, or None for any number."""
+    """Of each member."""
     limit: int | None = None
-    """The greatest number of lines of all members together, or None for any number."""
+    """Of all members together."""
     max_bytes: int
     since: float | None = None
     until: float | None = None
@@ -54,7 +54,6 @@ class OutputSelection:
 
     @property
     def lines_per_member(self) -> int | None:
-        """The greatest number of lines that one member can contribute, or None for any number."""
         return min((each for each in (self.count, self.limit) if each is not None), default=None)
 
 
@@ -65,14 +64,8 @@ def collect_newest_output(
 
     The members share the time. Small logs come first, and leave their time to large ones.
 
-    Args:
-        files: the logs by member.
-        wanted: the lines.
-        process: has the pattern that the lines must match, or None for all lines.
-        found: the collection.
-
-    Raises:
-        OperationError: a file cannot be read, or the process has failed.
+    `files` are the logs by member. Without a `process`, which has the pattern, all lines match.
+    Raises `OperationError` if a file cannot be read, or the process has failed.
     """
     begun_at = time.monotonic()
     count = wanted.lines_per_member
@@ -100,7 +93,7 @@ def collect_newest_output(
             since=wanted.since if earliest is None else max(wanted.since or 0.0, earliest - _ROUNDING_ERROR_S),
             until=wanted.until,
             includes_times=True,
-            is_log_watched_by_supervisor=wanted.is_watched,
+            is_watched=wanted.is_watched,
             max_line_bytes=MAX_SEARCHED_LINE_BYTES,
         )
         search = MemberSearch(
@@ -119,12 +112,7 @@ def collect_newest_output(
 
 
 def find_unread_files(files: Mapping[str, Path], *, since: float | None) -> list[OutputGap]:
-    """Return a gap for each member with a rotated file that is not read, and may have lines after `since`.
-
-    Args:
-        files: the logs by member.
-        since: the time of the earliest wanted line, or None for no limit.
-    """
+    """Return a gap for each member with a rotated file that is not read, and may have lines after `since`."""
     unread: dict[str, set[str]] = {}
     # Reading the logs reports an error.
     with suppress(OSError):

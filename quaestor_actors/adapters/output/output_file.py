@@ -24,17 +24,13 @@ from quaestor_actors.util import bounded, mounts, system_calls
 from quaestor_actors.util.atomic_file import PRIVATE_MODE
 from quaestor_actors.util.data_classes import dataclass
 
-_STDOUT_AND_STDERR_FDS = (1, 2)
-_QUIET_CHECKS_UNTIL_NO_RECENT_OUTPUT = 10
-_QUIET_CHECKS_UNTIL_POLLING_STOPS = 2
-_MAX_BYTES_KEPT_OF_REMOVED_LOG = 65536
-"""The maximum bytes to recover from the end of a log that was removed while no supervisor ran.
-
-Older output is not recovered, on the assumption that the user wanted to remove it.
-"""
-LOG_IN_MEMORY_PROBLEM_LABEL = "log in memory"
-"""The problem label of a member that writes to memory, because its log could not be opened."""
-_TRANSIENT_LOG_OPEN_ERRNOS = frozenset(
+_OUTPUT_FDS = (1, 2)
+_CHECKS_UNTIL_QUIET = 10
+_CHECKS_UNTIL_IDLE = 2
+_MAX_RECOVERED_BYTES = 65536
+"""Of a log that was removed while no supervisor ran. The user has probably wanted to remove the older output."""
+LOG_IN_MEMORY = "log in memory"
+_PASSING_ERRORS = frozenset(
     {
         errno.ENOSPC,
         errno.EDQUOT,
@@ -47,15 +43,9 @@ _TRANSIENT_LOG_OPEN_ERRNOS = frozenset(
         errno.EAGAIN,
     }
 )
-"""The error numbers of temporary failures to open a log file.
-
-The causes are a full, broken or unresponsive disk, or a removed directory.
-"""
-_MAX_BUFFERED_OUTPUT_BYTES = 10_000_000
-"""The maximum bytes of output that are buffered while they cannot be moved to the log.
-
-Beyond this limit, the buffered output is discarded.
-"""
+"""A full, broken or unresponsive disk, or a removed directory."""
+_MAX_BUFFERED_BYTES = 10_000_000
+"""Beyond this, output that cannot be moved to the log is discarded."""
 
 
 def open_output(path: Path) -> int:
@@ -67,7 +57,7 @@ def open_output(path: Path) -> int:
     try:
         return bounded.write_with_timeout(path, _open_to_append, path, release=os.close)
     except OSError as error:
-        if error.errno not in _TRANSIENT_LOG_OPEN_ERRNOS:
+        if error.errno not in _PASSING_ERRORS:
             raise
     return open_memory_log_buffer(path)
 
@@ -88,7 +78,6 @@ def open_quaestor_process_log(path: Path) -> int:
 
 
 def open_memory_log_buffer(path: Path) -> int:
-    """Open a file in memory that buffers the output for a log."""
     held = system_calls.memfd_create(path.name)
     fcntl.fcntl(held, fcntl.F_SETFL, os.O_APPEND)
     return held
@@ -99,9 +88,8 @@ class LogFileProblem:
     """A problem with a log file: it was removed or renamed, or could not be opened."""
 
     label: str
-    """A short label for the problem, such as `log removed`, which reads like the name of a state."""
+    """Reads like the name of a state, such as `log removed`."""
     reason: str
-    """A sentence that explains the problem to the user."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,11 +113,11 @@ class MemberLogFile:
     ) -> None:
         """`found` is the file's status at the start of the process."""
         self.path, self.process = path, process
-        self.descriptors: tuple[int, ...] = _STDOUT_AND_STDERR_FDS
+        self.descriptors: tuple[int, ...] = _OUTPUT_FDS
         """Those by which the process may have the file open."""
         self._find_relay = find_relay
-        self._device_and_inode: tuple[int, int] | None = None
-        """Of the file that gets the output."""
+        self._identity: tuple[int, int] | None = None
+        """The device and inode of the file that gets the output."""
         self._size = 0
         """Of that file at the last check. If it has left the path, the output to be moved begins there."""
         self._is_at_path = False
@@ -138,23 +126,23 @@ class MemberLogFile:
         self._times = WriteTimeRecorder(path, found)
 
     @property
-    def has_no_recent_output(self) -> bool:
-        return self._quiet_checks >= _QUIET_CHECKS_UNTIL_NO_RECENT_OUTPUT
+    def is_quiet(self) -> bool:
+        return self._quiet_checks >= _CHECKS_UNTIL_QUIET
 
     @property
-    def inode_and_size_if_idle(self) -> tuple[int, int] | None:
+    def idle_mark(self) -> tuple[int, int] | None:
         """The inode and size of a log that needs no polling until it changes, or None if it still does."""
-        is_idle = self._quiet_checks >= _QUIET_CHECKS_UNTIL_POLLING_STOPS and not self._times.has_failed_index_write
-        return (self._device_and_inode[1], self._size) if is_idle and self._device_and_inode else None
+        is_idle = self._quiet_checks >= _CHECKS_UNTIL_IDLE and not self._times.is_failing
+        return (self._identity[1], self._size) if is_idle and self._identity else None
 
     @property
-    def buffered_output_path(self) -> Path | None:
+    def buffer_path(self) -> Path | None:
         """The path of the file in memory, if that has output which could not be moved to the log."""
         if not self._is_at_path:
             link = Path(f"/proc/{self._writer.pid}/fd/{self.descriptors[0]}")
             # The process may have ended, or belong to another user.
             with contextlib.suppress(OSError):
-                return link if _is_memory_buffer_of_log(link.readlink(), self.path) and link.stat().st_size else None
+                return link if _is_buffer(link.readlink(), self.path) and link.stat().st_size else None
         return None
 
     def check_file(self) -> LogFileProblem | None:
@@ -172,18 +160,14 @@ class MemberLogFile:
                 problem = bounded.write_with_timeout(self.path, self._recover, link)
         except OSError as error:
             self._quiet_checks = 0
-            if (buffer := self.buffered_output_path) and rotation.read_file_size(buffer) > _MAX_BUFFERED_OUTPUT_BYTES:
+            if (buffer := self.buffer_path) and rotation.read_file_size(buffer) > _MAX_BUFFERED_BYTES:
                 os.truncate(buffer, 0)
             raise LogRotationError(self.path, error.strerror or str(error)) from error
         before, self._last_problem = self._last_problem, problem
         return None if problem == before else problem
 
     def rotate(self, *, max_bytes: int, files: int) -> bool:
-        """Rotate the file if it was too large at the last check; see `rotation.rotate`.
-
-        Raises:
-            LogRotationError: the file cannot be rotated.
-        """
+        """Rotate the file if it was too large at the last check; see `rotation.rotate`."""
         if not 0 < max_bytes <= (self._size if self._is_at_path else rotation.read_file_size(self.path)):
             return False
         try:
@@ -211,7 +195,7 @@ class MemberLogFile:
             named = os.stat(self.path)  # noqa: PTH116 - a third faster, for each member in each second
         except FileNotFoundError:
             named = None
-        if named is None or self._device_and_inode != (named.st_dev, named.st_ino):
+        if named is None or self._identity != (named.st_dev, named.st_ino):
             self._quiet_checks = 0
             if (link := self._find_output()) is not None and (
                 named is None or not os.path.samestat(named, link.stat())
@@ -219,10 +203,10 @@ class MemberLogFile:
                 return link
             if named is None:
                 return None
-            self._device_and_inode, self._size = (named.st_dev, named.st_ino), -1
+            self._identity, self._size = (named.st_dev, named.st_ino), -1
         self._quiet_checks = self._quiet_checks + 1 if self._size == named.st_size else 0
         self._size = named.st_size
-        if self._quiet_checks == 0 or self._times.has_failed_index_write:
+        if self._quiet_checks == 0 or self._times.is_failing:
             self._times.record_write(named)
         return None
 
@@ -233,12 +217,12 @@ class MemberLogFile:
             link = Path(f"/proc/{writer.pid}/fd/{number}")
             # The process may have ended, or closed its output, or belong to another user.
             with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):
-                if _is_memory_buffer_of_log(name := link.readlink(), self.path):
+                if _is_buffer(name := link.readlink(), self.path):
                     return link
                 # A file system that was unmounted may not answer.
                 if mounts.is_on_same_mount(writer.pid, number, self.path) and stat.S_ISREG((at := link.stat()).st_mode):
-                    is_known = writer != self.process or self._device_and_inode == (at.st_dev, at.st_ino)
-                    if is_known or _matches_log_path(name, self.path):
+                    is_known = writer != self.process or self._identity == (at.st_dev, at.st_ino)
+                    if is_known or _is_log(name, self.path):
                         return link
         return None
 
@@ -246,10 +230,10 @@ class MemberLogFile:
         """Move the new output to the log's path. In a renamed file it may stay, if a relay now leaves that."""
         name, written = link.readlink(), os.open(link, os.O_RDWR | os.O_CLOEXEC)
         try:
-            status, is_in_memory = os.fstat(written), _is_memory_buffer_of_log(name, self.path)
-            if self._device_and_inode != (status.st_dev, status.st_ino):
-                self._device_and_inode = status.st_dev, status.st_ino
-                new_bytes = 0 if status.st_nlink else _MAX_BYTES_KEPT_OF_REMOVED_LOG
+            status, is_in_memory = os.fstat(written), _is_buffer(name, self.path)
+            if self._identity != (status.st_dev, status.st_ino):
+                self._identity = status.st_dev, status.st_ino
+                new_bytes = 0 if status.st_nlink else _MAX_RECOVERED_BYTES
                 self._size = 0 if is_in_memory else max(0, status.st_size - new_bytes)
             if status.st_nlink and self._find_relay():
                 self._times.record_write(status)
@@ -262,7 +246,7 @@ class MemberLogFile:
             os.close(written)
         if is_in_memory:
             reason = f"{self.path} could not be written, so the output has waited in memory"
-            return LogFileProblem(LOG_IN_MEMORY_PROBLEM_LABEL, reason)
+            return LogFileProblem(LOG_IN_MEMORY, reason)
         if status.st_nlink:
             return LogFileProblem("log renamed", f"{self.path} was renamed: its previous content is in {name}")
         return LogFileProblem("log removed", f"{self.path} was removed, and is written again")
@@ -272,10 +256,10 @@ def writes_to_removed_file(path: Path, process: ProcessId) -> bool:
     """Return whether a process still writes its output to a log that was deleted from this path."""
     if read_start_ticks(process.pid) != process.start_ticks:
         return False
-    for number in _STDOUT_AND_STDERR_FDS:
+    for number in _OUTPUT_FDS:
         link = Path(f"/proc/{process.pid}/fd/{number}")
         try:
-            if _matches_log_path(link.readlink(), path) and link.stat().st_nlink == 0:
+            if _is_log(link.readlink(), path) and link.stat().st_nlink == 0:
                 return True
         except OSError:
             # The process has ended, or belongs to another user.
@@ -283,14 +267,12 @@ def writes_to_removed_file(path: Path, process: ProcessId) -> bool:
     return False
 
 
-def _matches_log_path(name: Path, path: Path) -> bool:
+def _is_log(name: Path, path: Path) -> bool:
     """Return whether the name of an open file in /proc is, or begins with, a member's log path."""
-    return _is_memory_buffer_of_log(name, path) or (
-        name.name.startswith(path.name) and name.parent == path.parent.resolve()
-    )
+    return _is_buffer(name, path) or (name.name.startswith(path.name) and name.parent == path.parent.resolve())
 
 
-def _is_memory_buffer_of_log(name: Path, path: Path) -> bool:
+def _is_buffer(name: Path, path: Path) -> bool:
     return name == Path(f"/memfd:{path.name} (deleted)")
 
 

@@ -16,20 +16,14 @@ from typing import TextIO, cast
 from quaestor_actors.util import bounded
 
 MAX_PENDING_WRITES = 10_000
-"""The maximum number of writes that are queued while the stream is blocked.
-
-Older ones are dropped.
-"""
+"""While the stream is blocked, older writes are dropped."""
 
 
 def make_stream_nonblocking(stream: TextIO, *, keep_file: Callable[[], None] = lambda: None) -> TextIO:
     """Wrap a stream so that its writes never block, but are queued until they are possible.
 
-    The wrapper ignores a closed or full file.
-
-    Args:
-        stream: has the descriptor; one without a descriptor never blocks, and is returned itself.
-        keep_file: runs before and after a write, and may block, too.
+    The wrapper ignores a closed or full file. A stream without a descriptor never blocks, and is returned itself.
+    `keep_file` runs before and after a write, and may block, too.
     """
     try:
         stream.fileno()
@@ -41,35 +35,31 @@ def make_stream_nonblocking(stream: TextIO, *, keep_file: Callable[[], None] = l
 class _NonBlockingStream(io.TextIOBase):
     def __init__(self, stream: TextIO, keep_file: Callable[[], None]) -> None:
         self._stream = stream
-        self._maintain_log_file = keep_file
-        self._pending_texts: deque[str] = deque(maxlen=MAX_PENDING_WRITES)
-        self._writer_lock = threading.Lock()
+        self._keep_file = keep_file
+        self._pending: deque[str] = deque(maxlen=MAX_PENDING_WRITES)
+        self._lock = threading.Lock()
         self._pid = os.getpid()
 
     def write(self, text: str, /) -> int:
         """Write a text, with one system call if possible: several processes may write to the same file."""
         if self._pid != os.getpid():
             # The parent writes what waited at the fork.
-            self._pending_texts, self._writer_lock, self._pid = (
-                deque(maxlen=MAX_PENDING_WRITES),
-                threading.Lock(),
-                os.getpid(),
-            )
-        self._pending_texts.append(text)
-        if self._writer_lock.acquire(blocking=False):
-            bounded.BackgroundCall(self._write_pending_texts).wait(bounded.current_timeout_s())
+            self._pending, self._lock, self._pid = (deque(maxlen=MAX_PENDING_WRITES), threading.Lock(), os.getpid())
+        self._pending.append(text)
+        if self._lock.acquire(blocking=False):
+            bounded.BackgroundCall(self._drain).wait(bounded.current_timeout_s())
         return len(text)
 
-    def _write_pending_texts(self) -> None:
+    def _drain(self) -> None:
         while True:
             try:
-                self._maintain_log_file()
-                while self._pending_texts:
-                    self._write_now(self._pending_texts.popleft())
-                self._maintain_log_file()
+                self._keep_file()
+                while self._pending:
+                    self._write_now(self._pending.popleft())
+                self._keep_file()
             finally:
-                self._writer_lock.release()
-            if not self._pending_texts or not self._writer_lock.acquire(blocking=False):
+                self._lock.release()
+            if not self._pending or not self._lock.acquire(blocking=False):
                 return
 
     def _write_now(self, text: str) -> None:
@@ -80,9 +70,7 @@ class _NonBlockingStream(io.TextIOBase):
                 data = data[os.write(self.fileno(), data) :]
 
     def fileno(self) -> int:
-        """Return the descriptor of the wrapped stream."""
         return self._stream.fileno()
 
     def isatty(self) -> bool:
-        """Return whether the wrapped stream is a terminal."""
         return self._stream.isatty()

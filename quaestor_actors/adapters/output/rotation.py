@@ -14,12 +14,9 @@ from quaestor_actors.util import paths
 from quaestor_actors.util.atomic_file import PRIVATE_MODE
 
 LOG_OPEN_FLAGS = os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
-"""The `os.open` flags for writing a file in the log directory.
-
-With them no link is followed, and a pipe of that name does not block.
-"""
-_MIN_ROTATED_FILE_BYTES = 1_000_000
-"""The minimum bytes of each rotated file that are kept, however small the limit is."""
+"""No link is followed, and a pipe of that name does not block."""
+_MIN_KEPT_BYTES = 1_000_000
+"""Of each rotated file, however small the limit is."""
 _BLOCK_BYTES = 1 << 20
 
 
@@ -62,7 +59,7 @@ def rotate(path: Path, *, max_bytes: int, files: int, is_in_use: bool = False) -
     if not 0 < max_bytes <= read_file_size(path):
         return False
     # One more than there are files, because each is a little larger than the limit.
-    max_total_bytes = (files + 1) * max(max_bytes, _MIN_ROTATED_FILE_BYTES) if files else 0
+    max_total_bytes = (files + 1) * max(max_bytes, _MIN_KEPT_BYTES) if files else 0
     try:
         log = os.open(path, os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC)
         try:

@@ -43,10 +43,9 @@ class SearchProcess:
     """
 
     def __init__(self, pattern: LogPattern, *, token_name: str | None = None) -> None:
-        """Take one of the places for searches, until `close`. It counts towards the share of an API token, if given.
+        """Take one of the places for searches until `close`, or raise `TooManySearchesError`.
 
-        Raises:
-            TooManySearchesError: there is none.
+        It counts towards the share of an API token, if one is named.
         """
         with _places_lock:
             if refusal := explain_search_refusal(_searches_by_token, token_name):
@@ -71,7 +70,7 @@ class SearchProcess:
                 self._is_closed = True
                 with _places_lock:
                     _searches_by_token[self._token_name] -= 1
-        self._kill_child()
+        self._kill()
 
     def check_pattern(self) -> None:
         """Start the child, which compiles the pattern.
@@ -104,11 +103,7 @@ class SearchProcess:
             yield OutputGap(search.member, error.cause, None if is_stuck else at)
 
     def select_matching_lines(self, batches: Sequence[OutputLines]) -> tuple[list[OutputLines], list[OutputGap]]:
-        """Return the matching ones among lines that were read already, and the gaps of those that were not searched.
-
-        Raises:
-            OperationError: the child has failed.
-        """
+        """Return the matching ones among lines that were read already, and the gaps of those that were not searched."""
         answers: list[OutputLines] = []
         gaps: list[OutputGap] = []
         try:
@@ -139,29 +134,29 @@ class SearchProcess:
         try:
             _limit_wait(connection, deadline)
             connection.sendall(pickle.dumps(request))
-            while (answer := _receive_answer(connection, deadline)) is not None:
+            while (answer := _receive(connection, deadline)) is not None:
                 yield answer
         except (TimeoutError, MemoryError) as error:
-            self._kill_child()
+            self._kill()
             raise _LimitError(GapCause.TIME if isinstance(error, TimeoutError) else GapCause.PATTERN) from error
         except (OSError, EOFError) as error:
-            code = self._wait_for_exit_code()
+            code = self._await_exit()
             if code == -signal.SIGPROF:
                 raise _LimitError(GapCause.PATTERN) from error
             raise OperationError(f"the search process has ended unexpectedly, with the status {code}") from error
         except QuaestorError:
-            self._kill_child()
+            self._kill()
             raise
 
-    def _wait_for_exit_code(self) -> int | None:
+    def _await_exit(self) -> int | None:
         code = None
         if (child := self._child) is not None:
             with suppress(subprocess.TimeoutExpired):
                 code = child[0].wait(KILL_DELAY_S)
-        self._kill_child()
+        self._kill()
         return code
 
-    def _kill_child(self) -> None:
+    def _kill(self) -> None:
         with self._lock:
             child, self._child = self._child, None
         if child is not None:
@@ -196,7 +191,7 @@ def _limit_wait(connection: socket.socket, deadline: float) -> None:
     connection.settimeout(max(0.1, deadline - time.monotonic()))
 
 
-def _receive_answer(connection: socket.socket, deadline: float) -> OutputLines | OutputGap | None:
+def _receive(connection: socket.socket, deadline: float) -> OutputLines | OutputGap | None:
     """Return the next part of the child's answer, or None at its end. Raise the error that the child sends."""
     length = int.from_bytes(_receive_bytes(connection, 4, deadline))
     answer: OutputLines | OutputGap | Exception | None = pickle.loads(  # noqa: S301 - from the child

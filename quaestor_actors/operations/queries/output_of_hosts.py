@@ -154,7 +154,7 @@ class AllHostsOutputReader:
             since=self._period.since,
             until=self._period.until,
             includes_times=has_times,
-            is_log_watched_by_supervisor=is_cluster_running(self._cluster),
+            is_watched=is_cluster_running(self._cluster),
             max_line_bytes=max_line_bytes,
             read_block_bytes=max(
                 _MIN_BUFFER_BYTES, min(_MAX_BUFFER_BYTES, _TOTAL_BUFFER_BYTES // max(1, len(self.local_files)))

@@ -135,7 +135,7 @@ def secured(ours: Authority) -> Iterator[Service]:
     assert presented is not None
     tls = ClientTls(ca_certificate_file=ours.root_file, client_certificate=ours.combine(ours.issue("balancer")))
     with ExitStack() as stack:
-        servers = [stack.enter_context(_server(credentials=presented.create_port_credentials())) for _ in range(2)]
+        servers = [stack.enter_context(_server(credentials=presented.create_credentials())) for _ in range(2)]
         yield Service(servers, tls)
 
 
@@ -171,7 +171,7 @@ def test__certificate_for_another_host__is_refused(
     assert presented is not None
     bootstrap = bootstrap_of(tmp_path, hostName="127.0.0.1", port=secured.port, xds={"port": secured.xds_port})
     with (
-        _server(credentials=presented.create_port_credentials()) as impostor,
+        _server(credentials=presented.create_credentials()) as impostor,
         run_proxy(("127.0.0.1", honest.port)) as proxy,
         closing(secured.balancer()) as balancer,
     ):

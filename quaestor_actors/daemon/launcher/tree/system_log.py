@@ -10,7 +10,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine.disk_errors import find_write_error
 from quaestor_actors.adapters.machine.proc_stat import identify_self
-from quaestor_actors.adapters.output.output_file import LOG_IN_MEMORY_PROBLEM_LABEL, MemberLogFile
+from quaestor_actors.adapters.output.output_file import LOG_IN_MEMORY, MemberLogFile
 from quaestor_actors.adapters.output.rotation import LogRotationError
 from quaestor_actors.core.process_id import ProcessId
 
@@ -37,13 +37,13 @@ class SystemLog:
     @property
     def is_idle(self) -> bool:
         """Whether `maintain` has nothing to do until the file at the log's path changes."""
-        return self._file.inode_and_size_if_idle is not None and not self._has_failed
+        return self._file.idle_mark is not None and not self._has_failed
 
     def maintain(self) -> None:
         now = time.monotonic()
         try:
             problem = self._file.check_file()
-            if problem is not None and problem.label != LOG_IN_MEMORY_PROBLEM_LABEL:
+            if problem is not None and problem.label != LOG_IN_MEMORY:
                 self._say(f"{self._path} was removed or renamed, and is written again")
             if now >= self._rotate_at:
                 self._rotate_at = now + ROTATION_RETRY_S

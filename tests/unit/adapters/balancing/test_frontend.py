@@ -445,7 +445,7 @@ class Refused:
     def __str__(self) -> str:
         return "the certificate in one.pem"
 
-    def create_port_credentials(self) -> grpc.ServerCredentials:
+    def create_credentials(self) -> grpc.ServerCredentials:
         return grpc.ssl_server_credentials([(b"key", b"certificate")])
 
 

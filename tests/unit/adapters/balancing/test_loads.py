@@ -324,7 +324,7 @@ class WatchedWorker:
         spec = BalancerSpec(certificate=certificate, private_key_file=key, enforce_mutual_tls=True)
         presented = load_server_certificate(spec, ca_certificate_file=authority.root_file)
         assert presented is not None
-        self.port = self._server.add_secure_port("127.0.0.1:0", presented.create_port_credentials())
+        self.port = self._server.add_secure_port("127.0.0.1:0", presented.create_credentials())
 
     def __enter__(self) -> Self:
         self._server.start()

@@ -60,7 +60,7 @@ def test__the_last_look_is_old__the_address_is_returned_and_looked_up_again(
         server.close()
         with socket.create_server(("127.0.0.1", port)):
             found.append(await known.resolve("localhost", port))
-            await asyncio.gather(*known._lookup_tasks.values())
+            await asyncio.gather(*known._lookups.values())
             found.append(await known.resolve("localhost", port))
         return found
 
@@ -99,14 +99,14 @@ def test__no_usable_address__the_next_question_tries_again(monkeypatch: pytest.M
 def test__addresses_that_were_not_used_for_long__are_forgotten(
     server: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(addresses, "UNUSED_ADDRESS_EXPIRY_S", 0)
+    monkeypatch.setattr(addresses, "UNUSED_EXPIRY_S", 0)
 
     async def story() -> int:
         known = AddressResolver()
         with socket.create_server(("127.0.0.1", 0)) as other:
             for each in (server, other):
                 await known.resolve("localhost", port_of(each))
-        return len(known._lookup_results)
+        return len(known._found)
 
     assert asyncio.run(story()) == 1
 

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from quaestor_actors.adapters.connections.server_connection import ConcurrentConnectLimiter
+from quaestor_actors.adapters.connections.server_connection import ConnectLimiter
 
 Enter = Callable[[str, int], asyncio.Task[None]]
 
@@ -20,7 +20,7 @@ async def settle() -> None:
 
 
 def story(
-    tell: Callable[[ConcurrentConnectLimiter, Enter, list[str]], Awaitable[None]],
+    tell: Callable[[ConnectLimiter, Enter, list[str]], Awaitable[None]],
     *,
     limit: int,
     stall_timeout_s: float = 600,
@@ -28,7 +28,7 @@ def story(
     """Run a story with a limit, a function that enters it, and the list of the names that have entered."""
 
     async def run() -> None:
-        connect_limit = ConcurrentConnectLimiter(limit, stall_timeout_s=stall_timeout_s)
+        connect_limit = ConnectLimiter(limit, stall_timeout_s=stall_timeout_s)
         inside: list[str] = []
 
         async def go_in(name: str, size: int) -> None:
@@ -45,7 +45,7 @@ def story(
 
 
 def test__limit_of_two__the_third_waits_until_one_leaves() -> None:
-    async def tell(connect_limit: ConcurrentConnectLimiter, enter: Enter, inside: list[str]) -> None:
+    async def tell(connect_limit: ConnectLimiter, enter: Enter, inside: list[str]) -> None:
         tasks = [enter(name, 1) for name in ("one", "two", "three")]
         await settle()
         assert inside == ["one", "two"]
@@ -57,7 +57,7 @@ def test__limit_of_two__the_third_waits_until_one_leaves() -> None:
 
 
 def test__larger_than_the_limit__enters_alone_and_is_not_overtaken() -> None:
-    async def tell(connect_limit: ConcurrentConnectLimiter, enter: Enter, inside: list[str]) -> None:
+    async def tell(connect_limit: ConnectLimiter, enter: Enter, inside: list[str]) -> None:
         tasks = [enter("small", 1), enter("large", 5), enter("late", 1)]
         await settle()
         assert inside == ["small"]
@@ -72,7 +72,7 @@ def test__larger_than_the_limit__enters_alone_and_is_not_overtaken() -> None:
 
 
 def test__reduced_size__makes_room_for_another() -> None:
-    async def tell(connect_limit: ConcurrentConnectLimiter, enter: Enter, inside: list[str]) -> None:
+    async def tell(connect_limit: ConnectLimiter, enter: Enter, inside: list[str]) -> None:
         tasks = [enter("first", 2), enter("second", 2)]
         await settle()
         assert inside == ["first"]
@@ -83,7 +83,7 @@ def test__reduced_size__makes_room_for_another() -> None:
 
 
 def test__cancelled_while_waiting__occupies_nothing() -> None:
-    async def tell(connect_limit: ConcurrentConnectLimiter, enter: Enter, inside: list[str]) -> None:
+    async def tell(connect_limit: ConnectLimiter, enter: Enter, inside: list[str]) -> None:
         first, cancelled, last = enter("first", 1), enter("cancelled", 1), enter("last", 1)
         await settle()
         cancelled.cancel()
@@ -97,7 +97,7 @@ def test__cancelled_while_waiting__occupies_nothing() -> None:
 
 
 def test__cancelled_just_after_entering__lets_the_next_one_enter() -> None:
-    async def tell(connect_limit: ConcurrentConnectLimiter, enter: Enter, inside: list[str]) -> None:
+    async def tell(connect_limit: ConnectLimiter, enter: Enter, inside: list[str]) -> None:
         first, cancelled, last = enter("first", 1), enter("cancelled", 1), enter("last", 1)
         await settle()
         connect_limit.release("first")
@@ -109,7 +109,7 @@ def test__cancelled_just_after_entering__lets_the_next_one_enter() -> None:
 
 
 def test__none_finishes__larger_batches_enter_until_one_does() -> None:
-    async def tell(connect_limit: ConcurrentConnectLimiter, enter: Enter, inside: list[str]) -> None:
+    async def tell(connect_limit: ConnectLimiter, enter: Enter, inside: list[str]) -> None:
         tasks = [enter(str(number), 1) for number in range(13)]
         counts = []
         for number in (0, 1, 3, 7):
@@ -123,7 +123,7 @@ def test__none_finishes__larger_batches_enter_until_one_does() -> None:
 
 
 def test__none_finishes_while_the_process_is_busy__no_more_enter() -> None:
-    async def tell(_connect_limit: ConcurrentConnectLimiter, enter: Enter, inside: list[str]) -> None:
+    async def tell(_connect_limit: ConnectLimiter, enter: Enter, inside: list[str]) -> None:
         tasks = [enter(name, 1) for name in ("first", "second")]
         await settle()
         until = time.process_time() + 0.2

@@ -23,7 +23,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.tls import (
-    TLS_FILE_CHECK_INTERVAL_S,
+    CHECK_INTERVAL_S,
     ServerCertificate,
     load_channel_credentials,
     load_client_context,
@@ -68,7 +68,7 @@ class AioServer:
         self._server = grpc.aio.server()
         health_pb2_grpc.add_HealthServicer_to_server(_Serving(), self._server)
         bound = tuple(
-            self._server.add_secure_port("127.0.0.1:0", certificate.create_port_credentials()) for _ in range(ports)
+            self._server.add_secure_port("127.0.0.1:0", certificate.create_credentials()) for _ in range(ports)
         )
         await self._server.start()
         return bound
@@ -92,7 +92,7 @@ class Side:
             server = AioServer(certificate, ports)
             self._stack.callback(server.stop)
             return server.ports if ports > 1 else server.ports[0]
-        return self._stack.enter_context(TinyServer(credentials=certificate.create_port_credentials())).port
+        return self._stack.enter_context(TinyServer(credentials=certificate.create_credentials())).port
 
     def connect(self, port: int, credentials: grpc.ChannelCredentials) -> Callable[[], int]:
         """Return a function that makes a call over one connection, and raises RpcError if it is refused."""
@@ -163,7 +163,7 @@ def test__renewal__reaches_every_port_of_a_server(side: Side, ours: Authority, t
     ports = side.listen(load_server_certificate(spec_of(files), clock=clock), ports=3)
     assert all(side.accepts(port, ca_certificate_file=ours.root_file) for port in ports)
     replace(files, theirs.issue("localhost"))
-    clock.now += TLS_FILE_CHECK_INTERVAL_S
+    clock.now += CHECK_INTERVAL_S
     assert all(side.accepts(port, ca_certificate_file=theirs.root_file) for port in ports)
 
 
@@ -174,9 +174,9 @@ def test__renewal__files_are_checked_once_a_second(
     files, clock = ours.issue("localhost"), Clock()
     port = side.listen(load_server_certificate(spec_of(files), clock=clock))
     replace(files, theirs.issue("localhost"))
-    clock.now += TLS_FILE_CHECK_INTERVAL_S * 0.9
+    clock.now += CHECK_INTERVAL_S * 0.9
     assert side.accepts(port, ca_certificate_file=ours.root_file)
-    clock.now += TLS_FILE_CHECK_INTERVAL_S * 0.1
+    clock.now += CHECK_INTERVAL_S * 0.1
     assert side.accepts(port, ca_certificate_file=theirs.root_file)
     assert lines(caplog, logging.INFO) == [f"new connections get the new certificate in {files[0]}"]
 
@@ -190,13 +190,13 @@ def test__renewal__unusable_pair__is_logged_once_and_the_old_one_stays(
     secret = Path(files[1]).read_text()
     Path(certificate).replace(files[0])
     for _ in range(3):
-        clock.now += TLS_FILE_CHECK_INTERVAL_S
+        clock.now += CHECK_INTERVAL_S
         assert side.accepts(port, ca_certificate_file=ours.root_file)
     reason = f"{files[1]} is unusable: it is not the key of {files[0]} (KEY_VALUES_MISMATCH)"
     assert lines(caplog, logging.ERROR) == [f"the previous certificate stays in use: {reason}"]
     assert not any(line in caplog.text for line in secret.splitlines() if not line.startswith("-"))
     Path(key).replace(files[1])
-    clock.now += TLS_FILE_CHECK_INTERVAL_S
+    clock.now += CHECK_INTERVAL_S
     assert side.accepts(port, ca_certificate_file=theirs.root_file)
 
 
@@ -208,7 +208,7 @@ def test__renewal__files_gone__is_logged_once_and_the_old_one_stays(
     for file in files:
         Path(file).unlink()
     for _ in range(2):
-        clock.now += TLS_FILE_CHECK_INTERVAL_S
+        clock.now += CHECK_INTERVAL_S
         assert side.accepts(port, ca_certificate_file=ours.root_file)
     reason = f"{files[0]} cannot be read: No such file or directory"
     assert lines(caplog, logging.ERROR) == [f"the previous certificate stays in use: {reason}"]
@@ -250,10 +250,10 @@ def test__mutual_tls__authorities_of_the_clients__may_be_replaced(
     one, other = ours.combine(ours.issue("client")), theirs.combine(theirs.issue("client"))
     assert side.accepts(port, ca_certificate_file=ours.root_file, client_certificate=one)
     clients.write_bytes(theirs.root_pem + ours.root_pem)
-    clock.now += TLS_FILE_CHECK_INTERVAL_S
+    clock.now += CHECK_INTERVAL_S
     assert side.accepts(port, ca_certificate_file=ours.root_file, client_certificate=other)
     clients.write_bytes(theirs.root_pem)
-    clock.now += TLS_FILE_CHECK_INTERVAL_S
+    clock.now += CHECK_INTERVAL_S
     assert not side.accepts(port, ca_certificate_file=ours.root_file, client_certificate=one)
 
 

@@ -54,7 +54,7 @@ def test__any_form__connects_both_sides_with_mutual_tls(
     credentials = load_channel_credentials(ca_certificate_file=roots, client_certificate=both)
     options = (("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0))
     with (
-        TinyServer(credentials=presented.create_port_credentials()) as server,
+        TinyServer(credentials=presented.create_credentials()) as server,
         grpc.secure_channel(f"localhost:{server.port}", credentials, options) as channel,
     ):
         stub = health_pb2_grpc.HealthStub(channel)

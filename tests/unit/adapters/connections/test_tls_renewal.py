@@ -17,8 +17,8 @@ from support.certificates import Authority
 from quaestor_actors.adapters.balancing.frontend import Frontend
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.tls import (
-    CERTIFICATE_SWAP_DELAY_S,
-    TLS_FILE_CHECK_INTERVAL_S,
+    CHECK_INTERVAL_S,
+    SWAP_DELAY_S,
     ServerCertificate,
 )
 from quaestor_actors.core.balancing.live_view import LiveView
@@ -70,30 +70,30 @@ def told(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
 def test__each_port__gets_each_certificate_once(authority: Authority, told: list[Any]) -> None:
     files, clock = authority.issue("localhost"), Clock()
     certificate = ServerCertificate(*files, roots=None, clock=clock)
-    certificate.create_port_credentials()
-    certificate.create_port_credentials()
+    certificate.create_credentials()
+    certificate.create_credentials()
     one, other = told
     assert one() is None
     assert other() is None
     renew(authority, files)
-    clock.now += TLS_FILE_CHECK_INTERVAL_S
+    clock.now += CHECK_INTERVAL_S
     new = one()
     assert new is not None
     assert one() is None
     assert other() is new
     assert other() is None
-    certificate.create_port_credentials()
+    certificate.create_credentials()
     assert told[-1]() is None
 
 
 def test__new_certificate__connections_that_have_just_begun_can_finish(authority: Authority, told: list[Any]) -> None:
     files, clock = authority.issue("localhost"), Clock()
-    ServerCertificate(*files, roots=None, clock=clock).create_port_credentials()
+    ServerCertificate(*files, roots=None, clock=clock).create_credentials()
     renew(authority, files)
-    clock.now += TLS_FILE_CHECK_INTERVAL_S
+    clock.now += CHECK_INTERVAL_S
     began_at = time.monotonic()
     assert told[0]() is not None
-    assert time.monotonic() - began_at >= CERTIFICATE_SWAP_DELAY_S
+    assert time.monotonic() - began_at >= SWAP_DELAY_S
 
 
 class Nowhere:
@@ -130,7 +130,7 @@ def renewed(authority: Authority) -> Iterator[tuple[int, tuple[str, str]]]:
 def test__many_clients_connect_during_renewals__all_succeed(
     authority: Authority, renewed: tuple[int, tuple[str, str]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quaestor_actors.adapters.connections.tls.TLS_FILE_CHECK_INTERVAL_S", 0.0)
+    monkeypatch.setattr("quaestor_actors.adapters.connections.tls.CHECK_INTERVAL_S", 0.0)
     port, files = renewed
 
     def connect_often(_client: int) -> None:

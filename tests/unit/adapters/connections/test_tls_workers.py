@@ -31,7 +31,7 @@ def worker(ours: Authority) -> Iterator[TinyServer]:
     spec = BalancerSpec(certificate=certificate, private_key_file=key, enforce_mutual_tls=True)
     presented = load_server_certificate(spec, ca_certificate_file=ours.root_file)
     assert presented is not None
-    with TinyServer(credentials=presented.create_port_credentials(), report_load=load_response) as server:
+    with TinyServer(credentials=presented.create_credentials(), report_load=load_response) as server:
         yield server
 
 

@@ -15,7 +15,7 @@ from testbed.waiting import wait_until
 from unit.adapters.health_watching import Watching
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.connections.server_connection import ConcurrentConnectLimiter
+from quaestor_actors.adapters.connections.server_connection import ConnectLimiter
 from quaestor_actors.adapters.health.grpc_health import (
     HealthLink,
     HealthReport,
@@ -248,7 +248,7 @@ def test__dropped_when_its_timeout_ends__starts_nothing_more() -> None:
             link = HealthLink(
                 server=(f"127.0.0.1:{mute.getsockname()[1]}", None),
                 timing=PATIENT,
-                connect_limit=ConcurrentConnectLimiter(10, stall_timeout_s=1),
+                connect_limit=ConnectLimiter(10, stall_timeout_s=1),
                 choose_delay=lambda _away_s, _failure: 0.1,
                 explain_unreachable=no_obstacle,
                 on_change=lambda _names: None,

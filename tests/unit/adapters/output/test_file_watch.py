@@ -28,7 +28,7 @@ def append(log: Path, text: str) -> None:
 def reported(watch: OneShotFileWatch) -> set[int]:
     """Return the watches that have ended, without waiting."""
     assert watch.fd is not None
-    return watch.read_triggered_watches()[0] if select.select([watch.fd], [], [], 0)[0] else set()
+    return watch.read_fired()[0] if select.select([watch.fd], [], [], 0)[0] else set()
 
 
 @pytest.mark.parametrize(

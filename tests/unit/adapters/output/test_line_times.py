@@ -189,7 +189,7 @@ def test__member_that_ran_without_a_cluster__only_its_last_line_of_that_time_has
     story.follows("a")
     story.says("b", after=3600)
     story.says("c", after=3600)
-    assert story.told(is_log_watched_by_supervisor=False) == [(7200.5, "a"), (None, "b"), (0.0, "c")]
+    assert story.told(is_watched=False) == [(7200.5, "a"), (None, "b"), (0.0, "c")]
     story.another_supervisor()
     story.follows("d", "e")
     assert story.told() == [(7203.5, "a"), (None, "b"), (3.0, "c"), (2.0, "d"), (0.5, "e")]
@@ -200,7 +200,7 @@ def test__member_that_ran_without_a_cluster__only_its_last_line_of_that_time_has
 def test__log_of_an_earlier_version__only_the_last_line_has_a_time(story: Story) -> None:
     story.follows("a", "b")
     build_index_path(story.log).unlink()
-    assert story.told(is_log_watched_by_supervisor=False) == [(None, "a"), (0.5, "b")]
+    assert story.told(is_watched=False) == [(None, "a"), (0.5, "b")]
     story.another_supervisor()
     story.follows("c")
     assert story.told() == [(None, "a"), (2.0, "b"), (0.5, "c")]

@@ -166,10 +166,10 @@ def test__folder_is_missing__output_waits_in_memory(tmp_path: Path) -> None:
     member.says("1")
     with pytest.raises(LogRotationError, match="No such file or directory"):
         output.check_file()
-    assert output.buffered_output_path is not None
-    assert output.buffered_output_path.read_text() == "1\n"
+    assert output.buffer_path is not None
+    assert output.buffer_path.read_text() == "1\n"
     log.parent.mkdir()
     member.says("2")
     assert output.check_file().label == "log in memory"
-    assert (log.read_text(), output.buffered_output_path) == ("1\n2\n", None)
+    assert (log.read_text(), output.buffer_path) == ("1\n2\n", None)
     member.end()

@@ -298,9 +298,9 @@ def test__name_that_was_found__is_used_while_the_name_service_does_not_answer(mo
     monkeypatch.setattr(socket, "getaddrinfo", fail)
     assert find() == find() == found == [(socket.AF_INET, "127.0.0.1")]
     back.set()
-    tcp._caches_by_host_name["known.example"]._latest_lookup_future.result(timeout=20)
+    tcp._names["known.example"]._lookup.result(timeout=20)
     assert lookups == [True]
-    monkeypatch.setattr(tcp, "_CACHED_NAME_LOOKUP_WAIT_S", 20)
+    monkeypatch.setattr(tcp, "_LOOKUP_WAIT_S", 20)
     with pytest.raises(socket.gaierror):
         find()
 
