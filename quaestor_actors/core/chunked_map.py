@@ -33,43 +33,36 @@ class ChunkedMap(Mapping[str, ValueT]):
     cached by function.
     """
 
-    __slots__ = ("_chunk_numbers", "_chunks", "_length")
+    __slots__ = ("_chunks", "_length", "_numbers")
 
     def __init__(self, entries: Mapping[str, ValueT] | None = None) -> None:
-        """Create a map with a copy of the entries."""
         items = [] if entries is None else list(entries.items())
         self._chunks = tuple(_Chunk(dict(items[at : at + CHUNK_SIZE])) for at in range(0, len(items), CHUNK_SIZE))
-        self._chunk_numbers: dict[str, int] = {}
+        self._numbers: dict[str, int] = {}
         """The number of each name's chunk. Versions share this table, so it may have names that were removed."""
         for number, chunk in enumerate(self._chunks):
-            self._chunk_numbers.update(dict.fromkeys(chunk.entries, number))
+            self._numbers.update(dict.fromkeys(chunk.entries, number))
         self._length = len(items)
 
     def __getitem__(self, name: str) -> ValueT:
-        """Return the value of a name."""
-        return self._chunks[self._chunk_numbers[name]].entries[name]
+        return self._chunks[self._numbers[name]].entries[name]
 
     def __iter__(self) -> Iterator[str]:
-        """Iterate over the names."""
         return chain.from_iterable(chunk.entries for chunk in self._chunks)
 
     def __len__(self) -> int:
-        """Return the number of entries."""
         return self._length
 
     def __repr__(self) -> str:
-        """Return the entries as text."""
-        return f"ChunkedMap({self._merge_chunks()!r})"
+        return f"ChunkedMap({self._merge()!r})"
 
     def items(self) -> ItemsView[str, ValueT]:
-        """Return all entries."""
-        return self._merge_chunks().items()
+        return self._merge().items()
 
     def values(self) -> ValuesView[ValueT]:
-        """Return all values."""
-        return self._merge_chunks().values()
+        return self._merge().values()
 
-    def _merge_chunks(self) -> dict[str, ValueT]:
+    def _merge(self) -> dict[str, ValueT]:
         merged: dict[str, ValueT] = {}
         for chunk in self._chunks:
             merged.update(chunk.entries)
@@ -79,13 +72,13 @@ class ChunkedMap(Mapping[str, ValueT]):
         """Return a copy in which these entries replace those with their names, or else come last."""
         if not entries:
             return self
-        chunks, numbers, length = list(self._chunks), self._chunk_numbers, self._length
+        chunks, numbers, length = list(self._chunks), self._numbers, self._length
         copied: set[int] = set()
         for name, value in entries.items():
             if name not in self:
                 if not chunks or len(chunks[-1].entries) >= CHUNK_SIZE:
                     chunks.append(_Chunk({}))
-                numbers = dict(numbers) if numbers is self._chunk_numbers else numbers
+                numbers = dict(numbers) if numbers is self._numbers else numbers
                 numbers[name] = len(chunks) - 1
                 length += 1
             if (number := numbers[name]) not in copied:
@@ -96,7 +89,7 @@ class ChunkedMap(Mapping[str, ValueT]):
 
     def with_content(self, entries: Mapping[str, ValueT]) -> ChunkedMap[ValueT]:
         """Return a map with exactly these entries, which shares the unchanged chunks if the names are the same."""
-        current = self._merge_chunks()
+        current = self._merge()
         if list(current) != list(entries):
             return ChunkedMap(entries)
         pairs = zip(entries.items(), current.values(), strict=True)
@@ -104,18 +97,18 @@ class ChunkedMap(Mapping[str, ValueT]):
 
     def remove_entry(self, name: str) -> ChunkedMap[ValueT]:
         """Return a copy without the entry of a name, which must exist."""
-        chunks, number = list(self._chunks), self._chunk_numbers[name]
+        chunks, number = list(self._chunks), self._numbers[name]
         chunks[number] = _Chunk(dict(chunks[number].entries))
         del chunks[number].entries[name]
-        smaller = self._assemble(chunks, self._chunk_numbers, self._length - 1)
+        smaller = self._assemble(chunks, self._numbers, self._length - 1)
         # Removed names and emptied chunks must not pile up.
-        is_sparse = max(len(self._chunk_numbers), len(chunks) * CHUNK_SIZE) > 2 * (len(smaller) + CHUNK_SIZE)
+        is_sparse = max(len(self._numbers), len(chunks) * CHUNK_SIZE) > 2 * (len(smaller) + CHUNK_SIZE)
         return ChunkedMap(smaller) if is_sparse else smaller
 
     @classmethod
     def _assemble(cls, chunks: Iterable[_Chunk[ValueT]], numbers: dict[str, int], length: int) -> ChunkedMap[ValueT]:
         new = cls.__new__(cls)
-        new._chunks, new._chunk_numbers, new._length = tuple(chunks), numbers, length  # noqa: SLF001 - its own class
+        new._chunks, new._numbers, new._length = tuple(chunks), numbers, length  # noqa: SLF001 - its own class
         return new
 
     def list_changed_names(self, before: ChunkedMap[ValueT]) -> list[str]:
@@ -133,7 +126,7 @@ class ChunkedMap(Mapping[str, ValueT]):
 
     def has_same_order(self, other: ChunkedMap[ValueT]) -> bool:
         """Return whether another version has the same names in the same order."""
-        if self._chunk_numbers is other._chunk_numbers and self._length == other._length:
+        if self._numbers is other._numbers and self._length == other._length:
             pairs = zip(self._chunks, other._chunks, strict=True)
             return all(first is second or first.entries.keys() == second.entries.keys() for first, second in pairs)
         return list(self) == list(other)

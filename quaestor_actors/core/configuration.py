@@ -48,33 +48,20 @@ def parse_release_name(release: str) -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Configuration:
-    """A snapshot of a cluster's configuration files and secrets, from which it can be loaded again.
-
-    That works even if the files have changed or gone.
-    """
+    """A cluster's configuration files and secrets, from which it can be loaded even if they have changed or gone."""
 
     files: Mapping[str, bytes] = field(repr=False)
     """The content of each file that was read, by its absolute path, the main file first."""
     folder: str
     """The absolute path of the configuration's directory, with its symbolic links unresolved."""
     links: Mapping[str, str]
-    """The target of each symbolic link in the path of the configuration directory, last link first.
-
-    A deployment switches such a link to a new directory, so the targets show which deployed version the files belong
-    to.
-    """
+    """The target of each symbolic link in that path, last link first. A deploy switches one to a new release."""
     digest: str = ""
     """The hash of the files' settings, as in `ClusterSpec.digest`. It is empty until they are parsed."""
     secrets: Annotated[Mapping[str, bytes], NOT_STORED] = field(default_factory=dict, repr=False)
-    """The content of each `envFile` by its absolute path, and the value of each `{env:NAME}` by its name.
-
-    The history does not store them.
-    """
+    """The content of each `envFile` by its absolute path, and the value of each `{env:NAME}` by its name."""
     secrets_digest: str = ""
-    """A hash of `secrets`, or an empty string if there are none.
-
-    The secrets may differ from host to host.
-    """
+    """Empty if there are no secrets. They may differ from host to host."""
     watched: tuple[str, ...] = ()
     """The glob patterns of further files whose change or creation counts as a configuration change."""
     unedited_files: Annotated[Mapping[str, bytes], NOT_STORED] = field(default_factory=dict, repr=False)

@@ -1,7 +1,4 @@
-"""Defines the event that records each change of state in a cluster.
-
-The log, `quaestor events`, `quaestor explain` and the counters use these events.
-"""
+"""The event that records each change of state in a cluster, for the log, `events`, `explain` and the counters."""
 
 from __future__ import annotations
 
@@ -13,7 +10,7 @@ from quaestor_actors.util.data_classes import dataclass
 
 
 class EventKind(StrEnum):
-    """The kind of subject whose state has changed in an event, such as a member or a host."""
+    """The kind of an event's subject."""
 
     MEMBER = "member"
     AGENT = "agent"
@@ -24,10 +21,7 @@ class EventKind(StrEnum):
     CONFIGURATION = "configuration"
     CLUSTER = "cluster"
     PEERS = "peers"
-    """An event about a peer group of services.
-
-    Only the peers daemon writes such events, and they stay on its host.
-    """
+    """Of a peer group. Only the peers daemon writes such events, and they stay on its host."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,19 +29,14 @@ class Event(WireMessage):
     """One change of state in the cluster. Its fields keep their names, which messages between hosts use."""
 
     at: float
-    """The time of the change, in seconds since the epoch."""
+    """In seconds since the epoch."""
     kind: EventKind
     subject: str
-    """The name of the member, agent, actor, location or cluster whose state has changed.
-
-    A member is written as `Worker/2`, and a location as `SERVICE at HOST:PORT`.
-    """
+    """A member is written as `Worker/2`, and a location as `SERVICE at HOST:PORT`."""
     before: str | None
-    """The subject's state before the change, or None if it had none or it was not known."""
+    """The subject's state, or None if it had none or that was not known."""
     after: str
-    """The subject's state after the change."""
     reason: str
-    """The human-readable reason for the change."""
     pid: int | None = None
     incarnation: int | None = None
     """The number of the member's or actor's process, counted from 1."""
@@ -56,11 +45,9 @@ class Event(WireMessage):
     restarts: int | None = None
     """How often the member has been restarted since it was last started on request."""
     run: int | None = None
-    """The sequence number of the run, if the event is about a job."""
+    """This and the next two are of a job's run."""
     exit_code: int | None = None
-    """The exit code of a job's run."""
     duration_s: float | None = None
-    """The duration of a job's run."""
 
 
 def encode_event(event: Event) -> dict[str, object]:

@@ -7,9 +7,8 @@ Some etcd versions drop changes from a watch without an error (https://github.co
 periodic *consistency check* reads all keys and compares them with the copy. If they differ and the watch does not
 deliver the missing changes, the keys are listed again.
 
-The caller passes each event to `handle_key_watcher_event`, applies the returned update to its copy, and sends the
-requests from `collect_due_etcd_requests` to etcd. It passes a `ClockAdvanced` event at each time that `list_deadlines`
-returns.
+The caller passes each event to `handle`, applies the returned update to its copy, and sends the requests from
+`collect_requests` to etcd. It passes a `ClockAdvanced` event at each time that `list_deadlines` returns.
 """
 
 from __future__ import annotations
@@ -40,36 +39,23 @@ from quaestor_actors.util.data_classes import dataclass
 
 MIN_ETCD_RETRY_DELAY_S = 0.05
 MAX_ETCD_RETRY_DELAY_S = 0.5
-"""The longest delay in seconds before a failed request to etcd is retried.
-
-The delay is a fifth of the outage's duration so far, between `MIN_ETCD_RETRY_DELAY_S` and this value. So the first
-retry comes quickly, which helps because it goes to another etcd endpoint.
-"""
+"""Between these two, the delay is a fifth of the outage so far. The first retry goes to another server."""
 
 RETRY_DELAY_AFTER_REFUSAL_S = 5.0
-"""The seconds before a request is retried after etcd has refused it, as for a wrong password.
+"""Each check of a wrong password costs etcd a tenth of a second."""
 
-The delay is long, because each password check costs etcd a tenth of a second.
-"""
-
-MIN_CONSISTENCY_CHECK_INTERVAL_S = 60.0
-MAX_CONSISTENCY_CHECK_INTERVAL_S = 900.0
-CONSISTENCY_CHECK_INTERVAL_FACTOR = 1000
-"""The interval between consistency checks of the keys, as a multiple of the last check's duration.
-
-The interval stays between `MIN_CONSISTENCY_CHECK_INTERVAL_S` and `MAX_CONSISTENCY_CHECK_INTERVAL_S`.
-"""
+MIN_CHECK_INTERVAL_S = 60.0
+MAX_CHECK_INTERVAL_S = 900.0
+CHECK_INTERVAL_FACTOR = 1000
+"""Between these two, the interval is this multiple of the last check's duration."""
 
 MAX_WATCH_LAG_S = 3.0
-"""The seconds to wait for the etcd watch to deliver a change that is missing from the local keys.
+"""A change that the watch has not delivered within this time counts as lost, and all keys are listed again."""
 
-After that, the change counts as lost, and all keys are listed again.
-"""
+LOST_DATA = "etcd has lost data"
+LOST_CHANGES = "etcd has not sent all changes"
 
-ETCD_LOST_DATA_REASON = "etcd has lost data"
-WATCH_LOST_CHANGES_REASON = "etcd has not sent all changes"
-
-KeyWatcherEvent = (
+Event = (
     ClockAdvanced
     | LeaseConfirmed
     | LeaseGone
@@ -79,24 +65,18 @@ KeyWatcherEvent = (
     | KeysListedForConsistencyCheck
     | ListOrWatchFailed
 )
-KeyWatcherRequest = GrantLease | KeepLeaseAlive | ListAllKeys | WatchKeys | ListKeysForConsistencyCheck
+Request = GrantLease | KeepLeaseAlive | ListAllKeys | WatchKeys | ListKeysForConsistencyCheck
 
 
 class LeaseSettings(Protocol):
-    """The time to live and the renewal interval of an etcd lease, in seconds."""
+    @property
+    def ttl_s(self) -> float: ...
 
     @property
-    def ttl_s(self) -> float:
-        """The seconds for which the lease lasts."""
-
-    @property
-    def refresh_interval_s(self) -> float:
-        """The seconds between two renewals of the lease."""
+    def refresh_interval_s(self) -> float: ...
 
 
-class KeyWatcherPhase(Enum):
-    """Whether the keys in etcd are currently being listed, about to be watched, watched, or neither."""
-
+class Phase(Enum):
     NONE = auto()
     LISTING = auto()
     BEGINNING = auto()
@@ -105,10 +85,7 @@ class KeyWatcherPhase(Enum):
 
 
 class LeaseLoss(Enum):
-    """Tells the caller that the lease has certainly or possibly ended, so its keys may be gone.
-
-    All keys are then listed again.
-    """
+    """The lease has certainly or possibly ended, so its keys may be gone. All keys are then listed again."""
 
     CERTAIN = auto()
     POSSIBLE = auto()
@@ -119,125 +96,96 @@ class LeaseLoss(Enum):
     """
 
 
-KeyWatcherUpdate = Listing | WatchBatch | LeaseLoss | LeaseRequestFailed | ListOrWatchFailed | None
-"""The update that the caller applies to its copy of etcd's keys after an event.
-
-It is a listing of all keys, a batch of changes, the loss of the lease, a failure, or None.
-"""
+Update = Listing | WatchBatch | LeaseLoss | LeaseRequestFailed | ListOrWatchFailed | None
+"""What the caller applies to its copy of the keys after an event."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GrantedLease:
-    """An etcd lease that this process has been granted."""
-
     number: int
     expires_at: float
-    """The time at which the lease expires, by the local clock.
-
-    To be safe, it is counted from before the request.
-    """
+    """By the local clock. To be safe, it is counted from before the request."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoreOutage:
-    """The reason why etcd cannot be used now, and the time when the outage began."""
-
     since: float
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ConsistencyCheck:
-    """A comparison of the local copy of the keys with etcd, to detect changes that the watch has lost."""
+class Check:
+    """A consistency check: a comparison of the copy with etcd, to detect changes that the watch has lost."""
 
     requested_at: float
     revision: int
-    """The etcd revision that the local copy must reach for this check to be decided.
-
-    Until etcd has answered, this is the copy's own revision at the start of the check.
-    """
-    keys_changed_during_check: Mapping[str, None] = field(default_factory=dict)
+    """The copy must reach it for the check to be decided. Until etcd has answered, it is the copy's own."""
+    changed: Mapping[str, None] = field(default_factory=dict)
     """The keys whose changes the watch has delivered while the check was waiting for etcd's answer."""
-    keys_differing_from_etcd: frozenset[str] = frozenset()
-    """The keys that the check found to differ from etcd, and whose changes the watch has yet to deliver."""
+    differing: frozenset[str] = frozenset()
+    """The keys that differ from etcd, and whose changes the watch has yet to deliver."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class KeyWatcherState:
-    """The state of a watch on etcd's keys below a prefix, and of the caller's etcd lease.
-
-    All times are in seconds, on the clock from which the caller passes `now`.
-    """
+class Follower:
+    """The state of the watch, and of the caller's lease. Times are on the clock of the caller's `now`."""
 
     lease: GrantedLease | None = None
     is_lease_healthy: bool = True
-    """Whether the latest request to grant or renew the lease has not failed."""
-    next_lease_request_at: float = 0.0
-    """The time at which the lease is next requested or renewed."""
-    pending_lease_request: GrantLease | KeepLeaseAlive | None = None
-    """The request to grant or renew the lease that etcd has not answered yet, if any."""
+    """False if the latest request to grant or renew it has failed."""
+    renew_at: float = 0.0
+    lease_request: GrantLease | KeepLeaseAlive | None = None
+    """The one that etcd has not answered yet."""
     lease_requested_at: float = 0.0
 
-    resumes_watch_without_relisting: bool = False
+    resumes: bool = False
     """Whether a broken watch resumes at its last revision, instead of listing all keys again.
 
     Callers that pass on every single change set this, because a new listing shows only the final values. A consistency
     check follows the resumed watch.
     """
     revision: int = 0
-    """The etcd revision up to which the local copy of the keys is complete."""
+    """The copy is complete up to this one."""
     relist_reason: str = "the keys have not been listed yet"
-    """The reason why all keys must be fetched from etcd again, such as `etcd has lost data`.
-
-    It is empty while the watch suffices to keep the local copy up to date, though recent changes may still be on their
-    way.
-    """
-    phase: KeyWatcherPhase = KeyWatcherPhase.NONE
+    """Why all keys must be listed again. Empty while the watch suffices to keep the copy up to date."""
+    phase: Phase = Phase.NONE
     list_or_watch_request_id: int = 0
-    """The sequence number of the current list or watch request, used to drop answers to older ones."""
-    next_list_or_watch_at: float | None = None
-    """The earliest time at which etcd may be asked to list or watch again, or None for no delay."""
+    """Answers to earlier requests are dropped."""
+    follow_at: float | None = None
+    """The earliest time for the next list or watch, or None for no delay."""
 
-    hashes_by_key: Mapping[str, int] | None = None
-    """The hash of each etcd key's revision and value, which consistency checks compare with etcd's.
-
-    It is None until the keys have been listed once; no consistency check runs before that.
-    """
-    was_watch_interrupted: bool = False
-    """Whether the watch has been interrupted since the keys were last listed or verified by a check."""
-    revision_of_last_passed_check: int = 0
-    """The etcd revision at which a consistency check last found no difference, or 0 if there is none."""
-    pending_consistency_check: ConsistencyCheck | None = None
-    next_consistency_check_at: float = 0.0
-    """The time of the next step in checking the local copy of the keys against etcd.
-
-    Normally the next check starts then. If a running check has found differences, it stops waiting then for the watch
-    to deliver them.
-    """
+    hashes: Mapping[str, int] | None = None
+    """Of each key's revision and value, for the checks. None until the keys have been listed once."""
+    was_interrupted: bool = False
+    """Since the keys were last listed or checked."""
+    checked_revision: int = 0
+    """At which a check last found no difference, or 0."""
+    check: Check | None = None
+    check_at: float = 0.0
+    """When the next check starts, or when one that has found differences stops waiting for the watch."""
 
     outage: StoreOutage | None = None
 
     @property
-    def are_keys_up_to_date(self) -> bool:
-        """Whether the local copy of the keys matches etcd, except for changes still on their way."""
+    def is_current(self) -> bool:
+        """Whether the copy matches etcd, except for changes still on their way."""
         return not self.relist_reason
 
     @property
     def is_watching(self) -> bool:
-        """Whether etcd has confirmed the watch on the keys."""
-        return self.phase is KeyWatcherPhase.WATCHING
+        return self.phase is Phase.WATCHING
 
     @property
-    def is_watch_running_and_consistent(self) -> bool:
+    def is_in_step(self) -> bool:
         """Whether the watch is running, and has passed a consistency check since any interruption."""
-        return self.is_watching and (not self.was_watch_interrupted or self.hashes_by_key is None)
+        return self.is_watching and (not self.was_interrupted or self.hashes is None)
 
     def has_valid_lease(self, now: float, rules: LeaseSettings) -> bool:
         """Return whether the lease is certainly still valid, with a safety margin before its expiry."""
-        return self.lease is not None and now < self.lease.expires_at - compute_lease_safety_margin_s(rules.ttl_s)
+        return self.lease is not None and now < self.lease.expires_at - lease_margin_s(rules.ttl_s)
 
 
-def compute_lease_safety_margin_s(ttl_s: float) -> float:
+def lease_margin_s(ttl_s: float) -> float:
     """Return how many seconds before its expiry a lease must already be treated as lost.
 
     The margin allows for a local clock that is 1% off, and for the time that the lease's holder needs to stop.
@@ -248,60 +196,45 @@ def compute_lease_safety_margin_s(ttl_s: float) -> float:
 # Events
 
 
-def handle_key_watcher_event(
-    state: KeyWatcherState, event: KeyWatcherEvent, now: float, rules: LeaseSettings | None = None
-) -> tuple[KeyWatcherState, KeyWatcherUpdate]:
-    """Apply an etcd answer or a clock tick, and return the new state and the update for the local keys.
-
-    `rules` holds the lease's settings. If it is None, the caller holds no lease, and lease events are ignored.
-    """
+def handle(state: Follower, event: Event, now: float, rules: LeaseSettings | None = None) -> tuple[Follower, Update]:
+    """Return the new state, and the update for the copy. Without `rules`, the caller holds no lease."""
     match event:
         case ClockAdvanced():
-            is_lost = (
-                state.pending_consistency_check is not None
-                and state.pending_consistency_check.keys_differing_from_etcd
-                and now >= state.next_consistency_check_at
-            )
-            return schedule_relisting(state, WATCH_LOST_CHANGES_REASON, now) if is_lost else state, None
+            is_lost = state.check is not None and state.check.differing and now >= state.check_at
+            return relist(state, LOST_CHANGES, now) if is_lost else state, None
         case LeaseConfirmed() | LeaseGone() | LeaseRequestFailed():
-            return (state, None) if rules is None else _handle_lease_event(state, event, now, rules)
+            return (state, None) if rules is None else _on_lease(state, event, now, rules)
         case _ if event.number != state.list_or_watch_request_id:
             return state, None
         case KeysListed():
-            return _apply_listing(state, event.listing, now), event.listing
+            return _on_listing(state, event.listing, now), event.listing
         case KeyChangesReceived() if not event.batch.events and event.batch.revision < state.revision:
-            return schedule_relisting(state, ETCD_LOST_DATA_REASON, now + MIN_ETCD_RETRY_DELAY_S), None
+            return relist(state, LOST_DATA, now + MIN_ETCD_RETRY_DELAY_S), None
         case KeyChangesReceived():
-            return _apply_watch_batch(state, event.batch, now)
+            return _on_batch(state, event.batch, now)
         case KeysListedForConsistencyCheck():
-            return state if state.pending_consistency_check is None else _apply_consistency_check_result(
-                state, state.pending_consistency_check, event.listing, now
-            ), None
+            return state if state.check is None else _on_check(state, state.check, event.listing, now), None
         case ListOrWatchFailed(is_compacted=True):
-            return schedule_relisting(state, event.reason, now + MIN_ETCD_RETRY_DELAY_S), None
+            return relist(state, event.reason, now + MIN_ETCD_RETRY_DELAY_S), None
         case ListOrWatchFailed():
-            state = record_etcd_outage(state, event.reason, now)
+            state = record_outage(state, event.reason, now)
             at = now + compute_retry_delay_s(state, now, is_refused=event.is_refused)
             # A store that has lost its data may have reached its previous revision again.
-            return schedule_etcd_watch_restart(
-                state, at
-            ) if state.resumes_watch_without_relisting else schedule_relisting(state, event.reason, at), event
+            return rewatch(state, at) if state.resumes else relist(state, event.reason, at), event
         case _:
             assert_never(event)
 
 
-def _handle_lease_event(
-    state: KeyWatcherState, event: LeaseConfirmed | LeaseGone | LeaseRequestFailed, now: float, rules: LeaseSettings
-) -> tuple[KeyWatcherState, KeyWatcherUpdate]:
-    request, asked_at = (
-        state.pending_lease_request,
-        now if state.pending_lease_request is None else state.lease_requested_at,
-    )
+def _on_lease(
+    state: Follower, event: LeaseConfirmed | LeaseGone | LeaseRequestFailed, now: float, rules: LeaseSettings
+) -> tuple[Follower, Update]:
+    request = state.lease_request
+    asked_at = now if request is None else state.lease_requested_at
     state = replace(
         state,
-        pending_lease_request=None,
+        lease_request=None,
         is_lease_healthy=not isinstance(event, LeaseRequestFailed),
-        next_lease_request_at=now,
+        renew_at=now,
     )
     match event:
         case LeaseConfirmed() if isinstance(request, KeepLeaseAlive) and state.lease is None:
@@ -312,120 +245,89 @@ def _handle_lease_event(
             # The lease may have been granted under another configuration.
             lease = GrantedLease(number=event.lease, expires_at=asked_at + min(event.ttl_s, rules.ttl_s))
             # A slow answer does not delay the next request.
-            state = replace(state, lease=lease, next_lease_request_at=max(now, asked_at + rules.refresh_interval_s))
-            return (
-                (schedule_relisting(state, "the lease may have ended", now), LeaseLoss.POSSIBLE)
-                if is_late
-                else (state, None)
-            )
+            state = replace(state, lease=lease, renew_at=max(now, asked_at + rules.refresh_interval_s))
+            return (relist(state, "the lease may have ended", now), LeaseLoss.POSSIBLE) if is_late else (state, None)
         case LeaseGone():
             return lose_lease(state, event.lease, now)
         case LeaseRequestFailed():
-            state = record_etcd_outage(state, event.reason, now)
+            state = record_outage(state, event.reason, now)
             delay_s = compute_retry_delay_s(state, now, is_refused=event.is_refused)
             # A request without an answer has taken some time itself.
             at = now + delay_s if event.is_refused else max(now + MIN_ETCD_RETRY_DELAY_S, asked_at + delay_s)
-            return replace(state, next_lease_request_at=at), event
+            return replace(state, renew_at=at), event
         case _:
             assert_never(event)
 
 
-def lose_lease(state: KeyWatcherState, lease: int, now: float) -> tuple[KeyWatcherState, KeyWatcherUpdate]:
-    """Forget a lease that etcd reports as ended, and schedule a new listing of all keys.
-
-    Return the new state, and `LeaseLoss.CERTAIN` for the caller. Nothing changes if `lease` is not the current lease.
-    """
+def lose_lease(state: Follower, lease: int, now: float) -> tuple[Follower, Update]:
+    """Forget a lease that etcd reports as ended, and list all keys again. Nothing changes for an earlier lease."""
     if state.lease is None or state.lease.number != lease:
         return state, None
-    state = replace(
-        state, lease=None, next_lease_request_at=now if state.is_lease_healthy else state.next_lease_request_at
-    )
+    state = replace(state, lease=None, renew_at=now if state.is_lease_healthy else state.renew_at)
     # The cause may have changed other keys without notice.
-    return schedule_relisting(state, "the lease has ended", now), LeaseLoss.CERTAIN
+    return relist(state, "the lease has ended", now), LeaseLoss.CERTAIN
 
 
-def _apply_listing(state: KeyWatcherState, listing: Listing, now: float) -> KeyWatcherState:
+def _on_listing(state: Follower, listing: Listing, now: float) -> Follower:
     return replace(
         state,
         revision=listing.revision,
         relist_reason="",
-        phase=KeyWatcherPhase.NONE,
-        next_list_or_watch_at=None,
-        hashes_by_key=_apply_hashes({}, _hash_entries(listing.entries)),
-        was_watch_interrupted=False,
-        revision_of_last_passed_check=listing.revision,
-        next_consistency_check_at=now + MIN_CONSISTENCY_CHECK_INTERVAL_S,
+        phase=Phase.NONE,
+        follow_at=None,
+        hashes=_apply_hashes({}, _hash_entries(listing.entries)),
+        was_interrupted=False,
+        checked_revision=listing.revision,
+        check_at=now + MIN_CHECK_INTERVAL_S,
     )
 
 
-def _apply_watch_batch(state: KeyWatcherState, batch: WatchBatch, now: float) -> tuple[KeyWatcherState, WatchBatch]:
-    if state.resumes_watch_without_relisting and batch.events and batch.events[0].mod_revision <= state.revision:
+def _on_batch(state: Follower, batch: WatchBatch, now: float) -> tuple[Follower, WatchBatch]:
+    if state.resumes and batch.events and batch.events[0].mod_revision <= state.revision:
         batch = replace(batch, events=tuple(each for each in batch.events if each.mod_revision > state.revision))
     if not batch.events:
-        return replace(state, phase=KeyWatcherPhase.WATCHING), batch
-    changes, check = _hash_entries(batch.events), state.pending_consistency_check
+        return replace(state, phase=Phase.WATCHING), batch
+    changes, check = _hash_entries(batch.events), state.check
     state = replace(
         state,
-        phase=KeyWatcherPhase.WATCHING,
+        phase=Phase.WATCHING,
         # Not the batch's own revision: a watch that is catching up may not have delivered everything up to it.
         revision=max(state.revision, batch.events[-1].mod_revision),
-        hashes_by_key=None if state.hashes_by_key is None else _apply_hashes(state.hashes_by_key, changes),
+        hashes=None if state.hashes is None else _apply_hashes(state.hashes, changes),
     )
     if check is None:
         return state, batch
-    if check.keys_differing_from_etcd:
-        return _advance_consistency_check(
-            state, replace(check, keys_differing_from_etcd=check.keys_differing_from_etcd.difference(changes)), now
-        ), batch
-    return replace(
-        state,
-        pending_consistency_check=replace(
-            check, keys_changed_during_check=copy_with(check.keys_changed_during_check, dict.fromkeys(changes))
-        ),
-    ), batch
+    if check.differing:
+        return _advance_check(state, replace(check, differing=check.differing.difference(changes)), now), batch
+    check = replace(check, changed=copy_with(check.changed, dict.fromkeys(changes)))
+    return replace(state, check=check), batch
 
 
 def _apply_hashes(hashes: Mapping[str, int], changes: Mapping[str, int | None]) -> Mapping[str, int]:
     return copy_with(hashes, {key: each for key, each in changes.items() if each is not None}, changes)
 
 
-def _apply_consistency_check_result(
-    state: KeyWatcherState, check: ConsistencyCheck, listing: Listing | None, now: float
-) -> KeyWatcherState:
+def _on_check(state: Follower, check: Check, listing: Listing | None, now: float) -> Follower:
     if listing is None:
-        return _advance_consistency_check(state, check, now)
+        return _advance_check(state, check, now)
     if listing.revision < check.revision:
-        return schedule_relisting(state, ETCD_LOST_DATA_REASON, now)
-    known, found = state.hashes_by_key or {}, _hash_entries(listing.entries)
+        return relist(state, LOST_DATA, now)
+    known, found = state.hashes or {}, _hash_entries(listing.entries)
     differing = {key for key in {*known, *found} if known.get(key) != found.get(key)}
     # The watch may be ahead of the answer. Such keys are left to the next check.
-    missing = frozenset(differing.difference(check.keys_changed_during_check))
-    state = replace(state, revision_of_last_passed_check=0 if differing else listing.revision)
-    return _advance_consistency_check(
-        state, replace(check, revision=listing.revision, keys_differing_from_etcd=missing), now
-    )
+    missing = frozenset(differing.difference(check.changed))
+    state = replace(state, checked_revision=0 if differing else listing.revision)
+    return _advance_check(state, replace(check, revision=listing.revision, differing=missing), now)
 
 
-def _advance_consistency_check(state: KeyWatcherState, check: ConsistencyCheck, now: float) -> KeyWatcherState:
-    """Decide what follows after a consistency check has compared the local keys with etcd.
-
-    If no key differs, schedule the next check. Otherwise wait for the watch to deliver the missing changes. If the
-    watch has already passed their revision, they are lost, so list all keys again.
-    """
-    if not check.keys_differing_from_etcd:
-        interval_s = min(
-            max(MIN_CONSISTENCY_CHECK_INTERVAL_S, CONSISTENCY_CHECK_INTERVAL_FACTOR * (now - check.requested_at)),
-            MAX_CONSISTENCY_CHECK_INTERVAL_S,
-        )
-        return replace(
-            state,
-            pending_consistency_check=None,
-            next_consistency_check_at=now + interval_s,
-            was_watch_interrupted=False,
-        )
+def _advance_check(state: Follower, check: Check, now: float) -> Follower:
+    """Plan the next check, or wait for the missing changes. If the watch has passed their revision, they are lost."""
+    if not check.differing:
+        interval_s = max(MIN_CHECK_INTERVAL_S, CHECK_INTERVAL_FACTOR * (now - check.requested_at))
+        return replace(state, check=None, check_at=now + min(interval_s, MAX_CHECK_INTERVAL_S), was_interrupted=False)
     if state.revision >= check.revision:
-        return schedule_relisting(state, WATCH_LOST_CHANGES_REASON, now)
-    return replace(state, pending_consistency_check=check, next_consistency_check_at=now + MAX_WATCH_LAG_S)
+        return relist(state, LOST_CHANGES, now)
+    return replace(state, check=check, check_at=now + MAX_WATCH_LAG_S)
 
 
 def _hash_entries(entries: Iterable[KeyValue | Deleted]) -> dict[str, int | None]:
@@ -433,128 +335,94 @@ def _hash_entries(entries: Iterable[KeyValue | Deleted]) -> dict[str, int | None
     return {each.key: hash((each.mod_revision, each.value)) if isinstance(each, KeyValue) else None for each in entries}
 
 
-def schedule_relisting(state: KeyWatcherState, reason: str, at: float) -> KeyWatcherState:
-    """Return the state with a new listing of all keys scheduled for the time `at` or later.
-
-    Late answers to earlier requests about the keys are dropped.
-    """
-    return replace(_interrupt_watch(state, at), relist_reason=reason)
+def relist(state: Follower, reason: str, at: float) -> Follower:
+    """List all keys anew at the time `at` or later. Late answers to earlier requests about the keys are dropped."""
+    return replace(_interrupt(state, at), relist_reason=reason)
 
 
-def schedule_etcd_watch_restart(state: KeyWatcherState, at: float) -> KeyWatcherState:
-    """Return the state with a new watch from the known revision scheduled for the time `at` or later.
-
-    A consistency check follows the new watch.
-    """
-    return replace(
-        _interrupt_watch(state, at),
-        was_watch_interrupted=True,
-        revision_of_last_passed_check=0,
-        next_consistency_check_at=at,
-    )
+def rewatch(state: Follower, at: float) -> Follower:
+    """Watch again from the known revision at the time `at` or later. A check follows the new watch."""
+    return replace(_interrupt(state, at), was_interrupted=True, checked_revision=0, check_at=at)
 
 
-def _interrupt_watch(state: KeyWatcherState, at: float) -> KeyWatcherState:
-    next_follow_at = at if state.next_list_or_watch_at is None else max(at, state.next_list_or_watch_at)
+def _interrupt(state: Follower, at: float) -> Follower:
+    next_follow_at = at if state.follow_at is None else max(at, state.follow_at)
     return replace(
         state,
-        phase=KeyWatcherPhase.NONE,
+        phase=Phase.NONE,
         list_or_watch_request_id=state.list_or_watch_request_id + 1,
-        next_list_or_watch_at=next_follow_at,
-        pending_consistency_check=None,
+        follow_at=next_follow_at,
+        check=None,
     )
 
 
 # Requests
 
 
-def collect_due_etcd_requests(
-    state: KeyWatcherState, now: float, rules: LeaseSettings | None = None, *, may_list: bool = True
-) -> tuple[KeyWatcherState, list[KeyWatcherRequest]]:
-    """Return the new state and the requests that are now due to be sent to etcd.
-
-    Args:
-        state: the state after an event.
-        now: the current time.
-        rules: the lease's settings, or None if no lease is requested or kept alive.
-        may_list: whether the keys may be listed now. If not, the listing waits for a later call.
-    """
-    requests: list[KeyWatcherRequest] = []
-    if rules is not None and state.pending_lease_request is None and now >= state.next_lease_request_at:
+def collect_requests(
+    state: Follower, now: float, rules: LeaseSettings | None = None, *, may_list: bool = True
+) -> tuple[Follower, list[Request]]:
+    """Return the new state and the requests that are due. Unless it `may_list`, a listing waits for a later call."""
+    requests: list[Request] = []
+    if rules is not None and state.lease_request is None and now >= state.renew_at:
         asked = GrantLease(ttl_s=rules.ttl_s) if state.lease is None else KeepLeaseAlive(lease=state.lease.number)
-        state = replace(state, pending_lease_request=asked, lease_requested_at=now)
+        state = replace(state, lease_request=asked, lease_requested_at=now)
         requests.append(asked)
-    if state.next_list_or_watch_at is not None and now >= state.next_list_or_watch_at:
-        state = replace(state, next_list_or_watch_at=None)
-    if (
-        state.phase is KeyWatcherPhase.NONE
-        and state.next_list_or_watch_at is None
-        and (may_list or state.are_keys_up_to_date)
-    ):
+    if state.follow_at is not None and now >= state.follow_at:
+        state = replace(state, follow_at=None)
+    if state.phase is Phase.NONE and state.follow_at is None and (may_list or state.is_current):
         state = replace(
             state,
-            phase=KeyWatcherPhase.LISTING if state.relist_reason else KeyWatcherPhase.BEGINNING,
+            phase=Phase.LISTING if state.relist_reason else Phase.BEGINNING,
             list_or_watch_request_id=state.list_or_watch_request_id + 1,
         )
         # etcd may drop a deletion at the revision of a compaction, and still accept a watch from there. One from a
         # revision earlier fails instead.
-        first = max(1, state.revision) if state.was_watch_interrupted else state.revision + 1
+        first = max(1, state.revision) if state.was_interrupted else state.revision + 1
         requests.append(
             ListAllKeys(number=state.list_or_watch_request_id)
             if state.relist_reason
             else WatchKeys(number=state.list_or_watch_request_id, from_revision=first)
         )
-    elif _can_start_consistency_check(state) and now >= state.next_consistency_check_at:
-        state = replace(state, pending_consistency_check=ConsistencyCheck(requested_at=now, revision=state.revision))
+    elif _can_check(state) and now >= state.check_at:
+        state = replace(state, check=Check(requested_at=now, revision=state.revision))
         requests.append(
             ListKeysForConsistencyCheck(
-                number=state.list_or_watch_request_id, last_checked_etcd_revision=state.revision_of_last_passed_check
+                number=state.list_or_watch_request_id, last_checked_etcd_revision=state.checked_revision
             )
         )
     return state, requests
 
 
-def list_deadlines(state: KeyWatcherState, rules: LeaseSettings | None = None) -> list[float]:
-    """Return the times at which the key watcher needs a `ClockAdvanced` event, as for a lease renewal.
-
-    Call this after `collect_due_etcd_requests`, with the same lease settings in `rules`.
-    """
-    times = [] if state.next_list_or_watch_at is None else [state.next_list_or_watch_at]
-    if rules is not None and state.pending_lease_request is None:
-        times.append(state.next_lease_request_at)
-    if _can_start_consistency_check(state) or (
-        state.pending_consistency_check is not None and state.pending_consistency_check.keys_differing_from_etcd
-    ):
-        times.append(state.next_consistency_check_at)
+def list_deadlines(state: Follower, rules: LeaseSettings | None = None) -> list[float]:
+    """Return the times for `ClockAdvanced`. Call this after `collect_requests`, with the same `rules`."""
+    times = [] if state.follow_at is None else [state.follow_at]
+    if rules is not None and state.lease_request is None:
+        times.append(state.renew_at)
+    if _can_check(state) or (state.check is not None and state.check.differing):
+        times.append(state.check_at)
     return times
 
 
-def _can_start_consistency_check(state: KeyWatcherState) -> bool:
-    return state.is_watching and state.hashes_by_key is not None and state.pending_consistency_check is None
+def _can_check(state: Follower) -> bool:
+    return state.is_watching and state.hashes is not None and state.check is None
 
 
 # Outages of the store
 
 
-def record_etcd_outage(state: KeyWatcherState, reason: str, now: float) -> KeyWatcherState:
-    """Return the state with etcd marked as unavailable, because a request has failed.
-
-    Callers also use this when one of their own writes to etcd fails.
-    """
+def record_outage(state: Follower, reason: str, now: float) -> Follower:
+    """Mark etcd as unavailable. Callers also use this when one of their own writes fails."""
     return replace(state, outage=StoreOutage(since=now if state.outage is None else state.outage.since, reason=reason))
 
 
-def clear_etcd_outage_if_recovered(state: KeyWatcherState) -> KeyWatcherState:
-    """Return the state with the etcd outage cleared, if the lease and the watch work again.
-
-    The state does not track writes, so call this only while the caller's own writes to etcd succeed.
-    """
-    is_over = state.outage is not None and state.is_lease_healthy and state.is_watch_running_and_consistent
+def recover(state: Follower) -> Follower:
+    """End the outage if the lease and the watch work again. Call this only while the caller's own writes succeed."""
+    is_over = state.outage is not None and state.is_lease_healthy and state.is_in_step
     return replace(state, outage=None) if is_over else state
 
 
-def compute_retry_delay_s(state: KeyWatcherState, now: float, *, is_refused: bool) -> float:
-    """Return the seconds to wait before a failed request to etcd is retried."""
+def compute_retry_delay_s(state: Follower, now: float, *, is_refused: bool) -> float:
     if is_refused:
         return RETRY_DELAY_AFTER_REFUSAL_S
     away_s = 0.0 if state.outage is None else now - state.outage.since

@@ -15,17 +15,13 @@ UNIX_SOCKET_PREFIX = "unix:"
 
 
 def join_address(host: str, port: int) -> str:
-    """Format a host and port as the gRPC target `host:port`.
-
-    An IPv6 address gets its brackets, and a Unix socket has no port.
-    """
+    """Return the gRPC target `host:port`. An IPv6 address gets its brackets, and a Unix socket has no port."""
     if host.startswith(UNIX_SOCKET_PREFIX):
         return host
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def split_address(address: str) -> tuple[str, int]:
-    """Split a `host:port` address from `join_address` into its host and port."""
     host, _, port = address.rpartition(":")
     return host.strip("[]"), int(port)
 

@@ -6,18 +6,10 @@ from typing import NamedTuple
 
 
 class MemberName(NamedTuple):
-    """A member's name, such as `Worker/2`, split into the agent and the text after the slash."""
-
     agent: str
-    """The name of the member's agent, or an empty string if the parsed text has no slash.
-
-    Such a text names no member.
-    """
+    """Empty if the parsed text has no slash. Such a text names no member."""
     number_text: str
-    """The text after the slash, which is the member's number or the `*` of a selector.
-
-    It is the whole text if there is no slash.
-    """
+    """The member's number, or the `*` of a selector. It is the whole text if there is no slash."""
 
     @classmethod
     def parse(cls, text: str) -> MemberName:
@@ -27,7 +19,6 @@ class MemberName(NamedTuple):
 
     @classmethod
     def build(cls, agent: str, number: int) -> MemberName:
-        """Return the name of an agent's member with this number."""
         return cls(agent, str(number))
 
     @property

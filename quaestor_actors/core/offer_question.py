@@ -5,19 +5,15 @@ from __future__ import annotations
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
-MAX_OLD_ADDRESSES_PER_OFFER_QUERY = 16
-"""The most addresses of old processes that one `IsSuccessorOfferedQuery` sends to a balancer.
-
-If an agent has more members, this sample represents all of them.
-"""
+MAX_OLD_ADDRESSES = 16
+"""In one query. If an agent has more members, this sample represents all of them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IsSuccessorOfferedQuery(WireMessage):
-    """A query to a balancer: do all clients that can get the old processes now get the new one, too?
+    """Do all clients that can get the old processes now get the new one, too?
 
-    The balancer answers with an empty text for yes, or with a text that says where the new process is not offered (an
-    *objection*).
+    A balancer answers with "" for yes, or with an *objection*, which says where the new process is not offered.
     """
 
     service: str
@@ -32,26 +28,20 @@ class IsSuccessorOfferedQuery(WireMessage):
 ServiceAddress = tuple[str, str]
 """A pair of a service's name and the `host:port` of one of its locations."""
 
-ADDRESS_KEY_FOR_REMOVED_MEMBERS = ""
+REMOVED_MEMBERS = ""
 """The dummy address under which balancers count recent calls to members that have left a service."""
-ADDRESS_KEY_FOR_OTHER_HOSTS = "elsewhere"
+OTHER_HOSTS = "elsewhere"
 """The dummy address that also asks for the counts of some members on other hosts than those of the real addresses."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocationCallCounts(WireMessage):
-    """The numbers of finished and failed calls that one balancer has counted for a location.
-
-    All counts are 0 if the balancer does not know the location.
-    """
+    """What one balancer has counted for a location. All counts are 0 if it does not know the location."""
 
     service: str
     address: str
     source: str = ""
-    """The identifier of the balancer that has counted the calls.
-
-    Each balancer counts from its own start, so only its own numbers can be subtracted.
-    """
+    """Identifies the balancer. Each counts from its own start, so only its own numbers can be subtracted."""
     total: tuple[int, int] = (0, 0)
     """The number of finished calls to the location, and how many of them have failed."""
     ejected_for: tuple[int, int] | None = None
@@ -65,7 +55,7 @@ class LocationCallCounts(WireMessage):
     """Whether the service routes calls by an affinity key, so its members get different kinds of calls."""
     is_offered: bool = False
     is_elsewhere: bool = False
-    """Whether it is there for `ADDRESS_KEY_FOR_OTHER_HOSTS`."""
+    """Whether it is there for `OTHER_HOSTS`."""
     pace: tuple[float, ...] = ()
     """With a queue, this and the next two are those of its `MemberPace`."""
     running: tuple[float, ...] = ()

@@ -30,15 +30,8 @@ def fill_placeholders(
 ) -> str:
     """Replace the placeholders in a text by a member's own values.
 
-    Similar text, such as `${Port}` and `{port}`, stays as it is.
-
-    Args:
-        text: one argument, or the value of one variable.
-        host_name: for `{HostName}`.
-        port: for `{Port}`, or None to remove the placeholder.
-        number: for `{MemberNumber}`, or None to keep the placeholder.
-        value: for `{MemberValue}`, likewise.
-        pid: for `{Pid}`, likewise.
+    Similar text, such as `${Port}` and `{port}`, stays as it is. Without a port, its placeholder is removed. The other
+    placeholders stay if their value is None.
     """
     if "{" not in text:
         return text

@@ -10,8 +10,6 @@ from quaestor_actors.util.data_classes import dataclass
 
 
 class ProbeKind(StrEnum):
-    """The kind of a health check."""
-
     GRPC = "grpc"
     """A check by gRPC's health service, with `Watch`, or with `Check` if the server has no `Watch`.
 
@@ -76,12 +74,7 @@ class ProbeSpec:
 
 
 def can_distinguish_processes(probe: ProbeSpec, environment: Iterable[tuple[str, str]]) -> bool:
-    """Return whether a health check can target one specific process of two that share a port.
-
-    Args:
-        probe: The health check.
-        environment: The variables of the agent. A command gets them, too.
-    """
+    """Return whether a check can target one of two processes that share a port. A command gets the `environment`."""
     if probe.kind is ProbeKind.EXEC:
         return any(PORT_PLACEHOLDER in text for text in (probe.command, *(value for _, value in environment)))
     return probe.kind is not ProbeKind.NONE

@@ -7,8 +7,6 @@ from quaestor_actors.util.data_classes import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProcessId:
-    """A process, identified by its pid and its start time."""
-
     pid: int
     start_ticks: int
     """Start time in clock ticks since boot (field 22 of /proc/PID/stat, see proc(5))."""

@@ -79,12 +79,7 @@ class Backoff:
     """The seconds of serving after which earlier failures no longer count."""
 
     def delay_s(self, failures: int, draw: float = 0.5) -> float:
-        """Return the delay before the restart after a number of failures in a row.
-
-        Args:
-            failures: at least 1, with the latest one.
-            draw: a random number from 0 to 1; one half means no jitter.
-        """
+        """Return the delay after at least one failure in a row. `draw` is from 0 to 1; one half means no jitter."""
         if failures <= 1:
             return 0.0
         delay_s = grow_delay(self.initial_s, max_s=self.cap_s, steps=failures - 2, factor=self.factor)
@@ -101,13 +96,13 @@ def derive_random_for_name(draw: float, name: str) -> float:
     return (draw + zlib.crc32(name.encode()) / 2**32) % 1.0
 
 
-MAX_CRASH_LOOP_RESTART_INTERVAL_S = 10.0
+MAX_LOOP_GAP_S = 10.0
 """The longest time between two restarts of an etcd lease's holder that counts as a crash loop.
 
 It is longer than any restart delay. A process that has run for this long, or for the lease's time to live, counts as
 having worked.
 """
-MIN_RESTARTS_FOR_CRASH_LOOP = 5
+MIN_LOOP_RESTARTS = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,8 +111,6 @@ class Takeovers:
 
     Each new process renews the lease before it knows which of the lease's keys are outdated. If every process crashed
     at that point, those keys would stay in etcd for ever.
-
-    Times are in seconds.
     """
 
     count: int = 0
@@ -126,18 +119,14 @@ class Takeovers:
 
     @property
     def duration_s(self) -> float:
-        """The seconds from the first to the last of the counted restarts of the lease's holder."""
         return self.last_at - self.first_at
 
-    def count_lease_holder_restart(self, now: float, ttl_s: float) -> Takeovers:
-        """Return a copy that also counts a restart at `now`, in which a new process took over the lease.
-
-        Counting starts again if the previous restart was too long ago, or before a reboot.
-        """
-        if self.count and 0 <= now - self.last_at <= min(ttl_s, MAX_CRASH_LOOP_RESTART_INTERVAL_S):
+    def add(self, now: float, ttl_s: float) -> Takeovers:
+        """Count a takeover. Counting starts again if the previous one was too long ago, or before a reboot."""
+        if self.count and 0 <= now - self.last_at <= min(ttl_s, MAX_LOOP_GAP_S):
             return Takeovers(self.count + 1, self.first_at, now)
         return Takeovers(1, now, now)
 
-    def is_lease_holder_in_crash_loop(self, ttl_s: float) -> bool:
+    def is_crash_loop(self, ttl_s: float) -> bool:
         """Return whether crashing processes have kept renewing one etcd lease for longer than `ttl_s`."""
-        return self.count >= MIN_RESTARTS_FOR_CRASH_LOOP and self.duration_s > ttl_s
+        return self.count >= MIN_LOOP_RESTARTS and self.duration_s > ttl_s

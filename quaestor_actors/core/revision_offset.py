@@ -20,31 +20,19 @@ _OFFSET_PATTERN = re.compile("[0-9]{1,18}")
 
 
 def parse_revision_offset(entry: KeyValue | Deleted | None) -> int:
-    """Return the revision offset that an etcd key holds, or 0 if the key is missing or invalid.
-
-    It is invalid if another program has overwritten it.
-    """
+    """Return 0 if the key is missing, or if another program has overwritten it."""
     return int(entry.value) if isinstance(entry, KeyValue) and _OFFSET_PATTERN.fullmatch(entry.value) else 0
 
 
 def to_etcd_revision(number: int, offset: int) -> int:
-    """Convert a revision that a user has seen back to etcd's own, by subtracting the offset.
-
-    Return `NO_REVISION` if the number is from before the last restore.
-    """
+    """Convert a revision that a user has seen back to etcd's own. One from before the last restore has none."""
     return number - offset if number > offset else NO_REVISION
 
 
 def choose_revision_offset(now: float, highest: int) -> int:
-    """Choose the revision offset for a restored etcd, above all revisions that users have seen.
-
-    The offset is the current time in microseconds, or `highest` if that is greater.
+    """Return the current time in microseconds, or the `highest` number that is known to have been handed out.
 
     The revisions that users saw after the backup was made are unknown. But no etcd makes a million changes a
     second, so they are below the current time, whether they have counted from 1 or from an earlier restore.
-
-    Args:
-        now: seconds since the epoch.
-        highest: the highest number that is known to have been handed out.
     """
     return max(int(now * 1_000_000), highest)

@@ -70,10 +70,10 @@ class SpecDifference:
 
 def subtract_base(spec: ClusterSpec, base: Sequence[AgentSpec]) -> SpecDifference:
     """Return a specification without the agents that it shares with the receiver's."""
-    return SpecDifference(settings=replace(spec, agents=()), agents=_split_into_shared_runs(spec.agents, base))
+    return SpecDifference(settings=replace(spec, agents=()), agents=_split_runs(spec.agents, base))
 
 
-def _split_into_shared_runs(agents: Sequence[AgentSpec], base: Sequence[AgentSpec]) -> tuple[AgentSpec | slice, ...]:
+def _split_runs(agents: Sequence[AgentSpec], base: Sequence[AgentSpec]) -> tuple[AgentSpec | slice, ...]:
     """Return the agents, with a slice of the base for each run of objects that the base has, too."""
     start, end = _count_shared_at_ends(base, agents)
     positions = {id(base[at]): at for at in range(start, len(base) - end)}
@@ -92,7 +92,6 @@ class AgentResultCache(Generic[ResultT]):
     """The results of a pure function for the agents of the last specification."""
 
     def __init__(self, compute: Callable[[AgentSpec], ResultT]) -> None:
-        """Begin without results."""
         self._compute = compute
         self._last: tuple[Sequence[AgentSpec], list[ResultT]] = (), []
 
@@ -100,7 +99,7 @@ class AgentResultCache(Generic[ResultT]):
         """Return the result for each agent, and call the function only for those that the last call did not have."""
         known, results = self._last
         new: list[ResultT] = []
-        for part in _split_into_shared_runs(agents, known):
+        for part in _split_runs(agents, known):
             new += results[part] if isinstance(part, slice) else (self._compute(part),)
         self._last = agents, new
         return new

@@ -1,8 +1,6 @@
-"""Defines the enumerations of the states that appear in status views, events and plans.
+"""The states that appear in views, events and plans. Messages between hosts contain them as strings.
 
-Messages between hosts contain the states as strings.
-
-This module imports nothing from the package, because every CLI command loads it.
+This module imports nothing from the package, because every command loads it.
 """
 
 from __future__ import annotations
@@ -27,8 +25,6 @@ class MemberState(StrEnum):
 
 
 class AgentPhase(StrEnum):
-    """The phase of an agent's lifecycle."""
-
     WAITING = "waiting"
     """The agent waits for its dependencies; members that already run keep running."""
     RUNNING = "running"
@@ -38,8 +34,6 @@ class AgentPhase(StrEnum):
 
 
 class ActorState(StrEnum):
-    """The states in the life of an actor."""
-
     PENDING = "pending"
     STARTING = "starting"
     RUNNING = "running"
@@ -54,8 +48,6 @@ class ActorState(StrEnum):
 
 
 class HostConnectionState(StrEnum):
-    """The state of this host's connection to a host of the cluster."""
-
     HERE = "here"
     """The host is the local machine."""
     AWAITED = "awaited"
@@ -66,7 +58,7 @@ class HostConnectionState(StrEnum):
 
 
 class StoreConnectionState(StrEnum):
-    """The state of the registry's connection to etcd, as it is shown to users."""
+    """Of the registry."""
 
     CONNECTING = "connecting"
     """The first connection to etcd is still being made, so no locations are known yet."""
@@ -78,8 +70,6 @@ class StoreConnectionState(StrEnum):
 
 
 class ConfigurationOutcome(StrEnum):
-    """The status of a configuration's rollout, such as on trial, good or rolled back."""
-
     TRIAL = "on_trial"
     CANARY = "canary"
     """Only the canary members run the configuration, successfully, and the others wait for an operator."""
@@ -109,7 +99,6 @@ class DisplayState(StrEnum):
     NOT_THERE = "not there"
     """The member's host does not list the member yet, or no longer does."""
     GONE = "gone"
-    """The member has been removed."""
     EJECTED = "ejected"
     """The member serves, but gets few calls because it fails too many."""
     DONE = "done"
@@ -119,10 +108,7 @@ class DisplayState(StrEnum):
 
 
 class JobDisplayState(StrEnum):
-    """The states that the CLI shows for a scheduled job: running, idle or paused.
-
-    The usual states `serving` and `stopped` would mislead for a job that waits for its next run.
-    """
+    """The usual states `serving` and `stopped` would mislead for a job that waits for its next run."""
 
     RUNNING = "running"
     IDLE = "idle"
@@ -130,8 +116,6 @@ class JobDisplayState(StrEnum):
 
 
 class LocationEventState(StrEnum):
-    """The states that events report for a service's location, such as offered or ejected."""
-
     OFFERED = "offered"
     WITHHELD = "withheld"
     EJECTED = "ejected"
@@ -173,8 +157,6 @@ class ClusterPhase(StrEnum):
 
 
 class PlanActionKind(StrEnum):
-    """The kind of an action in the plan of a configuration change, such as start, stop or replace."""
-
     START = "start"
     STOP = "stop"
     REPLACE = "replace"

@@ -44,13 +44,6 @@ def rebuild_message(kind: type[WireMessage], received_fields: dict[str, object])
     """Rebuild a message from another host from its class and fields, ignoring unknown fields.
 
     Pickled messages of all protocol versions contain this function's name, so it must not be renamed.
-
-    Args:
-        kind: its class.
-        received_fields: its fields by name, as the other host has sent them.
-
-    Raises:
-        TypeError: a required field is missing.
     """
     return kind(**{name: received_fields[name] for name in _list_field_names(kind) if name in received_fields})
 

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, TypeVar
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.store_thread import TaskSpawner, receive_event, to_watch_failure
 from quaestor_actors.core import follower
-from quaestor_actors.core.follower import KeyWatcherPhase, KeyWatcherState
+from quaestor_actors.core.follower import Follower, Phase
 from quaestor_actors.core.store import Deleted, KeyValue, Listing, StoreDeniedError, StoreError, WatchBatch
 from quaestor_actors.core.store_requests import (
     KeyChangesReceived,
@@ -84,12 +84,10 @@ class StateWatches:
 
     def subscribe(self, reader: Subscriber, prefix: str, check_etcd: Callable[[], Awaitable[str]]) -> None:
         """`check_etcd` returns why this etcd must not be used, or an empty text."""
-        state = KeyWatcherState(resumes_watch_without_relisting=True)
+        state = Follower(resumes=True)
         if reader.since is not None:
             reader.revision = reader.since - self.get_offset()
-            state = follower.schedule_etcd_watch_restart(
-                replace(state, revision=reader.revision, relist_reason=""), _now()
-            )
+            state = follower.rewatch(replace(state, revision=reader.revision, relist_reason=""), _now())
         StateWatch(self, prefix, reader, state, check_etcd=check_etcd)
 
 
@@ -105,7 +103,7 @@ class StateWatch:
         watches: StateWatches,
         prefix: str,
         reader: Subscriber,
-        state: KeyWatcherState,
+        state: Follower,
         *,
         check_etcd: Callable[[], Awaitable[str]] | None = None,
         unsent: Sequence[KeyValue | Deleted] = (),
@@ -117,7 +115,7 @@ class StateWatch:
         """
         self._watches, self._prefix, self._state, self._check_etcd = watches, prefix, state, check_etcd
         self.subscribers: set[Subscriber] = set()
-        self._events: asyncio.Queue[follower.KeyWatcherEvent] = asyncio.Queue(maxsize=1)
+        self._events: asyncio.Queue[follower.Event] = asyncio.Queue(maxsize=1)
         self._is_idle = False
         """Whether the watch waits for the next event, and its subscribers have received everything."""
         self._requests: list[asyncio.Task[None]] = []
@@ -141,7 +139,7 @@ class StateWatch:
     async def _follow(self, unsent: Sequence[KeyValue | Deleted]) -> None:
         await self._send_changes(unsent)
         while self.subscribers:
-            self._state, requests = follower.collect_due_etcd_requests(self._state, _now())
+            self._state, requests = follower.collect_requests(self._state, _now())
             for request in requests:
                 self._start(request)
             self._is_idle = True
@@ -150,12 +148,12 @@ class StateWatch:
             self._is_idle = False
             await self._handle(event)
 
-    async def _handle(self, event: follower.KeyWatcherEvent) -> None:
+    async def _handle(self, event: follower.Event) -> None:
         hashed = event
         if isinstance(event, KeyChangesReceived):
             hashed = replace(event, batch=replace(event.batch, events=_hash_values(event.batch.events)))
-        state, update = follower.handle_key_watcher_event(self._state, hashed, _now())
-        was_current, self._state = self._state.are_keys_up_to_date, follower.clear_etcd_outage_if_recovered(state)
+        state, update = follower.handle(self._state, hashed, _now())
+        was_current, self._state = self._state.is_current, follower.recover(state)
         if isinstance(event, KeyChangesReceived) and isinstance(update, WatchBatch):
             await self._send_changes(event.batch.events)
         stale_reason = state.relist_reason if self._state.outage is None else self._state.outage.reason
@@ -163,12 +161,12 @@ class StateWatch:
             has_copy = reader.since is None and reader.revision > 0
             if isinstance(update, ListOrWatchFailed) and update.is_refused and not has_copy:
                 reader.fail("input", update.reason)
-            elif reader.since is not None and not state.are_keys_up_to_date:
+            elif reader.since is not None and not state.is_current:
                 reader.fail("gone", f"the changes since {reader.since} are not kept any more: {state.relist_reason}")
             elif reader.since is None and stale_reason != reader.stale_reason:
                 reader.stale_reason = stale_reason
                 reader.connection.send({"stale": {"id": reader.request_id, "reason": stale_reason or None}})
-        if was_current and not state.are_keys_up_to_date:
+        if was_current and not state.is_current:
             # Each reader gets the whole state at its own speed.
             for reader in tuple(self.subscribers)[1:]:
                 StateWatch(self._watches, self._prefix, reader, self._state)
@@ -191,18 +189,14 @@ class StateWatch:
         if not all(
             each.subscribers
             and each._is_idle  # noqa: SLF001 - of this class
-            and each._state.is_watch_running_and_consistent  # noqa: SLF001 - of this class
+            and each._state.is_in_step  # noqa: SLF001 - of this class
             for each in (self, other)
         ):
             return False
         own, theirs = self._state, other._state
-        if theirs.hashes_by_key is None:
+        if theirs.hashes is None:
             return own.revision == theirs.revision
-        return (
-            own.hashes_by_key is not None
-            and own.revision <= theirs.revision
-            and own.hashes_by_key == theirs.hashes_by_key
-        )
+        return own.hashes is not None and own.revision <= theirs.revision and own.hashes == theirs.hashes
 
     # Sending
 
@@ -222,14 +216,14 @@ class StateWatch:
                 for line in lines[known]:
                     reader.send(line)
             else:
-                state = replace(self._state, phase=KeyWatcherPhase.NONE, pending_consistency_check=None)
+                state = replace(self._state, phase=Phase.NONE, check=None)
                 StateWatch(self._watches, self._prefix, reader, state, unsent=changes)
                 continue
             reader.revision = revision
 
     # Requests to etcd
 
-    def _start(self, request: follower.KeyWatcherRequest) -> None:
+    def _start(self, request: follower.Request) -> None:
         assert isinstance(request, ListAllKeys | WatchKeys | ListKeysForConsistencyCheck)  # noqa: S101 - there is no lease
         kept = 1 if isinstance(request, ListKeysForConsistencyCheck) else 0
         for task in self._requests[kept:]:

@@ -102,7 +102,7 @@ class Neighbours:
         while True:
             await asyncio.sleep(ETCD_CHECK_INTERVAL_S)
             sessions = (each for each in self._sessions if each.store.own_address == cluster.own_address)
-            await cluster.maintain([each for each in sessions if each.state.are_keys_up_to_date])
+            await cluster.maintain([each for each in sessions if each.state.is_current])
 
     async def close(self) -> None:
         for open_link in tuple(self._links.values()):

@@ -101,7 +101,7 @@ class SpaceWatch:
             self._readers.pop(name).cancel()
             self.by_etcd.pop(name, None)
         for session in kept:
-            if (name := session.store.name) not in self._readers and session.state.are_keys_up_to_date:
+            if (name := session.store.name) not in self._readers and session.state.is_current:
                 reader = DatabaseSizeReader(
                     [session.store.connection_spec], EtcdQuotaSettings(is_managed=True), environ={}
                 )

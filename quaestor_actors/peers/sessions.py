@@ -58,7 +58,7 @@ class SessionPool:
     def _is_needed(self, session: GroupSession) -> bool:
         """Members on other hosts need it, too, if this host runs a part of their etcd."""
         state, store, now = session.state, session.store, read_boot_clock()
-        if state.are_keys_up_to_date:
+        if state.is_current:
             self._resumed.discard(store)
             self._answered_at[store] = now
         may_answer = now < self._answered_at.setdefault(store, now) + MAJORITY_TIMEOUT_S

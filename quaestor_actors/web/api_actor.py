@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import Mailbox, ProcessActor
-from quaestor_actors.actors.messages.api import StartApi
 from quaestor_actors.actors.messages.hosts import ConfigureHosts
+from quaestor_actors.actors.messages.optional_actors import StartApi
 from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.port_listener import PortListener
 from quaestor_actors.adapters.connections.event_loop import LoopThread

@@ -66,7 +66,7 @@ class HostPoller:
         if isinstance(reply, ObservationReply) and reply.difference is not None:
             return self._apply(view, reply, reply.difference)
         if view.state in {HostConnectionState.HERE, HostConnectionState.JOINED} or self._latest.view.tree is None:
-            # Every version answers this, and the last tree of a lost host comes with it.
+            # A host without an observer answers this, and the last tree of a lost host comes with it.
             hosts, _ = self._cluster.ask_hosts({self._host: StatusRequest(request_id="")})
             view = hosts[self._host]
         return self._fall_back(view)

@@ -16,7 +16,7 @@ def find_mentions(root: object, word: str) -> list[str]:
     """Return the path to each text with this word that `root` keeps alive."""
     found = ((path, each) for path, each in _walk(root) if isinstance(each, str) and word in each)
     # A `ChunkedMap` drops the names of removed entries when they outnumber the others.
-    return [f"{path} = {each!r}" for path, each in found if not path.endswith("._chunk_numbers<key>")]
+    return [f"{path} = {each!r}" for path, each in found if not path.endswith("._numbers<key>")]
 
 
 def _walk(root: object) -> Iterator[tuple[str, object]]:

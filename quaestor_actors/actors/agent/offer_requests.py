@@ -16,9 +16,9 @@ from quaestor_actors.core.agent.state import CallsCounted, Event, OffersAnswered
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.member.state import Member, to_member_id
 from quaestor_actors.core.offer_question import (
-    ADDRESS_KEY_FOR_OTHER_HOSTS,
-    ADDRESS_KEY_FOR_REMOVED_MEMBERS,
-    MAX_OLD_ADDRESSES_PER_OFFER_QUERY,
+    MAX_OLD_ADDRESSES,
+    OTHER_HOSTS,
+    REMOVED_MEMBERS,
     IsSuccessorOfferedQuery,
 )
 from quaestor_actors.core.states import MemberState
@@ -76,7 +76,7 @@ class OfferRequests:
         self._monitored, self._change_number = monitored, trial.change_number
         self._is_pending, self._next_at = True, self._agent.env.clock() + REPLY_TIMEOUT_S
         addresses = [each.address for each in monitored or ()]
-        keys = ADDRESS_KEY_FOR_REMOVED_MEMBERS, *([ADDRESS_KEY_FOR_OTHER_HOSTS] if trial.last_good else [])
+        keys = REMOVED_MEMBERS, *([OTHER_HOSTS] if trial.last_good else [])
         addresses += [(service, key) for service, _ in addresses for key in keys]
         request = CheckAgentOffersRequest(
             agent=self._agent.identity.name,
@@ -124,7 +124,7 @@ class OfferRequests:
         else:
             settled = (each for other, each in state.members.items() if other not in state.unoffered)
             serving = (each for each in settled if each.state is MemberState.SERVING)
-            others = list(islice(serving, MAX_OLD_ADDRESSES_PER_OFFER_QUERY))
+            others = list(islice(serving, MAX_OLD_ADDRESSES))
         old = tuple(dict.fromkeys(at.address for other in others for at in self._list_locations(other)))
         goes_back = state.trial.goes_back
         return [

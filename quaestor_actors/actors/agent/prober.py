@@ -19,8 +19,8 @@ from weakref import WeakValueDictionary
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.messages.host_drain import RunningCallsReply
 from quaestor_actors.actors.messages.hosts import ForwardedReply
+from quaestor_actors.actors.messages.maintenance import RunningCallsReply
 from quaestor_actors.actors.messages.prober import (
     CountRunningCalls,
     HealthUpdate,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quaestor_actors.actors.agent.context import AgentContext
-from quaestor_actors.actors.messages.signals import SignalMembers, SignalReply
+from quaestor_actors.actors.messages.operator import SignalMembers, SignalReply
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.signals import (
     SignalOutcome,

@@ -40,8 +40,8 @@ from quaestor_actors.actors.messages.agent import (
     translate_command,
 )
 from quaestor_actors.actors.messages.offers import AskPools, OffersReply
+from quaestor_actors.actors.messages.operator import SignalMembers
 from quaestor_actors.actors.messages.prober import HealthUpdate, ProberAvailable
-from quaestor_actors.actors.messages.signals import SignalMembers
 from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.core.agent import adoption, start_slots
 from quaestor_actors.core.agent.member_map import index_members

@@ -24,7 +24,7 @@ from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.actors.messages.hosts import ALL_HOSTS_WILDCARD, HostsChanged, HostsReply, HostsRequest
 from quaestor_actors.actors.messages.launcher import ClusterEnding
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
-from quaestor_actors.actors.messages.notifier import StartNotifier
+from quaestor_actors.actors.messages.optional_actors import StartNotifier
 from quaestor_actors.actors.messages.status import (
     StatusDifferenceReply,
     StatusRequest,

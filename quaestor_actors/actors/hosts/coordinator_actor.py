@@ -16,7 +16,7 @@ from typing import Any
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import Mailbox, ProcessActor
-from quaestor_actors.actors.messages.coordinator import ConfigureCoordinator, CoordinationReported, StartCoordinator
+from quaestor_actors.actors.messages.optional_actors import ConfigureCoordinator, CoordinationReported, StartCoordinator
 from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.messages.view import CoordinationView, PlaceView
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
@@ -43,7 +43,7 @@ from quaestor_actors.core.hosts.grants import (
     StoredFloatingJobHistory,
 )
 from quaestor_actors.core.spec import Slot, StoreSpec
-from quaestor_actors.core.store_requests import ClockAdvanced, compute_lease_renewal_interval_s
+from quaestor_actors.core.store_requests import ClockAdvanced, renewal_interval_s
 
 LEAVE_TIMEOUT_S = 2.5
 """How long a stopping coordinator may take to release its claims. After that, they end with the lease."""
@@ -305,5 +305,5 @@ def _build_rules(message: StartCoordinator) -> HostCoordinationSettings:
         is_drained=message.is_drained,
         release=message.release,
         ttl_s=ttl_s,
-        refresh_interval_s=compute_lease_renewal_interval_s(ttl_s),
+        refresh_interval_s=renewal_interval_s(ttl_s),
     )

@@ -30,12 +30,11 @@ from quaestor_actors.actors.messages.hosts import (
     StartHosts,
 )
 from quaestor_actors.actors.messages.loads import ALL_EJECTED_ADDRESSES, LoadsReply, LoadsRequest, merge_loads
+from quaestor_actors.actors.messages.maintenance import SilenceRequest
 from quaestor_actors.actors.messages.observer import ObservationReply, UsageReply
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest, merge_not_offered_reasons
-from quaestor_actors.actors.messages.operator import CommandReply, ReloadReply, ScaleReply, XdsClientsReply
+from quaestor_actors.actors.messages.operator import CommandReply, ReloadReply, ScaleReply, SignalReply, XdsClientsReply
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, OutputReply, OutputRequest
-from quaestor_actors.actors.messages.signals import SignalReply
-from quaestor_actors.actors.messages.silences import SilenceRequest
 from quaestor_actors.actors.messages.status import NO_TREE_VERSION, StatusDifferenceReply, StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.messages.user_actor import FindActorOnOtherHosts, FindActorOnThisHost, FindActorReply

@@ -124,17 +124,15 @@ def _read_output(directory: Path, request: OutputRequest, page_bytes: int) -> Ou
     chosen = selector.select_members(request.selectors, files)
     offset_s = _clock_offset_s(request.asked_at)
     positions = dict(request.positions)
-    followed = [member for member in chosen.members if member in positions] if request.is_paged else []
+    followed = [member for member in chosen.members if member in positions]
     share_bytes = page_bytes // max(1, len(chosen.members))
     outputs = {
-        member: _read_last(member, files[member], request, positions.get(member), share_bytes)
+        member: _read_last(member, files[member], request, share_bytes)
         for member in chosen.members
-        if not (request.is_paged and member in positions)
+        if member not in positions
     }
     if request.count is None:
-        uncut = {
-            member: files[member] for member, output in outputs.items() if not (output.is_cut or member in positions)
-        }
+        uncut = {member: files[member] for member, output in outputs.items() if not output.is_cut}
         for gap in find_unread_files(uncut, since=_shift(request.since, -offset_s)):
             outputs[gap.member] = replace(outputs[gap.member], gaps=(_encode_gap(gap, offset_s),))
     free_bytes = page_bytes - share_bytes * len(outputs)
@@ -151,16 +149,10 @@ def _read_output(directory: Path, request: OutputRequest, page_bytes: int) -> Ou
     )
 
 
-def _read_last(
-    member: str, path: Path, request: OutputRequest, position: OutputPosition | None, max_bytes: int
-) -> MemberOutput:
-    follower = LogTailReader(path, position)
+def _read_last(member: str, path: Path, request: OutputRequest, max_bytes: int) -> MemberOutput:
+    follower = LogTailReader(path)
     offset_s = _clock_offset_s(request.asked_at)
-    if position is None:
-        found = read_lines_in_order(path, _build_query(request, follower.start_offset, max_bytes, offset_s))
-    else:
-        added = follower.read_new_lines()
-        found = iter([(follower.last_write_at, added)])
+    found = read_lines_in_order(path, _build_query(request, follower.start_offset, max_bytes, offset_s))
     timed: list[TimedLine] = [(at, line) for at, lines in found for line in lines]
     lines = [line for _, line in timed]
     kept = _keep_newest(lines, max_bytes)

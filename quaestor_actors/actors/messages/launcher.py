@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import field
-from enum import StrEnum
+import pickle
+from collections.abc import Iterator, Sequence
+from dataclasses import field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from quaestor_actors.core.shared_agents import SpecDifference, subtract_base
 from quaestor_actors.util.data_classes import dataclass
 
-# Only for annotations: a command that loads this module starts faster without them.
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.supervision import ActorIdentity
     from quaestor_actors.actors.messages.view import (
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
     from quaestor_actors.core.changes.plan import ChangePlan
     from quaestor_actors.core.changes.verdict import ChangeVerdict, ConfigurationChange
     from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+
+MAX_PART_BYTES = 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,17 +113,6 @@ class SpecReloaded:
     plan: ChangePlan
 
 
-class ConfigurationAction(StrEnum):
-    APPLY = "apply"
-    """Read the files again."""
-    ROLL_BACK = "roll_back"
-    """To an entry of the history."""
-    PROMOTE = "promote"
-    """Give all members the configuration on trial."""
-    ABORT = "abort"
-    """Put the last good configuration in force again."""
-
-
 @dataclass(frozen=True, slots=True)
 class Ping:
     """From the launcher to the root."""
@@ -129,3 +121,77 @@ class Ping:
 @dataclass(frozen=True, slots=True)
 class Pong:
     pass
+
+
+# A new configuration travels without its unchanged agents.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ApplySpecDifference:
+    """An `ApplyClusterSpec` without the agents that the root has from the previous one, or from `StartRoot`."""
+
+    number: int
+    """The number of this message, from 1 for each root."""
+    message: ApplyClusterSpec
+    """The message, whose specifications have no agents."""
+    difference: SpecDifference
+    last_good_difference: SpecDifference | None
+
+    @classmethod
+    def build(cls, message: ApplyClusterSpec, base: Sequence[AgentSpec], number: int) -> ApplySpecDifference:
+        """Return a message's difference from the agents that the root has."""
+        last_good = None if message.change is None else message.change.previous_spec
+        difference = subtract_base(drop_files(message.spec), base)
+        change = None if message.change is None else replace(message.change, previous_spec=None)
+        return cls(
+            number=number,
+            message=replace(message, spec=difference.settings, change=change),
+            difference=difference,
+            last_good_difference=None if last_good is None else subtract_base(drop_files(last_good), base),
+        )
+
+    def restore(self, base: Sequence[AgentSpec]) -> ApplyClusterSpec:
+        """Return the whole message."""
+        change = self.message.change
+        if change is not None and self.last_good_difference is not None:
+            change = replace(change, previous_spec=self.last_good_difference.restore(base))
+        return replace(self.message, spec=self.difference.restore(base), change=change)
+
+
+def drop_files(spec: ClusterSpec) -> ClusterSpec:
+    """Return a specification without the content of its files, which the root does not need."""
+    return replace(spec, origin=None, release=spec.origin.release if spec.origin else "")
+
+
+# A message with a configuration travels in parts, because it may be too large for one frame.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MessagePart:
+    content: bytes = field(repr=False)
+    offset: int
+    total_bytes: int
+
+
+def split_message(message: object) -> Iterator[MessagePart]:
+    content = pickle.dumps(message, pickle.HIGHEST_PROTOCOL)
+    for offset in range(0, len(content), MAX_PART_BYTES):
+        yield MessagePart(content=content[offset : offset + MAX_PART_BYTES], offset=offset, total_bytes=len(content))
+
+
+class MessageAssembler:
+    """Joins the parts from one sender."""
+
+    def __init__(self) -> None:
+        self._content = bytearray()
+
+    def add_part(self, part: MessagePart) -> object | None:
+        """Return the message if this is its last part. Raise `ValueError` if a part is missing."""
+        if part.offset != len(self._content):
+            raise ValueError(f"got a part from byte {part.offset} of a message after {len(self._content)} bytes")
+        self._content += part.content
+        if len(self._content) < part.total_bytes:
+            return None
+        content, self._content = self._content, bytearray()
+        message: object = pickle.loads(content)  # noqa: S301 - the transport has authenticated each part
+        return message

@@ -22,7 +22,7 @@ ALL_EJECTED_ADDRESSES = "ejected"
 class LoadsRequest(WireMessage):
     request_id: str
     addresses: tuple[str, ...] = ()
-    """Empty for the receiver's own members. A host asks another's balancer about its own. 0.2.0 ignores it."""
+    """Empty for the receiver's own members. A host asks another's balancer about its own."""
     needs_only_ejected: bool = False
     """Whether other hosts may leave out the locations and services without trouble, which saves traffic."""
     needs_services: bool = True

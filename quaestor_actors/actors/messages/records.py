@@ -54,9 +54,9 @@ class OutputRequest(WireMessage):
     asked_at: float | None = None
     """The requester's wall clock time, to which the times in the reply are adjusted."""
     is_paged: bool = False
-    """Whether the lines after a position come page by page. Otherwise, and from 0.2.0, only the newest page comes."""
+    """Always set. Without it, a host of 0.4.0 or 0.3.0 sends only the newest of the lines after a position."""
     is_selection: bool = False
-    """Whether the fields below apply. A host of 0.2.0 ignores them all, and sends its last lines."""
+    """Whether the fields below apply."""
     pattern: str | None = None
     """What the lines must match, or None for all lines."""
     ignores_case: bool = False
@@ -89,7 +89,7 @@ class MemberOutput(WireMessage):
     gaps: tuple[tuple[str, float | None, str], ...] = ()
     """The cause, the time and the file name of each `OutputGap`."""
     has_unread_output: bool = False
-    """Whether more lines may follow the position already, in the reply to a paged request."""
+    """Whether more lines may follow the position already."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -99,5 +99,5 @@ class OutputReply(WireMessage):
     unknown: tuple[str, ...]
     """Selectors that match no member with output on this host."""
     is_selected: bool = False
-    """Whether the host has applied the request's selection."""
+    """Set in the reply to a selection. A requester of 0.3.0 would otherwise search the lines itself."""
     refusal: str = ""

@@ -15,7 +15,7 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.base import Mailbox, ProcessActor
 from quaestor_actors.actors.messages.hosts import HostsReply, HostsRequest
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
-from quaestor_actors.actors.messages.metrics import StartMetrics
+from quaestor_actors.actors.messages.optional_actors import StartMetrics
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.metrics.families import BuildInfo, HostMeasurements, build_metric_families

@@ -26,7 +26,7 @@ from quaestor_actors.core.registry import registrar
 from quaestor_actors.core.registry.store_keys import LOCATION_KEY_PREFIX, LeaseOwner
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
-from quaestor_actors.core.store_requests import ClockAdvanced, compute_lease_renewal_interval_s
+from quaestor_actors.core.store_requests import ClockAdvanced, renewal_interval_s
 
 STOP_TIMEOUT_S = 1.0
 """How long a stopping registry waits for its pending writes."""
@@ -138,7 +138,7 @@ class EtcdRegistryActor(RegistryActor):
     def _begin_publishing(self) -> None:
         # The lease has to suit any store, because the first one that answers is used.
         ttl_s = min(store.lease_ttl_s for store in self._plan.stores)
-        interval_s = compute_lease_renewal_interval_s(ttl_s)
+        interval_s = renewal_interval_s(ttl_s)
         self._settings = registrar.RegistrarSettings(ttl_s=ttl_s, refresh_interval_s=interval_s, tls=self._plan.tls)
         self._lease_file = LeaseFile(self._plan.directory)
         self._state = self._restore_state()

@@ -11,7 +11,7 @@ from typing import Any
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import Mailbox, ProcessActor
-from quaestor_actors.actors.messages.keeper import EtcdUnavailabilityReported, RestartEtcd, StartKeeper
+from quaestor_actors.actors.messages.optional_actors import EtcdUnavailabilityReported, RestartEtcd, StartKeeper
 from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.members.launching import look_up_account

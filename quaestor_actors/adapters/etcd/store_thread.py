@@ -272,9 +272,7 @@ def to_watch_failure(number: int, error: StoreError) -> ListOrWatchFailed:
     return ListOrWatchFailed(number=number, reason=str(error), is_compacted=compacted, is_refused=refused)
 
 
-async def receive_event(
-    events: asyncio.Queue[follower.KeyWatcherEvent], state: follower.KeyWatcherState
-) -> follower.KeyWatcherEvent:
+async def receive_event(events: asyncio.Queue[follower.Event], state: follower.Follower) -> follower.Event:
     """Wait for the next event in the queue, or return `ClockAdvanced` when the key watcher's next deadline comes.
 
     The key watcher must hold no lease, and its times must be those of the event loop's clock.

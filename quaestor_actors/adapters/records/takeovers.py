@@ -26,12 +26,12 @@ def may_reuse_lease_after_restart(path: Path, *, now: float, ttl_s: float) -> bo
         before = records.loads(Takeovers, path.read_bytes())
     except (OSError, *records.DAMAGED):
         before = Takeovers()
-    after = before.count_lease_holder_restart(now, ttl_s)
+    after = before.add(now, ttl_s)
     try:
         write_atomically(path, records.dumps(after))
     except OSError as error:
         log.error("cannot write %s: %s", path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
-    if not after.is_lease_holder_in_crash_loop(ttl_s):
+    if not after.is_crash_loop(ttl_s):
         return True
     log.error(
         "%d starts within %.0f s: this one takes a new lease, and the old one ends", after.count, after.duration_s

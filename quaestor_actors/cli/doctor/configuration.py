@@ -13,7 +13,7 @@ from pathlib import Path
 
 import psutil
 
-from quaestor_actors.actors.messages.ports import PortProbesReply, PortProbesRequest
+from quaestor_actors.actors.messages.maintenance import PortProbesReply, PortProbesRequest
 from quaestor_actors.adapters.connections.port_probes import CONNECT_TIMEOUT_S, PortProber
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.members import limit_rights, membership

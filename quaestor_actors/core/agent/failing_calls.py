@@ -9,8 +9,8 @@ change fails.
 
 Each service is compared separately, and this host's other agents of that service do not count. A renamed agent is
 compared with its old members, unless they had to stop first. With session affinity, the new process must fail three
-quarters of the calls that succeed elsewhere, because one broken session fails at one member. If a balancer hangs,
-restarts or has version 0.2.0, the counts of the others decide.
+quarters of the calls that succeed elsewhere, because one broken session fails at one member. If a balancer hangs or
+restarts, the counts of the others decide.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ from quaestor_actors.core.balancing.ejection import (
 )
 from quaestor_actors.core.member.state import Member, to_member_id
 from quaestor_actors.core.offer_question import (
-    ADDRESS_KEY_FOR_OTHER_HOSTS,
-    ADDRESS_KEY_FOR_REMOVED_MEMBERS,
-    MAX_OLD_ADDRESSES_PER_OFFER_QUERY,
+    MAX_OLD_ADDRESSES,
+    OTHER_HOSTS,
+    REMOVED_MEMBERS,
     LocationCallCounts,
     ServiceAddress,
 )
@@ -75,7 +75,7 @@ MAX_NEW_PROCESSES = 32
 
 _NO_CALLS = CallCounts()
 _ASSUMED_CALLS = CallCounts(MIN_CALLS, 0)
-_DUMMY_ADDRESSES = ADDRESS_KEY_FOR_REMOVED_MEMBERS, ADDRESS_KEY_FOR_OTHER_HOSTS
+_DUMMY_ADDRESSES = REMOVED_MEMBERS, OTHER_HOSTS
 
 
 class LocationVersion(Enum):
@@ -199,7 +199,7 @@ def list_processes_to_compare(trial: Trial, processes: list[Member]) -> list[tup
         return LocationVersion.NEW_SOON if has_taken_over else LocationVersion.BOTH
 
     return [
-        *[(each, LocationVersion.OLD) for each in old if each.port not in shared][:MAX_OLD_ADDRESSES_PER_OFFER_QUERY],
+        *[(each, LocationVersion.OLD) for each in old if each.port not in shared][:MAX_OLD_ADDRESSES],
         *((each, find_version(each)) for each in new[:MAX_NEW_PROCESSES]),
     ]
 
@@ -320,7 +320,7 @@ def _add_old_calls(monitor: CallMonitor, service: str, old: list[_Sample], poll:
             recent = recent[1:]
     counts = [each for each in poll.counts if each.service == service]
     # Balancers forget departed members by and by, so the greatest number is the best one.
-    departed = [CallCounts(*each.total) for each in counts if each.address == ADDRESS_KEY_FOR_REMOVED_MEMBERS]
+    departed = [CallCounts(*each.total) for each in counts if each.address == REMOVED_MEMBERS]
     former = _NO_CALLS if old else max([monitor.former_calls.get(service, _NO_CALLS), *departed])
     monitor.former_calls = {**monitor.former_calls, service: former}
     monitor.recent_old = {**monitor.recent_old, service: recent}

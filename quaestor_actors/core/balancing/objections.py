@@ -16,9 +16,9 @@ from quaestor_actors.core.balancing.pace import MemberPace
 from quaestor_actors.core.balancing.traffic import TrafficTracker
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.offer_question import (
-    ADDRESS_KEY_FOR_OTHER_HOSTS,
-    ADDRESS_KEY_FOR_REMOVED_MEMBERS,
-    MAX_OLD_ADDRESSES_PER_OFFER_QUERY,
+    MAX_OLD_ADDRESSES,
+    OTHER_HOSTS,
+    REMOVED_MEMBERS,
     IsSuccessorOfferedQuery,
     LocationCallCounts,
     ServiceAddress,
@@ -87,7 +87,7 @@ def count_calls(
 
     def count(name: str, address: str) -> LocationCallCounts:
         if (entry := known.get((name, address))) is None:
-            is_departed = address == ADDRESS_KEY_FOR_REMOVED_MEMBERS
+            is_departed = address == REMOVED_MEMBERS
             total = traffic.describe_departed(("", name)) if is_departed else CallCounts()
             return LocationCallCounts(service=name, address=address, total=(total.ended, total.failed_calls))
         errors = traffic.get_error_stats(location := entry.registration.location)
@@ -109,9 +109,9 @@ def count_calls(
         )
 
     def expand(name: str, address: str) -> list[ServiceAddress]:
-        if address != ADDRESS_KEY_FOR_OTHER_HOSTS:
+        if address != OTHER_HOSTS:
             return [(name, address)]
         others = (each for each in known if each[0] == name and each[1].rpartition(":")[0] not in own_hosts)
-        return nsmallest(MAX_OLD_ADDRESSES_PER_OFFER_QUERY, others)
+        return nsmallest(MAX_OLD_ADDRESSES, others)
 
     return tuple(count(*each) for place in places for each in expand(*place))

@@ -70,7 +70,7 @@ class Agreement:
     hosts_and_agents_set_by_change: Annotated[frozenset[str], Key("changed")] = frozenset()
     """The items whose count was set by a change, and not by a host's first declaration. A removed item stays here."""
     record_by_host: Annotated[Mapping[str, HostConfigRecord], Key("records")] = field(default_factory=dict)
-    """A host of version 0.2 has none."""
+    """A host that has not been online yet has none."""
     hosts: frozenset[str] = field(init=False, compare=False, repr=False)
 
     def __post_init__(self) -> None:

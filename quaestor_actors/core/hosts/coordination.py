@@ -33,8 +33,8 @@ from quaestor_actors.core.follower import (
     MAX_ETCD_RETRY_DELAY_S,
     MIN_ETCD_RETRY_DELAY_S,
     RETRY_DELAY_AFTER_REFUSAL_S,
+    Follower,
     GrantedLease,
-    KeyWatcherState,
     LeaseLoss,
 )
 from quaestor_actors.core.hosts import cluster_keys
@@ -88,14 +88,14 @@ class HostCoordinationSettings:
     @property
     def margin_s(self) -> float:
         """How long before the end of its lease a host kills its floating members."""
-        return follower.compute_lease_safety_margin_s(self.ttl_s)
+        return follower.lease_margin_s(self.ttl_s)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CoordinationState:
     """Treat mappings as read-only. Times are seconds of a clock that runs while the machine sleeps."""
 
-    follower: KeyWatcherState = field(default_factory=KeyWatcherState)
+    follower: Follower = field(default_factory=Follower)
     entries: Mapping[str, KeyValue] = field(default_factory=dict)
     """This host's copy of all the cluster's etcd entries, by key."""
 
@@ -134,7 +134,7 @@ class CoordinationState:
     @property
     def is_synced(self) -> bool:
         """Whether the local copy of the etcd keys is up to date, apart from changes still in the watch."""
-        return self.follower.are_keys_up_to_date
+        return self.follower.is_current
 
     @property
     def store_error(self) -> str | None:
@@ -142,7 +142,7 @@ class CoordinationState:
         return None if self.follower.outage is None else self.follower.outage.reason
 
 
-Event = follower.KeyWatcherEvent | TransactionFinished | TransactionFailed | RunningMembersChanged | HostLeaving
+Event = follower.Event | TransactionFinished | TransactionFailed | RunningMembersChanged | HostLeaving
 
 
 # Effects
@@ -156,7 +156,7 @@ class KillFloatingMembers:
     reason: str
 
 
-CoordinationEffect = follower.KeyWatcherRequest | RevokeLease | ChangeStore | FloatingMemberGrant | KillFloatingMembers
+CoordinationEffect = follower.Request | RevokeLease | ChangeStore | FloatingMemberGrant | KillFloatingMembers
 
 
 Transition = tuple[CoordinationState, list[CoordinationEffect]]
@@ -167,9 +167,7 @@ def create_coordination_state(
 ) -> CoordinationState:
     """`term` and `granted_tokens` are those of a predecessor. If its term is over, its members are killed."""
     return CoordinationState(
-        follower=KeyWatcherState(
-            lease=None if term is None else GrantedLease(number=term.lease, expires_at=term.expires_at)
-        ),
+        follower=Follower(lease=None if term is None else GrantedLease(number=term.lease, expires_at=term.expires_at)),
         fencing_token_by_granted_member=dict(granted_tokens or {}),
         # Greater than any number of a predecessor, which has made fewer than a thousand grants a second.
         grant_number=int(now * 1000),
@@ -185,7 +183,7 @@ def decide(state: CoordinationState, event: Event, now: float, rules: HostCoordi
     state, requests = _plan_requests(state, now, rules)
     state, changes = _plan_write(state, now, rules)
     if state.store_error is not None and state.pending_write is None and now >= state.write_at:
-        state = replace(state, follower=follower.clear_etcd_outage_if_recovered(state.follower))
+        state = replace(state, follower=follower.recover(state.follower))
     return state, [*effects, *requests, *changes]
 
 
@@ -313,9 +311,9 @@ def _handle(state: CoordinationState, event: Event, now: float, rules: HostCoord
 
 
 def _on_store_event(
-    state: CoordinationState, event: follower.KeyWatcherEvent, now: float, rules: HostCoordinationSettings
+    state: CoordinationState, event: follower.Event, now: float, rules: HostCoordinationSettings
 ) -> CoordinationState:
-    following, update = follower.handle_key_watcher_event(state.follower, event, now, rules)
+    following, update = follower.handle(state.follower, event, now, rules)
     state = replace(state, follower=following)
     match update:
         case Listing():
@@ -346,8 +344,8 @@ def _on_written(
             return replace(state, write_at=now + MIN_ETCD_RETRY_DELAY_S)
         case TransactionFailed():
             # The store may have made the change: list everything before the next decision.
-            following = follower.record_etcd_outage(state.follower, event.reason, now)
-            following = follower.schedule_relisting(following, event.reason, now + MIN_ETCD_RETRY_DELAY_S)
+            following = follower.record_outage(state.follower, event.reason, now)
+            following = follower.relist(following, event.reason, now + MIN_ETCD_RETRY_DELAY_S)
             delay_s = RETRY_DELAY_AFTER_REFUSAL_S if event.is_refused else MAX_ETCD_RETRY_DELAY_S
             return replace(state, follower=following, write_at=now + delay_s)
         case _:
@@ -422,16 +420,14 @@ def _plan_requests(state: CoordinationState, now: float, rules: HostCoordination
     if (
         state.is_leaving
         and state.lease_with_expiry is not None
-        and state.follower.pending_lease_request is None
+        and state.follower.lease_request is None
         and _has_released_all(state, rules)
     ):
         revocations.append(RevokeLease(lease=state.lease_with_expiry.lease))
         state = replace(state, follower=replace(state.follower, lease=None))
     # During a change, a list could be from before it or from after it.
     may_list = state.pending_write is None
-    following, requests = follower.collect_due_etcd_requests(
-        state.follower, now, _lease_rules(state, rules), may_list=may_list
-    )
+    following, requests = follower.collect_requests(state.follower, now, _lease_rules(state, rules), may_list=may_list)
     return replace(state, follower=following), [*revocations, *requests]
 
 

@@ -137,7 +137,7 @@ class PlacementPlanner:
         if self.host not in self.online_hosts or self.host not in self.agreement.declared_config_by_host:
             return None
         found = self.entries.get(key)
-        # A host of version 0.2 does not withdraw by itself. All its changes depend on this key's lease.
+        # This need not wait for an unlisted coordinator to withdraw: all its changes depend on this key's lease.
         if found is None or self.is_unlisted(found.value):
             return [Put(key=key, value=self.host, lease=lease)], require_unchanged(self.entries, key)
         if found.lease != lease:

@@ -63,7 +63,7 @@ def plan_transaction(
         return None
     if local.end_reason or local.is_silent(now, rules):
         return _plan_deletion(state, local, now, rules, why=local.end_reason or "it does not answer")
-    if not state.are_keys_up_to_date:
+    if not state.is_current:
         return None
     member, is_own = find_stored(state, local)
     if (member is not None and not is_own) or _is_location_leaving(state, local, now, rules):

@@ -79,7 +79,7 @@ def _has_no_keys(state: PeersSession, local: LocalMember) -> bool:
     """Return whether that is certain: a failed change may still take effect late."""
     if state.lease is None:
         return True
-    is_known = local.transaction is None and state.are_keys_up_to_date and state.revision >= local.written_revision
+    is_known = local.transaction is None and state.is_current and state.revision >= local.written_revision
     return is_known and find_own_candidate(state, local) is None
 
 

@@ -27,8 +27,8 @@ from quaestor_actors.core.follower import (
     MAX_ETCD_RETRY_DELAY_S,
     MIN_ETCD_RETRY_DELAY_S,
     RETRY_DELAY_AFTER_REFUSAL_S,
+    Follower,
     GrantedLease,
-    KeyWatcherState,
     LeaseLoss,
 )
 from quaestor_actors.core.peers import keys
@@ -88,7 +88,7 @@ HAND_OVER_TIMEOUT_S = 10.0
 def create_session(*, now: float, lease: int = 0) -> PeersSession:
     """`lease` is that of the previous daemon, or 0."""
     found = GrantedLease(number=lease, expires_at=now) if lease else None
-    return PeersSession(follower=KeyWatcherState(lease=found), is_taking_over=found is not None)
+    return PeersSession(follower=Follower(lease=found), is_taking_over=found is not None)
 
 
 def decide(state: PeersSession, event: Event, now: float, rules: SessionSettings) -> Decision:
@@ -181,13 +181,11 @@ def _on_member_event(state: PeersSession, event: _MemberEvent, local: LocalMembe
             assert_never(event)
 
 
-def _on_store_event(
-    state: PeersSession, event: follower.KeyWatcherEvent, now: float, rules: SessionSettings
-) -> _Handled:
+def _on_store_event(state: PeersSession, event: follower.Event, now: float, rules: SessionSettings) -> _Handled:
     before = state.follower
-    following, update = follower.handle_key_watcher_event(before, event, now, rules)
+    following, update = follower.handle(before, event, now, rules)
     if now >= state.failed_at + ERROR_VISIBLE_S:
-        following = follower.clear_etcd_outage_if_recovered(following)
+        following = follower.recover(following)
     state = replace(state, follower=following)
     match update:
         case Listing():
@@ -214,7 +212,7 @@ def _on_store_event(
 
 
 def _on_listing(
-    state: PeersSession, listing: Listing, before: KeyWatcherState, now: float, rules: SessionSettings
+    state: PeersSession, listing: Listing, before: Follower, now: float, rules: SessionSettings
 ) -> _Handled:
     if listing.revision < before.revision:
         # The store has lost data, and no change before that is awaited any more.
@@ -232,7 +230,7 @@ def _on_listing(
 
 def _on_outcome(state: PeersSession, event: TransactionFinished | TransactionFailed, now: float) -> _Handled:
     if isinstance(event, TransactionFailed):
-        state = replace(state, follower=follower.record_etcd_outage(state.follower, event.reason, now), failed_at=now)
+        state = replace(state, follower=follower.record_outage(state.follower, event.reason, now), failed_at=now)
     if event.number == state.takeover_transaction:
         return _on_takeover(state, event, now)
     number = state.writers.get(event.number)
@@ -273,7 +271,7 @@ def _on_takeover(state: PeersSession, event: TransactionFinished | TransactionFa
     # The key may have changed all the same.
     refused = isinstance(event, TransactionFailed) and event.is_refused
     at = now + follower.compute_retry_delay_s(state.follower, now, is_refused=refused)
-    following = follower.schedule_relisting(state.follower, "the daemon's key is unknown", at)
+    following = follower.relist(state.follower, "the daemon's key is unknown", at)
     return replace(state, follower=following), [], ()
 
 
@@ -493,14 +491,12 @@ def _known_keys(state: PeersSession) -> Iterable[str]:
 
 def _plan_requests(state: PeersSession, now: float, rules: SessionSettings) -> tuple[PeersSession, list[Request]]:
     # A list counts only while the lease certainly lasts.
-    following, found = follower.collect_due_etcd_requests(
-        state.follower, now, rules, may_list=state.has_valid_lease(now, rules)
-    )
+    following, found = follower.collect_requests(state.follower, now, rules, may_list=state.has_valid_lease(now, rules))
     if following is not state.follower:
         state = replace(state, follower=following)
     requests: list[Request] = [*found]
     must_shut_out = state.is_taking_over and state.takeover_transaction is None and not state.has_locked_out
-    if must_shut_out and state.lease is not None and state.are_keys_up_to_date and state.has_reread:
+    if must_shut_out and state.lease is not None and state.is_current and state.has_reread:
         key, number = keys.build_daemon_key(state.lease.number), state.last_transaction + 1
         condition = HasRevision(key=key, mod_revision=state.takeover_revision)
         put = Put(key=key, value="", lease=state.lease.number)

@@ -8,7 +8,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core import follower
-from quaestor_actors.core.follower import GrantedLease, KeyWatcherState
+from quaestor_actors.core.follower import Follower, GrantedLease
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.peers.group import GroupChange, GroupState
 from quaestor_actors.core.peers.peer import PeerRecord
@@ -18,7 +18,7 @@ from quaestor_actors.core.store_requests import (
     ChangeStore,
     TransactionFailed,
     TransactionFinished,
-    compute_lease_renewal_interval_s,
+    renewal_interval_s,
 )
 from quaestor_actors.util.data_classes import dataclass
 
@@ -38,12 +38,12 @@ class SessionSettings:
     @property
     def refresh_interval_s(self) -> float:
         """The time between two renewals of the lease, and between two heartbeats of a member."""
-        return compute_lease_renewal_interval_s(self.ttl_s)
+        return renewal_interval_s(self.ttl_s)
 
     @property
     def lease_margin_s(self) -> float:
         """How long before the end of the lease its members stop leading."""
-        return follower.compute_lease_safety_margin_s(self.ttl_s)
+        return follower.lease_margin_s(self.ttl_s)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -121,7 +121,7 @@ class PendingHandOver:
 class PeersSession:
     """The state of a peers daemon for one etcd. Times are seconds of a clock that runs during a suspend."""
 
-    follower: KeyWatcherState = field(default_factory=KeyWatcherState)
+    follower: Follower = field(default_factory=Follower)
     failed_at: float = -inf
     """The time at which a transaction last failed."""
     groups: Mapping[str, GroupState] = field(default_factory=dict)
@@ -170,9 +170,9 @@ class PeersSession:
         return self.follower.revision
 
     @property
-    def are_keys_up_to_date(self) -> bool:
+    def is_current(self) -> bool:
         """Whether the keys have been listed, so that the watch can continue from there."""
-        return self.follower.are_keys_up_to_date
+        return self.follower.is_current
 
     @property
     def last_error(self) -> str:
@@ -270,7 +270,7 @@ class HandOverRequested:
 
 
 Event = (
-    follower.KeyWatcherEvent
+    follower.Event
     | TransactionFinished
     | TransactionFailed
     | JoinRequested
@@ -357,7 +357,7 @@ class AnswerHandOver:
     reason: str = ""
 
 
-Request = follower.KeyWatcherRequest | ChangeStore
+Request = follower.Request | ChangeStore
 Effect = (
     Request
     | WatchProcess

@@ -17,7 +17,7 @@ from dataclasses import field, replace
 from types import MappingProxyType
 
 from quaestor_actors.core import follower
-from quaestor_actors.core.follower import GrantedLease, KeyWatcherState, KeyWatcherUpdate, LeaseLoss, StoreOutage
+from quaestor_actors.core.follower import Follower, GrantedLease, LeaseLoss, StoreOutage, Update
 from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, ClientTls, Location, Registration, split_address
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery
 from quaestor_actors.core.registry.local_registry import FIRST_SNAPSHOT_TIMEOUT_S
@@ -72,7 +72,7 @@ class HeldLocation:
 class RegistrarState:
     """Times are monotonic seconds. Each `str` is a key of the store."""
 
-    follower: KeyWatcherState = field(default_factory=KeyWatcherState)
+    follower: Follower = field(default_factory=Follower)
     leases: frozenset[int] = frozenset()
     """All that this registrar, and its predecessor here, have had."""
     previous_lease: int = NO_LEASE
@@ -145,7 +145,7 @@ class AllAnnounced:
     """All agents of this machine have announced their registrations."""
 
 
-Event = follower.KeyWatcherEvent | OwnRegistrationsChanged | AllAnnounced | KeyWriteSucceeded | KeyWriteFailed
+Event = follower.Event | OwnRegistrationsChanged | AllAnnounced | KeyWriteSucceeded | KeyWriteFailed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -161,7 +161,7 @@ class LogWarning:
     text: str
 
 
-Effect = follower.KeyWatcherRequest | RevokeLease | WriteKeys | NotifySubscribers | LogWarning
+Effect = follower.Request | RevokeLease | WriteKeys | NotifySubscribers | LogWarning
 
 
 def create_registrar(
@@ -174,7 +174,7 @@ def create_registrar(
 ) -> RegistrarState:
     """Go on with a predecessor's `lease` if it is still alive, or replace its `previous_lease` by a new one."""
     return RegistrarState(
-        follower=KeyWatcherState(lease=None if lease == NO_LEASE else GrantedLease(number=lease, expires_at=now)),
+        follower=Follower(lease=None if lease == NO_LEASE else GrantedLease(number=lease, expires_at=now)),
         leases=frozenset({lease, previous_lease} - {NO_LEASE}),
         previous_lease=previous_lease,
         fallback=tuple(fallback),
@@ -223,7 +223,7 @@ class _Transition:
             case KeyWriteFailed():
                 self.on_write_failed(event)
             case _:
-                self.on_update(*follower.handle_key_watcher_event(state.follower, event, self.now, self.settings))
+                self.on_update(*follower.handle(state.follower, event, self.now, self.settings))
 
     # From this machine to the store
 
@@ -272,7 +272,7 @@ class _Transition:
 
     def can_write(self) -> bool:
         state = self.state
-        return state.lease != NO_LEASE and state.follower.is_lease_healthy and state.follower.are_keys_up_to_date
+        return state.lease != NO_LEASE and state.follower.is_lease_healthy and state.follower.is_current
 
     def belongs_in_store(self, key: str) -> bool:
         return (own := self.state.own.get(key)) is not None and not own.is_local
@@ -327,7 +327,7 @@ class _Transition:
 
     def on_write_failed(self, event: KeyWriteFailed) -> None:
         state, now = self.state, self.now
-        state.follower = follower.record_etcd_outage(state.follower, event.reason, now)
+        state.follower = follower.record_outage(state.follower, event.reason, now)
         state.is_writing, state.has_write_failed = False, True
         state.retry_at = now + follower.compute_retry_delay_s(state.follower, now, is_refused=event.is_refused)
         state.dirty |= frozenset(event.keys)
@@ -344,10 +344,10 @@ class _Transition:
     # From the store to the subscribers
 
     def follow_store(self) -> None:
-        self.state.follower, requests = follower.collect_due_etcd_requests(self.state.follower, self.now, self.settings)
+        self.state.follower, requests = follower.collect_requests(self.state.follower, self.now, self.settings)
         self.effects += requests
 
-    def on_update(self, after: KeyWatcherState, update: KeyWatcherUpdate) -> None:
+    def on_update(self, after: Follower, update: Update) -> None:
         state = self.state
         before, state.follower = state.follower, after
         if state.lease != NO_LEASE and state.lease not in state.leases:
@@ -495,7 +495,7 @@ class _Transition:
         awaits_write = state.has_write_failed and (state.dirty or state.is_writing)
         if state.last_error is None or awaits_write or state.lease == NO_LEASE:
             return
-        if (recovered := follower.clear_etcd_outage_if_recovered(state.follower)).outage is None:
+        if (recovered := follower.recover(state.follower)).outage is None:
             if state.has_outage(self.now):
                 state.grace_ends_at = self.now + self.settings.grace_s
             state.follower, state.has_write_failed = recovered, False

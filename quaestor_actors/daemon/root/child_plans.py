@@ -22,14 +22,16 @@ from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.carrier import Carrier
 from quaestor_actors.actors.children import ChildPlan
 from quaestor_actors.actors.messages.agent import AgentPlan, StartAgent
-from quaestor_actors.actors.messages.api import StartApi
 from quaestor_actors.actors.messages.balancer import StartBalancer
-from quaestor_actors.actors.messages.coordinator import StartCoordinator
 from quaestor_actors.actors.messages.hosts import StartHosts
-from quaestor_actors.actors.messages.keeper import StartKeeper
 from quaestor_actors.actors.messages.launcher import StartRoot
-from quaestor_actors.actors.messages.metrics import StartMetrics
-from quaestor_actors.actors.messages.notifier import StartNotifier
+from quaestor_actors.actors.messages.optional_actors import (
+    StartApi,
+    StartCoordinator,
+    StartKeeper,
+    StartMetrics,
+    StartNotifier,
+)
 from quaestor_actors.actors.messages.prober import StartProber
 from quaestor_actors.actors.messages.registry import StartRegistry
 from quaestor_actors.actors.messages.supervision import ActorIdentity, StartCarrier

@@ -10,7 +10,7 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentChanged
-from quaestor_actors.actors.messages.coordinator import ConfigureCoordinator
+from quaestor_actors.actors.messages.optional_actors import ConfigureCoordinator
 from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, CoordinationView, MemberView
 from quaestor_actors.adapters.records.term_file import LeaseTermFile
 from quaestor_actors.core.agent.state import MovedMemberState

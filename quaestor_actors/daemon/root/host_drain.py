@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.messages.host_drain import (
+from quaestor_actors.actors.messages.maintenance import (
     AgentDrainSettings,
     DrainReply,
     DrainRequest,

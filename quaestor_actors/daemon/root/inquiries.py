@@ -18,15 +18,15 @@ from quaestor_actors.actors.messages.offers import (
     OffersRequest,
     merge_not_offered_reasons,
 )
-from quaestor_actors.actors.messages.signals import (
-    SUPERVISOR_SIGNAL_TIMEOUT_S,
+from quaestor_actors.actors.messages.operator import (
+    SIGNAL_TIMEOUT_S,
     SignalMembers,
     SignalReply,
     SignalRequest,
 )
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member.signals import SignalOutcome, SignalResult
-from quaestor_actors.core.offer_question import MAX_OLD_ADDRESSES_PER_OFFER_QUERY
+from quaestor_actors.core.offer_question import MAX_OLD_ADDRESSES
 from quaestor_actors.core.pool_question import NO_ANSWER, PoolQuestion
 from quaestor_actors.core.shared_agents import list_unshared_agents
 from quaestor_actors.core.spec import AgentSpec
@@ -89,7 +89,7 @@ class SignalInquiries(_Inquiries[SignalReply]):
             results = tuple(known.get(member) or _explain_missing_result(member, silent) for member in request.members)
             root.send(sender, SignalReply(request_id=request.request_id, results=results))
 
-        deadline = root.env.clock() + SUPERVISOR_SIGNAL_TIMEOUT_S
+        deadline = root.env.clock() + SIGNAL_TIMEOUT_S
         for name, request_id in self._begin(running, deadline, reply).items():
             part = replace(request, request_id=request_id, members=tuple(running[name]))
             root.children.send(name, SignalMembers(request=part, deadline=deadline))
@@ -97,7 +97,7 @@ class SignalInquiries(_Inquiries[SignalReply]):
 
 def _explain_missing_result(member: str, silent: set[str]) -> SignalResult:
     if find_supervisor_name(member) in silent:
-        reason = f"its supervisor does not answer within {SUPERVISOR_SIGNAL_TIMEOUT_S:g} s"
+        reason = f"its supervisor does not answer within {SIGNAL_TIMEOUT_S:g} s"
         return SignalResult(member=member, outcome=SignalOutcome.UNKNOWN, reason=reason)
     return SignalResult(member=member, outcome=SignalOutcome.NOT_SENT, reason="its supervisor does not run now")
 
@@ -180,7 +180,7 @@ class OfferInquiries(_Inquiries[OffersReply]):
             self._compared, self._leaving = (old, new), _list_leaving_members(old, new)
         members = map(self._root.members.get, self._leaving.get(service, ()))
         addresses = (join_address(each.host, each.port) for each in members if each and each.pid and each.port)
-        return tuple(islice(addresses, MAX_OLD_ADDRESSES_PER_OFFER_QUERY))
+        return tuple(islice(addresses, MAX_OLD_ADDRESSES))
 
 
 def _merge(request: OffersRequest, answers: Mapping[str, OffersReply], defaults: Mapping[str, str]) -> OffersReply:

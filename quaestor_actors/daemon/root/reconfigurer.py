@@ -9,12 +9,12 @@ from quaestor_actors.actors.messages.agent import MemberCommand, MemberCommandMe
 from quaestor_actors.actors.messages.hosts import ConfigureHosts
 from quaestor_actors.actors.messages.launcher import (
     ApplyClusterSpec,
+    ApplySpecDifference,
     ConfigurationTrialEnded,
     SpecReloaded,
 )
 from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest
 from quaestor_actors.actors.messages.registry import STATIC_REGISTRATIONS_OWNER, AnnounceRegistrations
-from quaestor_actors.actors.messages.spec_difference import ApplySpecDifference
 from quaestor_actors.actors.messages.supervision import SetLogLevel
 from quaestor_actors.actors.messages.view import ConfigurationView
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints

@@ -17,9 +17,11 @@ from quaestor_actors.actors.messages.hosts import (
     MaintenanceReply,
 )
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
-from quaestor_actors.actors.messages.member_settings import MemberSettings, MemberSettingsReply, MemberSettingsRequest
 from quaestor_actors.actors.messages.observer import ObservationReply, ObservationRequest, UsageReply, UsageRequest
 from quaestor_actors.actors.messages.operator import (
+    MemberSettings,
+    MemberSettingsReply,
+    MemberSettingsRequest,
     ReloadReply,
     ReloadRequest,
     ScaleReply,

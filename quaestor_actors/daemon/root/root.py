@@ -25,8 +25,6 @@ from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentChanged, ConfigureAgent, RegistryAvailable
 from quaestor_actors.actors.messages.balancer import BalancerChanged
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest, DeployClaim, RecordDeployRequest
-from quaestor_actors.actors.messages.coordinator import CoordinationReported
-from quaestor_actors.actors.messages.host_drain import DrainRequest, RunningCallsRequest
 from quaestor_actors.actors.messages.hosts import (
     ConfigureHosts,
     ForwardedReply,
@@ -36,10 +34,12 @@ from quaestor_actors.actors.messages.hosts import (
     LauncherRequest,
     MaintenanceReply,
 )
-from quaestor_actors.actors.messages.keeper import EtcdUnavailabilityReported, RestartEtcd
 from quaestor_actors.actors.messages.launcher import (
     ApplyClusterSpec,
+    ApplySpecDifference,
     ClusterEnding,
+    MessageAssembler,
+    MessagePart,
     Ping,
     Pong,
     StartRoot,
@@ -47,26 +47,30 @@ from quaestor_actors.actors.messages.launcher import (
     UpdateConfigurationView,
 )
 from quaestor_actors.actors.messages.loads import LoadsRequest
-from quaestor_actors.actors.messages.member_settings import MemberSettingsRequest
+from quaestor_actors.actors.messages.maintenance import DrainRequest, RunningCallsRequest, SilenceRequest
 from quaestor_actors.actors.messages.observer import ObservationRequest, UsageRequest
 from quaestor_actors.actors.messages.offers import AskPools, CheckAgentOffersRequest, OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import (
     CommandRequest,
     EndReply,
     EndRequest,
+    MemberSettingsRequest,
     PlanRequest,
     RegistryRequest,
     ReloadRequest,
     ScaleRequest,
+    SignalReply,
+    SignalRequest,
     XdsClientsRequest,
 )
-from quaestor_actors.actors.messages.parts import MessageAssembler, MessagePart
+from quaestor_actors.actors.messages.optional_actors import (
+    CoordinationReported,
+    EtcdUnavailabilityReported,
+    RestartEtcd,
+)
 from quaestor_actors.actors.messages.prober import ProberAvailable
 from quaestor_actors.actors.messages.records import EventsRequest, OutputRequest
 from quaestor_actors.actors.messages.registry import AnnounceRegistrations, RegistryStatusReported, SubscribeToRegistry
-from quaestor_actors.actors.messages.signals import SignalReply, SignalRequest
-from quaestor_actors.actors.messages.silences import SilenceRequest
-from quaestor_actors.actors.messages.spec_difference import ApplySpecDifference
 from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.supervision import ActorStopped, ListenStatusReported, SetLogLevel, StopActor
 from quaestor_actors.actors.messages.user_actor import FindActor, FindActorOnThisHost

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from quaestor_actors.actors.messages.hosts import MaintenanceReply
-from quaestor_actors.actors.messages.silences import SilenceRequest
+from quaestor_actors.actors.messages.maintenance import SilenceRequest
 from quaestor_actors.adapters.records.silence_file import SILENCE_FILE_NAME, load_silences, save_silences
 from quaestor_actors.core.alerts.silences import SilenceView, merge_silences
 from quaestor_actors.daemon.root.context import RootContext

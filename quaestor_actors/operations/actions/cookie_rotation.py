@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 
 from quaestor_actors.actors.messages.agent import MemberCommand
-from quaestor_actors.actors.messages.cookies import CookieReply, CookieRequest
+from quaestor_actors.actors.messages.maintenance import CookieReply, CookieRequest
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.adapters.records.cookie_file import COOKIE_BYTES
 from quaestor_actors.adapters.records.rotation_lock import hold_rotation_lock

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 
-from quaestor_actors.actors.messages.host_drain import DrainRequest
+from quaestor_actors.actors.messages.maintenance import DrainRequest
 from quaestor_actors.actors.messages.offers import OffersRequest
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.core.location import join_address

@@ -7,7 +7,7 @@ import socket
 from collections.abc import Mapping
 from pathlib import Path
 
-from quaestor_actors.actors.messages.joining import JoinTokenRequest
+from quaestor_actors.actors.messages.maintenance import JoinTokenRequest
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME
 from quaestor_actors.core.hosts.list_edit import COOKIE_FILE, HostListEdit, ListedHost

@@ -12,8 +12,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 
-from quaestor_actors.actors.messages.host_drain import DrainRequest, RunningCallsRequest
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
+from quaestor_actors.actors.messages.maintenance import DrainRequest, RunningCallsRequest
 from quaestor_actors.adapters.records import store_file
 from quaestor_actors.core.etcd.voters import explain_lost_majority
 from quaestor_actors.core.hosts.selector import match_name_ignoring_case

@@ -8,8 +8,8 @@ from dataclasses import field
 from functools import partial
 from typing import Any
 
-from quaestor_actors.actors.messages.host_list import HostListReply, HostListRequest
 from quaestor_actors.actors.messages.hosts import LauncherRequest
+from quaestor_actors.actors.messages.maintenance import HostListReply, HostListRequest
 from quaestor_actors.actors.messages.view import ConfigurationView, HostView
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.core.hosts.list_edit import HostListEdit

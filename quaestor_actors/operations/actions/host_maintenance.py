@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable
 
-from quaestor_actors.actors.messages.host_drain import DrainReply, DrainRequest
+from quaestor_actors.actors.messages.maintenance import DrainReply, DrainRequest
 from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError

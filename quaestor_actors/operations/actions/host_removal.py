@@ -5,8 +5,7 @@ from __future__ import annotations
 import time
 from typing import Final
 
-from quaestor_actors.actors.messages.host_list import HostVersionsReply, HostVersionsRequest
-from quaestor_actors.actors.messages.joining import LeaveRequest
+from quaestor_actors.actors.messages.maintenance import HostVersionsReply, HostVersionsRequest, LeaveRequest
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME
 from quaestor_actors.core.etcd.voters import EtcdVoter

@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NoReturn
 
-from quaestor_actors.actors.messages.member_settings import MemberSettings, MemberSettingsReply, MemberSettingsRequest
+from quaestor_actors.actors.messages.operator import MemberSettings, MemberSettingsReply, MemberSettingsRequest
 from quaestor_actors.adapters.members.one_off_command import exec_command
 from quaestor_actors.adapters.records.runtime_directory import read_system_record
 from quaestor_actors.core.agent.launch import build_launch_spec

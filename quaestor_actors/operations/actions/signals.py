@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from quaestor_actors.actors.messages.signals import SUPERVISOR_SIGNAL_TIMEOUT_S, SignalRequest
+from quaestor_actors.actors.messages.operator import SIGNAL_TIMEOUT_S, SignalRequest
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.member.signals import SignalOutcome, SignalResult
 from quaestor_actors.errors import NotRunningError
@@ -13,7 +13,7 @@ from quaestor_actors.operations.queries.hosts import RunningCluster, explain_unr
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.util.data_classes import dataclass
 
-REPLY_TIMEOUT_S = SUPERVISOR_SIGNAL_TIMEOUT_S + 1.0
+REPLY_TIMEOUT_S = SIGNAL_TIMEOUT_S + 1.0
 """The seconds within which a host must answer, which first waits for its supervisors."""
 
 

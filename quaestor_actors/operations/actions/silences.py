@@ -6,7 +6,7 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from quaestor_actors.actors.messages.silences import SilenceRequest
+from quaestor_actors.actors.messages.maintenance import SilenceRequest
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.core.alerts.silences import SilenceView, build_next_version, list_silences_in_force
 from quaestor_actors.core.hosts.near_names import find_nearest_name, format_name_list

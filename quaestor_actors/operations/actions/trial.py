@@ -6,8 +6,7 @@ import time
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from quaestor_actors.actors.messages.launcher import ConfigurationAction
-from quaestor_actors.actors.messages.operator import ReloadReply, ReloadRequest
+from quaestor_actors.actors.messages.operator import ConfigurationAction, ReloadReply, ReloadRequest
 from quaestor_actors.actors.messages.view import ConfigurationView, MemberView, TreeView, collect_current_trees
 from quaestor_actors.core.states import CONFIG_OUTCOMES_DURING_TRIAL, ConfigurationOutcome, MemberState
 from quaestor_actors.errors import ConflictError, OperationError

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quaestor_actors.actors.messages.cookies import CookieReply, CookieRequest
+from quaestor_actors.actors.messages.maintenance import CookieReply, CookieRequest
 from quaestor_actors.adapters.records.cookie_file import ACCEPTED_COOKIES_FILE_NAME
 from quaestor_actors.core.access.keyring import CookiePhase
 from quaestor_actors.errors import ConflictError

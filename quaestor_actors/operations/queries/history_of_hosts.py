@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quaestor_actors.actors.messages.history import HistoryRequest
+from quaestor_actors.actors.messages.maintenance import HistoryRequest
 from quaestor_actors.adapters.records.history import parse_entry
 from quaestor_actors.core.changes.history import ConfigurationHistory
 from quaestor_actors.errors import ConflictError

@@ -51,7 +51,7 @@ class EtcdRegistryWatcher:
         self._outage = OutageReporter(lambda: f"etcd at {store.address}", report)
         self._entries: dict[str, RegistryEntry] = {}
         self._owners: Mapping[int, LeaseOwner] = {}
-        self._events: asyncio.Queue[follower.KeyWatcherEvent] = asyncio.Queue()
+        self._events: asyncio.Queue[follower.Event] = asyncio.Queue()
         self._error: BaseException | None = None
 
     async def run(self, owners: Mapping[int, LeaseOwner]) -> NoReturn:
@@ -66,16 +66,16 @@ class EtcdRegistryWatcher:
         performer = StoreRequestExecutor(
             [self._store], prefix=LOCATION_KEY_PREFIX, owner=None, on_event=events.put_nowait
         )
-        state, now = follower.KeyWatcherState(), asyncio.get_running_loop().time
+        state, now = follower.Follower(), asyncio.get_running_loop().time
         listing = Listing(revision=0, entries=())
         while True:
-            state, requests = follower.collect_due_etcd_requests(state, now())
+            state, requests = follower.collect_requests(state, now())
             for request in requests:
                 performer.start_request(self, request)
             event = await receive_event(events, state)
             if self._error is not None:
                 raise self._error
-            before, (state, update) = state, follower.handle_key_watcher_event(state, event, now())
+            before, (state, update) = state, follower.handle(state, event, now())
             match update:
                 case ListOrWatchFailed(is_refused=True):
                     raise StoreDeniedError(update.reason)
@@ -89,7 +89,7 @@ class EtcdRegistryWatcher:
                     await self._on_listing(listing)
                 case WatchBatch():
                     await self._on_batch(update)
-            state = follower.clear_etcd_outage_if_recovered(state)
+            state = follower.recover(state)
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run an etcd request as a background task. If the task fails unexpectedly, `run` raises its error."""

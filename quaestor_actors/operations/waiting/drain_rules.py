@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 
-from quaestor_actors.actors.messages.host_drain import AgentDrainSettings
+from quaestor_actors.actors.messages.maintenance import AgentDrainSettings
 from quaestor_actors.actors.messages.view import (
     CoordinationView,
     HostView,

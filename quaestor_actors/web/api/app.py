@@ -18,7 +18,7 @@ from starlette.responses import Response
 from starlette.routing import Mount, Route
 from starlette.types import Receive, Scope, Send
 
-from quaestor_actors.actors.messages.api import StartApi
+from quaestor_actors.actors.messages.optional_actors import StartApi
 from quaestor_actors.core.access.api_access import ApiPermission, ApiToken
 from quaestor_actors.core.hosts.near_names import find_nearest_name
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, QuaestorError

@@ -14,8 +14,8 @@ import uvicorn
 from starlette.concurrency import run_in_threadpool
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
-from quaestor_actors.actors.messages.api import StartApi
 from quaestor_actors.actors.messages.observer import HostFacts
+from quaestor_actors.actors.messages.optional_actors import StartApi
 from quaestor_actors.adapters.connections.tls import load_server_context
 from quaestor_actors.adapters.machine.file_watch import FileSignature, read_file_signature
 from quaestor_actors.adapters.machine.user_name import find_user_name

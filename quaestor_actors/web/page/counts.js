@@ -14,8 +14,7 @@ export function countMembers(entries) {
   const byState = new Map();
   for (const { name, member } of entries) {
     const agent = getAgent(member);
-    // A host of 0.2.0 sends neither the restart type nor whether an agent is a step.
-    const isStep = agent?.restart ? agent.is_one_off : member.state === "done";
+    const isStep = agent ? agent.is_one_off : member.state === "done";
     const kind = member.job ? jobs : isStep ? steps : services;
     const isFailing = chooseTone(name) === "bad";
     kind.total += 1;

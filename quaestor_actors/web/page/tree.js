@@ -91,7 +91,7 @@ function buildHost({ name, state, is_current, strategy }, membersByAgent) {
   const isListed = (/** @type {import("./cluster.js").Actor} */ actor) =>
     actor.parent !== null && !supervisors.has(qualifyAgent(actor.name, name));
   const children = [...actors.filter(isListed).map(buildActor), ...agents];
-  // A limited token does not see the root, and 0.2.0 does not send it.
+  // A limited token does not see the root.
   const root = actors.find((each) => each.parent === null);
   const nodes = root
     ? [buildNode("root", { ...describeActor(root), rules: buildRules([strategy]), detail: root.reason }, children)]

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.actors.messages.api import StartApi
+from quaestor_actors.actors.messages.optional_actors import StartApi
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.core.access.api_access import ApiPermission, build_api_token
 from quaestor_actors.core.spec import ApiSpec

@@ -68,4 +68,4 @@ def test__names_that_come_and_go__leave_nothing_behind():
     for number in range(20 * CHUNK_SIZE):
         chunked = chunked.with_entries({str(number): number}).remove_entry(str(number))
 
-    assert len(chunked._chunk_numbers) <= 3 * CHUNK_SIZE
+    assert len(chunked._numbers) <= 3 * CHUNK_SIZE

@@ -23,7 +23,7 @@ CHECK_S = 10.0
 @pytest.fixture(autouse=True)
 def _check_often(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each simulated second costs the renewal of a lease."""
-    monkeypatch.setattr(follower, "MIN_CONSISTENCY_CHECK_INTERVAL_S", CHECK_S)
+    monkeypatch.setattr(follower, "MIN_CHECK_INTERVAL_S", CHECK_S)
 
 
 async def is_right(subject: Subject) -> bool:

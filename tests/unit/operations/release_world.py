@@ -10,9 +10,9 @@ from support.listings import host as build_host_view
 from unit.daemon.launcher.test_changes import build_tracker
 
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest, RecordDeployRequest
-from quaestor_actors.actors.messages.history import HistoryRequest
 from quaestor_actors.actors.messages.hosts import ForwardedRequest
 from quaestor_actors.actors.messages.launcher import CatchUp, ConfigurationTrialEnded
+from quaestor_actors.actors.messages.maintenance import HistoryRequest
 from quaestor_actors.actors.messages.operator import ReloadRequest
 from quaestor_actors.actors.messages.view import CoordinationView, TreeView
 from quaestor_actors.actors.problems import find_release_differences

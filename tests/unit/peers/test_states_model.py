@@ -17,7 +17,7 @@ from support import jumping_loop
 from support.memory_store import MemoryStore
 from support.profiles import examples
 
-from quaestor_actors.core.follower import GrantedLease, KeyWatcherState
+from quaestor_actors.core.follower import Follower, GrantedLease
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.peer import PeerRecord
 from quaestor_actors.core.peers.session_state import LocalMember, PeersSession
@@ -139,7 +139,7 @@ class World:
         lease = (await self.store.grant(1e9)).lease
         candidate = keys.build_candidate_key("shop", lease, "a")
         self.token = await self.store.put(candidate, "a", lease=lease)
-        self.session = PeersSession(follower=KeyWatcherState(lease=GrantedLease(number=lease, expires_at=1e9)))
+        self.session = PeersSession(follower=Follower(lease=GrantedLease(number=lease, expires_at=1e9)))
 
     def start_daemon(self) -> None:
         with patch.object(states, "EtcdStore", lambda *_, **__: self):

@@ -24,7 +24,6 @@ from quaestor_actors.actors.messages import observer as observer_messages
 from quaestor_actors.actors.messages import offers as offers_messages
 from quaestor_actors.actors.messages import operator as operator_messages
 from quaestor_actors.actors.messages import records as records_messages
-from quaestor_actors.actors.messages import signals as signals_messages
 from quaestor_actors.actors.messages import status as status_messages
 from quaestor_actors.actors.messages import user_actor as user_actor_messages
 from quaestor_actors.actors.messages import view
@@ -64,8 +63,8 @@ BETWEEN_HOSTS = (
     operator_messages.CommandReply,
     operator_messages.ScaleRequest,
     operator_messages.ScaleReply,
-    signals_messages.SignalRequest,
-    signals_messages.SignalReply,
+    operator_messages.SignalRequest,
+    operator_messages.SignalReply,
     loads_messages.LoadsRequest,
     loads_messages.LoadsReply,
     operator_messages.XdsClientsRequest,

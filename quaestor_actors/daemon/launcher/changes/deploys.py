@@ -15,12 +15,11 @@ from quaestor_actors.actors.messages.configuration import ConfigurationReply, Co
 from quaestor_actors.actors.messages.hosts import ForwardedReply, ForwardedRequest
 from quaestor_actors.actors.messages.launcher import (
     ApplyClusterSpec,
-    ConfigurationAction,
     ConfigurationTrialEnded,
     TreeChanged,
     UpdateConfigurationView,
 )
-from quaestor_actors.actors.messages.operator import ReloadRequest, ScaleReply, ScaleRequest
+from quaestor_actors.actors.messages.operator import ConfigurationAction, ReloadRequest, ScaleReply, ScaleRequest
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.adapters.members import processes

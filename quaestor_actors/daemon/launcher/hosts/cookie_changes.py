@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from quaestor_actors.actors.messages.cookies import CookieReply, CookieRequest
+from quaestor_actors.actors.messages.maintenance import CookieReply, CookieRequest
 from quaestor_actors.adapters.peers.link_tags import find_daemons_with_other_secret, find_daemons_without_tag
 from quaestor_actors.adapters.records.rotation_lock import is_rotation_locked
 from quaestor_actors.core.access.cookie_rotation import CookieStatus

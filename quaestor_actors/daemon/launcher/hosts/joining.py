@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NoReturn
 
-from quaestor_actors.actors.messages.joining import JoinTokenReply, JoinTokenRequest
+from quaestor_actors.actors.messages.maintenance import JoinTokenReply, JoinTokenRequest
 from quaestor_actors.adapters.joining.admissions import AdmissionStore
 from quaestor_actors.adapters.machine.parent_process import die_with_parent_pid
 from quaestor_actors.core.hosts.admission import JOIN_LISTENER_NAME, Admission, JoinToken

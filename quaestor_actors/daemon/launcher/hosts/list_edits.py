@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from quaestor_actors.actors.messages.host_list import HostListReply, HostListRequest
+from quaestor_actors.actors.messages.maintenance import HostListReply, HostListRequest
 from quaestor_actors.adapters.records.configuration_files import require_replaceable, write_configuration_files
 from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest

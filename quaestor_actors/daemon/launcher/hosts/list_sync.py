@@ -10,12 +10,6 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from quaestor_actors.actors.messages.host_list import (
-    HostListReply,
-    HostListRequest,
-    HostVersionsReply,
-    HostVersionsRequest,
-)
 from quaestor_actors.actors.messages.hosts import (
     ALL_HOSTS_WILDCARD,
     HostsReply,
@@ -23,6 +17,12 @@ from quaestor_actors.actors.messages.hosts import (
     MaintenanceReply,
 )
 from quaestor_actors.actors.messages.launcher import TreeChanged
+from quaestor_actors.actors.messages.maintenance import (
+    HostListReply,
+    HostListRequest,
+    HostVersionsReply,
+    HostVersionsRequest,
+)
 from quaestor_actors.adapters.records.host_versions_file import (
     HOST_VERSIONS_FILE_NAME,
     load_host_versions,

@@ -5,14 +5,20 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from quaestor_actors.actors.messages.cookies import CookieRequest
-from quaestor_actors.actors.messages.history import HistoryReply, HistoryRequest
-from quaestor_actors.actors.messages.host_list import HostListRequest, HostVersionsRequest
 from quaestor_actors.actors.messages.hosts import LauncherRequest, MaintenanceReply
-from quaestor_actors.actors.messages.joining import JoinTokenRequest, LeaveRequest
 from quaestor_actors.actors.messages.launcher import CatchUp
+from quaestor_actors.actors.messages.maintenance import (
+    CookieRequest,
+    HistoryReply,
+    HistoryRequest,
+    HostListRequest,
+    HostVersionsRequest,
+    JoinTokenRequest,
+    LeaveRequest,
+    PortProbesReply,
+    PortProbesRequest,
+)
 from quaestor_actors.actors.messages.operator import EndRequest
-from quaestor_actors.actors.messages.ports import PortProbesReply, PortProbesRequest
 from quaestor_actors.adapters.connections.port_probes import PortProber
 from quaestor_actors.adapters.joining.etcd_flag import set_removal_flag
 from quaestor_actors.adapters.records.history import serialize_entry

@@ -10,9 +10,7 @@ from pathlib import Path
 
 from thespian.actors import ActorAddress, ActorSystem
 
-from quaestor_actors.actors.messages.launcher import Ping, StartRoot
-from quaestor_actors.actors.messages.parts import split_message
-from quaestor_actors.actors.messages.spec_difference import ApplySpecDifference
+from quaestor_actors.actors.messages.launcher import ApplySpecDifference, Ping, StartRoot, split_message
 from quaestor_actors.actors.messages.supervision import ActorCrashed
 from quaestor_actors.adapters.machine.heartbeat import Heartbeat, pass_to_forked_actor
 from quaestor_actors.adapters.members import processes

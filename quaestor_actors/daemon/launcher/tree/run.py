@@ -7,8 +7,7 @@ import sys
 import time
 from collections.abc import Callable
 
-from quaestor_actors.actors.messages.launcher import ApplyClusterSpec, StartRoot
-from quaestor_actors.actors.messages.spec_difference import ApplySpecDifference, drop_files
+from quaestor_actors.actors.messages.launcher import ApplyClusterSpec, ApplySpecDifference, StartRoot, drop_files
 from quaestor_actors.actors.messages.supervision import ActorIdentity, StopActor
 from quaestor_actors.adapters.machine.path_watch import escape_paths
 from quaestor_actors.adapters.records.runtime_directory import (

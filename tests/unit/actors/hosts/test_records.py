@@ -117,9 +117,9 @@ def start_following(directory: Path, members: int) -> OutputReply:
     return outputs(directory, "W")
 
 
-def next_page(directory: Path, before: OutputReply, *, is_paged: bool = True) -> OutputReply:
+def next_page(directory: Path, before: OutputReply) -> OutputReply:
     positions = tuple((each.member, each.position) for each in before.outputs)
-    return outputs(directory, "W", positions=positions, is_paged=is_paged, page_bytes=4000)
+    return outputs(directory, "W", positions=positions, is_paged=True, page_bytes=4000)
 
 
 def test__follower__gets_whole_lines_of_bursts_page_by_page_and_through_a_rotation(tmp_path: Path) -> None:
@@ -149,13 +149,6 @@ def test__follower__whose_lines_were_rotated_away__gets_a_gap(tmp_path: Path) ->
             (tmp_path / "W-1.log").write_text("line\n")
             rotate(tmp_path / "W-1.log", max_bytes=1, files=2)
         assert only(next_page(tmp_path, reply)).gaps == (("rotation", None, ""),)
-
-
-def test__follower__that_does_not_page__gets_the_newest_lines(tmp_path: Path) -> None:
-    reply = start_following(tmp_path, 1)
-    (tmp_path / "W-1.log").write_text("line\n" * 2000 + "last\n")
-    found = only(next_page(tmp_path, reply, is_paged=False))
-    assert (found.lines[-1], found.is_cut, found.has_unread_output) == (b"last", True, False)
 
 
 def test__output__names_a_rotated_file_that_is_not_read(tmp_path: Path) -> None:

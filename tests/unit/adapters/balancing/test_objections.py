@@ -17,7 +17,7 @@ from quaestor_actors.core.balancing.live_view import LiveLocation, LiveView, Loc
 from quaestor_actors.core.balancing.objections import PublishedLocations, find_objection
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.offer_question import ADDRESS_KEY_FOR_OTHER_HOSTS, IsSuccessorOfferedQuery
+from quaestor_actors.core.offer_question import OTHER_HOSTS, IsSuccessorOfferedQuery
 from quaestor_actors.core.spec import DnsSpec, XdsSpec
 from quaestor_actors.worker import shared_port
 
@@ -61,7 +61,7 @@ def test__calls_of_a_trial__are_also_those_at_the_members_of_other_hosts(running
     new, neighbour, far = (registration(free_port()) for _ in range(3))
     far = replace(far, location=replace(far.location, host_name="127.0.0.2"))
     running.register(new, neighbour, far)
-    places = [("Worker", new.location.address), ("Worker", ADDRESS_KEY_FOR_OTHER_HOSTS)]
+    places = [("Worker", new.location.address), ("Worker", OTHER_HOSTS)]
     wait_until(lambda: len(running.balancer.count_calls(places)) > 1)
     counted = [(each.address, each.is_elsewhere) for each in running.balancer.count_calls(places)]
     assert counted == [(new.location.address, False), (far.location.address, True)]

@@ -32,7 +32,7 @@ def calls_for_each(members: int, groups: int) -> float:
         sys.setprofile(None)
     assert daemon.told["ChangeStore"] == 2 * members + groups
     assert not daemon.store.listing(keys.GROUP_KEYS_PREFIX).entries
-    assert not daemon.state.follower.hashes_by_key
+    assert not daemon.state.follower.hashes
     assert not daemon.state.members
     return calls / members
 

@@ -12,9 +12,9 @@ from support.launcher_turn import take_turn
 from unit.daemon.launcher.test_changes import build_tracker
 
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
-from quaestor_actors.actors.messages.host_list import HostListRequest
 from quaestor_actors.actors.messages.hosts import ForwardedRequest
 from quaestor_actors.actors.messages.launcher import ConfigurationTrialEnded
+from quaestor_actors.actors.messages.maintenance import HostListRequest
 from quaestor_actors.actors.messages.operator import ReloadRequest
 from quaestor_actors.config import load_cluster
 from quaestor_actors.core.agent.adoption import upgrade_etcd_fingerprint

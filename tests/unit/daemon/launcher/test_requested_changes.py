@@ -16,8 +16,8 @@ from quaestor_actors.actors.messages.configuration import (
     ConfigurationRequest,
 )
 from quaestor_actors.actors.messages.hosts import ForwardedRequest
-from quaestor_actors.actors.messages.launcher import ConfigurationAction, ConfigurationTrialEnded
-from quaestor_actors.actors.messages.operator import ReloadRequest
+from quaestor_actors.actors.messages.launcher import ConfigurationTrialEnded
+from quaestor_actors.actors.messages.operator import ConfigurationAction, ReloadRequest
 from quaestor_actors.config import load_cluster
 from quaestor_actors.core.changes.verdict import ChangeVerdict
 from quaestor_actors.core.configuration import Configuration

@@ -43,8 +43,7 @@ from unit.daemon.root.simple_cluster import VICTIMS, Run, SimpleCluster
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
-from quaestor_actors.actors.messages.launcher import ConfigurationAction
-from quaestor_actors.actors.messages.operator import CommandRequest, ReloadRequest, ScaleRequest
+from quaestor_actors.actors.messages.operator import CommandRequest, ConfigurationAction, ReloadRequest, ScaleRequest
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.core.changes.plan import ChangePlan
 

@@ -10,7 +10,7 @@ import pytest
 from support.simple_tree import FIRST_PORT, SimpleTree, agent, cluster, simple_tree
 
 from quaestor_actors.actors.messages.agent import MemberCommand
-from quaestor_actors.actors.messages.host_drain import DrainReply, DrainRequest
+from quaestor_actors.actors.messages.maintenance import DrainReply, DrainRequest
 from quaestor_actors.adapters.records.drain_file import DRAIN_FILE_NAME
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.spec import JobSpec, MissedRuns

@@ -9,8 +9,7 @@ import pytest
 from support.simple_tree import agent
 from support.tree_changes import TreeChanges
 
-from quaestor_actors.actors.messages.launcher import ApplyClusterSpec
-from quaestor_actors.actors.messages.spec_difference import ApplySpecDifference
+from quaestor_actors.actors.messages.launcher import ApplyClusterSpec, ApplySpecDifference
 from quaestor_actors.actors.messages.supervision import ActorCrashed
 from quaestor_actors.core.agent.report import AgentReport
 from quaestor_actors.core.changes import progress

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 from support.simple_tree import SimpleTree, agent
 
-from quaestor_actors.actors.messages.member_settings import MemberSettingsReply, MemberSettingsRequest
+from quaestor_actors.actors.messages.operator import MemberSettingsReply, MemberSettingsRequest
 from quaestor_actors.core.hosts.member_choice import choose_member
 from quaestor_actors.core.spec import Floating
 from quaestor_actors.errors import ConflictError

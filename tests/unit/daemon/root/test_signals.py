@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from support.simple_tree import SimpleTree, agent
 
-from quaestor_actors.actors.messages.signals import SignalReply, SignalRequest
+from quaestor_actors.actors.messages.operator import SignalReply, SignalRequest
 
 Start = Callable[..., SimpleTree]
 
