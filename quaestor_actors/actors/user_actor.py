@@ -23,7 +23,7 @@ from quaestor_actors.actors.messages.user_actor import (
 from quaestor_actors.adapters.actor_class import load_actor_class
 from quaestor_actors.core.hosts.finding import ActorUnavailableReason
 from quaestor_actors.errors import ActorClassError, MessageError
-from quaestor_actors.util.directory_names import choose_release_or_symlinked_dir
+from quaestor_actors.util.directory_names import choose_directory
 
 DELIVERY_TIMEOUT_S = 5.0
 """How long a message waits for a recipient that does not run."""
@@ -76,7 +76,7 @@ class UserActor(ProcessActor):
         self.begin(message.identity, sender)
         self.name = message.name
         spec = message.spec
-        directory = choose_release_or_symlinked_dir(spec.folder, spec.release)
+        directory = choose_directory(spec.folder, spec.release)
         actor_class = load_actor_class(spec.class_name, directory=directory, settings=spec.settings)
         self._instance = made(actor_class, dict(spec.settings), self)
         self.report_ready()

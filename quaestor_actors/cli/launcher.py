@@ -64,7 +64,7 @@ def _make_socket(
 
     def run_command_server(listener: socket.socket, first: socket.socket) -> None:
         # A command runs the installed code, as in its own process.
-        running_code.stop_importing_from_package_copy()
+        running_code.drop_package_copy()
         # The launcher itself needs neither this module nor the commands.
         from quaestor_actors.cli import command_server
 

@@ -9,7 +9,7 @@ import click
 
 from quaestor_actors.cli.options import declare_config_directory_option
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.util.directory_names import find_current_directory, make_absolute_keeping_symlinks
+from quaestor_actors.util.directory_names import find_current_directory, locate_directory
 
 directory_option = declare_config_directory_option(
     "directory",
@@ -27,7 +27,7 @@ def choose_new_config_path(directory: Path, *, force: bool) -> Path:
     from quaestor_actors.config import CLUSTER_FILE
     from quaestor_actors.config.locate import LEGACY_COMBINED_FILE, find_files_in_any_spelling, select_config_file
 
-    absolute_directory = make_absolute_keeping_symlinks(directory)
+    absolute_directory = locate_directory(directory)
     file = select_config_file(absolute_directory, CLUSTER_FILE)
     there = [
         *find_files_in_any_spelling(absolute_directory, CLUSTER_FILE),
@@ -40,8 +40,4 @@ def choose_new_config_path(directory: Path, *, force: bool) -> Path:
 
 def format_config_option(directory: Path) -> str:
     """Return the text ` -c DIR` for a command line, or an empty string for the current directory."""
-    return (
-        ""
-        if make_absolute_keeping_symlinks(directory) == find_current_directory()
-        else f" -c {shlex.quote(str(directory))}"
-    )
+    return "" if locate_directory(directory) == find_current_directory() else f" -c {shlex.quote(str(directory))}"

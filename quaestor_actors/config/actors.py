@@ -19,7 +19,7 @@ from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.spec import ActorSpec
 from quaestor_actors.core.tree.user_actor_hosts import list_missing_capabilities, select_actor_hosts
 from quaestor_actors.util import running_code
-from quaestor_actors.util.directory_names import choose_release_or_symlinked_dir, find_release_directory
+from quaestor_actors.util.directory_names import choose_directory, find_release_directory
 from quaestor_actors.util.json_types import JsonObject
 
 if TYPE_CHECKING:
@@ -154,7 +154,7 @@ def _try_class(spec: ActorSpec, place: PlaceInFile, report: ConfigReport) -> tup
     command = running_code.build_module_command("quaestor_actors.adapters.actor_class")
     request = {
         "class": spec.class_name,
-        "folder": choose_release_or_symlinked_dir(spec.folder, spec.release),
+        "folder": choose_directory(spec.folder, spec.release),
         "settings": spec.settings,
     }
     try:

@@ -29,7 +29,7 @@ from quaestor_actors.core.spec import (
 )
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.directory_names import find_release_directory, replace_symlinks_with_targets
+from quaestor_actors.util.directory_names import find_release_directory, follow_links
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -123,7 +123,7 @@ def with_release(spec: AgentSpec, directory: Path, links: Mapping[str, str], *, 
     )
     if release is not None:
         return replace(spec, release=release, links=tuple(links.items()))
-    if replace_symlinks_with_targets(spec.probe.command, links) != spec.probe.command:
+    if follow_links(spec.probe.command, links) != spec.probe.command:
         return replace(spec, probe=replace(spec.probe, links=tuple(links.items())))
     return spec
 
@@ -134,7 +134,7 @@ def _iter_named_files(spec: AgentSpec, directory: Path, links: Mapping[str, str]
     for word in shlex.split(spec.arguments):
         # Of `--config=app.toml` the value counts.
         name = word.rpartition("=")[2]
-        real = replace_symlinks_with_targets(str(start / name), links)
+        real = follow_links(str(start / name), links)
         with suppress(UnresponsiveError):
             if name and bounded.read_with_timeout(real, os.path.exists, real):
                 yield str(start / name)

@@ -17,8 +17,8 @@ from quaestor_actors.core.placeholders import fill_placeholders
 from quaestor_actors.core.secrets.variable_files import VariableFile, parse_variable_file
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.data_classes import dataclass
-from quaestor_actors.util.directory_names import replace_symlinks_with_targets
-from quaestor_actors.util.paths import make_absolute, require_responsive_file_system
+from quaestor_actors.util.directory_names import follow_links
+from quaestor_actors.util.paths import make_absolute, require_answer
 from quaestor_actors.util.secret_file import ENV_FILE_RULES
 
 if TYPE_CHECKING:
@@ -103,13 +103,13 @@ class EnvFileReader:
         if path in self._files.archived_secrets:
             return self._files.keep_secret(path, self._files.archived_secrets[path])
         try:
-            require_responsive_file_system(replace_symlinks_with_targets(path, self._files.links))
+            require_answer(follow_links(path, self._files.links))
         except UnresponsiveError as error:
             if (in_force := self._files.in_force) is not None and path in in_force.secrets:
                 report_copy_used(error, place, self._report)
                 return self._files.keep_secret(path, in_force.secrets[path])
         file = read_private_file(
-            replace_symlinks_with_targets(path, self._files.links),
+            follow_links(path, self._files.links),
             ENV_FILE_RULES,
             FileNeed.MAY_BE_MISSING,
             hint=f"create it with: install -m 600 /dev/null {shlex.quote(path)}",

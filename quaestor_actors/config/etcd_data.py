@@ -14,7 +14,7 @@ from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.directory_names import find_current_directory
-from quaestor_actors.util.paths import is_directory, make_absolute, require_responsive_file_system
+from quaestor_actors.util.paths import is_directory, make_absolute, require_answer
 
 if TYPE_CHECKING:
     from quaestor_actors.config.keys.agents import AgentSection
@@ -128,7 +128,7 @@ def _find_state_directory(environ: Mapping[str, str]) -> Path | None:
 
 def _check_writable(path: Path, *, place: PlaceInFile, report: ConfigReport) -> None:
     try:
-        require_responsive_file_system(path)
+        require_answer(path)
     except UnresponsiveError as error:
         report.add_lack(place, str(error))
         return

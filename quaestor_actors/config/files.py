@@ -24,10 +24,10 @@ from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import NO_ANSWER_MESSAGE, UnresponsiveError
 from quaestor_actors.util.directory_names import (
     find_retargeted_links,
-    make_absolute_keeping_symlinks,
+    follow_links,
+    locate_directory,
     read_symlinks,
-    replace_symlinks_with_targets,
-    update_missing_symlink_targets,
+    update_lost_links,
 )
 from quaestor_actors.util.paths import build_timeout_label_for_glob, exists_or_is_unresponsive, make_absolute
 
@@ -49,7 +49,7 @@ class ConfigFiles:
         """`assumed_links` are the targets that the links in the path are taken to have. If empty, the disk decides."""
         self.assumed_links = assumed_links
         self.directory = directory
-        self.folder = make_absolute_keeping_symlinks(directory)
+        self.folder = locate_directory(directory)
         """The absolute form of `directory`, in which relative paths start."""
         self.links: Mapping[str, str] = assumed_links or read_symlinks(self.folder)
         self.archived_secrets: Mapping[str, bytes] = {}
@@ -63,7 +63,7 @@ class ConfigFiles:
         self._watched: dict[str, None] = {}
 
     def _follow_links(self, path: Path) -> Path:
-        return Path(replace_symlinks_with_targets(str(path), self.assumed_links))
+        return Path(follow_links(str(path), self.assumed_links))
 
     def find_main(self, file_name: str) -> Path:
         """The file need not exist. Raise `ConfigError` if there are several."""
@@ -119,13 +119,13 @@ class ConfigFiles:
         matches = bounded.read_with_timeout(
             build_timeout_label_for_glob(make_absolute(self.folder / pattern)),
             _glob,
-            replace_symlinks_with_targets(pattern, links),
+            follow_links(pattern, links),
             self._follow_links(self.folder),
         )
         if not matches and pattern.startswith("../"):
             # To the kernel, `..` leads to the directory of a link's target. For all other keys it is that of the link.
             return self._expand(self._anchor(pattern))
-        found = (replace_symlinks_with_targets(name, {links[link]: link for link in links}) for name in matches)
+        found = (follow_links(name, {links[link]: link for link in links}) for name in matches)
         return [self.directory / name for name in found if self._may_include(self.folder / name)]
 
     def _may_include(self, file: Path) -> bool:
@@ -203,7 +203,7 @@ class ConfigFiles:
 def _glob(pattern: str, directory: Path) -> list[str]:
     parents = str(Path(pattern).parent)
     for parent in glob.glob(parents, root_dir=directory) or [parents]:  # noqa: PTH207 - as below
-        bounded.wait_for_file_system_response(make_absolute(directory / parent))
+        bounded.await_answer(make_absolute(directory / parent))
     return sorted(glob.glob(pattern, root_dir=directory))  # noqa: PTH207 - Path.glob takes hidden files, too
 
 
@@ -228,7 +228,7 @@ class _ArchivedFiles(ConfigFiles):
 
     def __init__(self, configuration: Configuration) -> None:
         self.directory = self.folder = Path(configuration.folder)
-        self.links = update_missing_symlink_targets(configuration.links)
+        self.links = update_lost_links(configuration.links)
         self.assumed_links = {} if configuration.digest else find_retargeted_links(configuration.links.items())
         self._unedited_files = configuration.unedited_files
         self.archived_secrets = configuration.secrets

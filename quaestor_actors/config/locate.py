@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 from quaestor_actors.config.yaml.report import PlaceInFile, escape_unprintable
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, normalize_file_name
 from quaestor_actors.errors import ConfigError, ConfigFault, ConfigFaultKind, ConfigNotFoundError
-from quaestor_actors.util.paths import is_file, require_responsive_file_system
+from quaestor_actors.util.paths import is_file, require_answer
 
 if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
@@ -122,7 +122,7 @@ def _check_named_file(file: Path, file_name: str) -> Path:
 
 def find_files_in_any_spelling(directory: Path, file_name: str) -> list[Path]:
     """Return the files that are named `file_name`, in any case or with `.yaml`. The usual spelling comes first."""
-    require_responsive_file_system(directory.absolute())
+    require_answer(directory.absolute())
     usual = directory / file_name
     found = [usual] if os.path.lexists(usual) else []
     for name in _list_names(directory):

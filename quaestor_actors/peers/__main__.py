@@ -20,7 +20,7 @@ from importlib.util import find_spec
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
 
-from quaestor_actors.adapters.etcd.program import select_and_record_etcd_program
+from quaestor_actors.adapters.etcd.program import select_program
 from quaestor_actors.adapters.machine.disk_errors import find_write_error
 from quaestor_actors.adapters.machine.kernel import require_system_calls
 from quaestor_actors.adapters.machine.parent_process import adopt_orphans
@@ -162,9 +162,7 @@ def _keep_running(
 def _start_etcd() -> int | None:
     """Return its pid, or None if it cannot start. The daemon then tries again, and tells its members the reason."""
     try:
-        program = select_and_record_etcd_program(
-            Path(STANDALONE_ETCD_NAME), search_path=os.environ.get("PATH", os.defpath)
-        )
+        program = select_program(Path(STANDALONE_ETCD_NAME), search_path=os.environ.get("PATH", os.defpath))
     except (NoSuitableEtcdError, OSError):
         return None
     return fork_etcd(program.path)

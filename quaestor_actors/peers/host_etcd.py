@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from quaestor_actors.adapters.connections.cookie_identity import CookieIdentity, list_own_addresses, make_identity
-from quaestor_actors.adapters.etcd.program import select_and_record_etcd_program
+from quaestor_actors.adapters.etcd.program import select_program
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd
 from quaestor_actors.adapters.keeper.start import EtcdStartPlan, prepare_start
 from quaestor_actors.adapters.machine.parent_process import wait_until_reparented
@@ -66,7 +66,7 @@ def main(parent: int, program: str, plan: MultiHostEtcdPlan) -> None:
 
 
 def _choose_program(local_etcd: LocalEtcd, cluster_version: Version) -> str:
-    return select_and_record_etcd_program(
+    return select_program(
         local_etcd.files.etcd_data_dir, search_path=os.environ.get("PATH", os.defpath), joins=cluster_version
     ).path
 

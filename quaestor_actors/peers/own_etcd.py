@@ -16,7 +16,7 @@ import time
 from pathlib import Path
 
 from quaestor_actors.adapters.etcd.members import EtcdAdminClient
-from quaestor_actors.adapters.etcd.program import select_and_record_etcd_program
+from quaestor_actors.adapters.etcd.program import select_program
 from quaestor_actors.adapters.keeper.maintenance import EtcdMaintainer
 from quaestor_actors.adapters.machine.disk_errors import find_write_error
 from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
@@ -90,9 +90,7 @@ class DaemonManagedEtcd:
         if self._pid is not None or self._timer is not None:
             return ""
         try:
-            program = select_and_record_etcd_program(
-                Path(self.plan.data_directory), search_path=os.environ.get("PATH", os.defpath)
-            )
+            program = select_program(Path(self.plan.data_directory), search_path=os.environ.get("PATH", os.defpath))
             self._pid = spawn_etcd(program.path, self.plan)
         except NoSuitableEtcdError as error:
             return str(error)

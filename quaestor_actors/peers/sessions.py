@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
-from quaestor_actors.adapters.records.takeovers import may_reuse_lease_after_restart
+from quaestor_actors.adapters.records.takeovers import may_keep_lease
 from quaestor_actors.core.peers.join_request import UnusableMessageError, parse_join_request
 from quaestor_actors.peers.group_session import DaemonContext, GroupSession
 from quaestor_actors.peers.stores import ChosenEtcd, choose_etcd_for_group
@@ -121,9 +121,7 @@ class SessionPool:
 
         lease = self._leases.get(key, 0)
         takeovers = Path(f"takeovers-{zlib.crc32(ascii(key).encode()):08x}.json")
-        if lease and not may_reuse_lease_after_restart(
-            takeovers, now=read_boot_clock(), ttl_s=store.connection_spec.lease_ttl_s
-        ):
+        if lease and not may_keep_lease(takeovers, now=read_boot_clock(), ttl_s=store.connection_spec.lease_ttl_s):
             lease = 0
         return GroupSession(store, self._daemon, lease, save_lease)
 

@@ -46,11 +46,11 @@ def list_running_clusters(base: Path) -> list[Path]:
     return [
         directory
         for directory in directories
-        if is_cluster_directory_readable(directory) and runtime_directory.is_cluster_running(directory)
+        if is_readable(directory) and runtime_directory.is_cluster_running(directory)
     ]
 
 
-def is_cluster_directory_readable(directory: Path) -> bool:
+def is_readable(directory: Path) -> bool:
     """Return whether this user can read a cluster's directory, and the important files in it."""
     files = (directory / runtime_directory.ACTOR_SYSTEM_FILE_NAME, directory / "agents")
     return os.access(directory, os.R_OK | os.X_OK) and all(
@@ -70,7 +70,7 @@ def get_owner_name(path: Path) -> str:
 def _describe_unreadable(base: Path, name: str | None) -> str:
     """Return the end of an error message. These clusters may or may not be running."""
     found = _with_name(base.iterdir(), name) if base.is_dir() else []
-    closed = [each for each in found if each.is_dir() and not is_cluster_directory_readable(each)]
+    closed = [each for each in found if each.is_dir() and not is_readable(each)]
     return "".join(f"; {each.name} is {get_owner_name(each)}'s: ask as that user" for each in sorted(closed))
 
 
@@ -155,12 +155,12 @@ def find_orphans_of_cluster(environ: Mapping[str, str], name: str) -> dict[int, 
 def find_orphans(environ: Mapping[str, str], name: str | None) -> dict[str, dict[int, str]]:
     """Return the members that run without their cluster, by its name and their pid. None names all of this user."""
     found: dict[str, dict[int, str]] = {}
-    for directory, members in find_orphans_by_runtime_directory(environ, name).items():
+    for directory, members in map_orphans(environ, name).items():
         found[directory.name] = found.get(directory.name, {}) | members
     return found
 
 
-def find_orphans_by_runtime_directory(environ: Mapping[str, str], name: str | None) -> dict[Path, dict[int, str]]:
+def map_orphans(environ: Mapping[str, str], name: str | None) -> dict[Path, dict[int, str]]:
     """Return the members that run without their cluster, by the cluster's runtime directory and pid."""
     return {
         place / cluster: members
@@ -173,7 +173,7 @@ def find_orphans_by_runtime_directory(environ: Mapping[str, str], name: str | No
 def list_stopped_clusters(environ: Mapping[str, str], name: str | None) -> list[Path]:
     """Return the runtime directories of this user's clusters that do not run, but still have state files."""
     directories = {each.parent for place in _list_bases(environ) for each in place.glob("*/agents")}
-    readable = (each for each in directories if name in {None, each.name} and is_cluster_directory_readable(each))
+    readable = (each for each in directories if name in {None, each.name} and is_readable(each))
     # The files come last, because a running cluster may have thousands.
     return sorted(each for each in readable if not is_cluster_alive(each) and any(each.glob("agents/*.json")))
 
@@ -186,7 +186,7 @@ def find_all_orphans(environ: Mapping[str, str]) -> dict[str, dict[int, str]]:
 def _list_bases(environ: Mapping[str, str]) -> tuple[Path, ...]:
     return (
         runtime_directory.find_runtime_base_directory(environ),
-        *runtime_directory.list_alternative_runtime_base_dirs(environ),
+        *runtime_directory.list_other_bases(environ),
     )
 
 
@@ -241,7 +241,7 @@ def find_cluster_if_running(environ: Mapping[str, str], name: str | None) -> Pat
 
 def _list_readable_bases(environ: Mapping[str, str]) -> tuple[Path, ...]:
     usual, *others = _list_bases(environ)
-    return usual, *(each for each in others if is_cluster_directory_readable(each) or not each.exists())
+    return usual, *(each for each in others if is_readable(each) or not each.exists())
 
 
 def _bases_with(places: tuple[Path, ...], name: str | None) -> Iterator[Path]:

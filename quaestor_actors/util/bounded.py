@@ -307,13 +307,13 @@ class _Timeouts:
         """
         for parent in map(str, reversed(Path(subject).parents) if subject.startswith("/") else ()):
             if not is_on_root_disk(parent) and not self._wait(
-                parent, call := BackgroundCall(wait_for_file_system_response, parent), is_patient=True
+                parent, call := BackgroundCall(await_answer, parent), is_patient=True
             ):
                 self._add(_LateCall(parent, call, is_read=True))
                 return
 
 
-def wait_for_file_system_response(path: str) -> None:
+def await_answer(path: str) -> None:
     """Query the file system of a path, and block until it answers.
 
     It uses statvfs, which unlike stat(2) is never answered from the kernel's cache.

@@ -45,7 +45,7 @@ def _is_cwd(named: str) -> bool:
         return False
 
 
-def make_absolute_keeping_symlinks(directory: Path) -> Path:
+def locate_directory(directory: Path) -> Path:
     """Return a directory's absolute path without `..`, keeping its symlinks where possible.
 
     Only a symlink that is followed by `..` is resolved, because to the kernel that means the parent of the link's
@@ -87,7 +87,7 @@ def find_links_to_release(directory: Path, other: Path) -> dict[str, str]:
     return {}
 
 
-def update_missing_symlink_targets(links: Mapping[str, str]) -> dict[str, str]:
+def update_lost_links(links: Mapping[str, str]) -> dict[str, str]:
     """Return the recorded symlink targets, replacing each one that is gone by the current target."""
     return {
         link: target if paths.is_directory(target) else paths.resolve_symlinks(link) for link, target in links.items()
@@ -101,7 +101,7 @@ def find_retargeted_links(links: Iterable[tuple[str, str]]) -> dict[str, str]:
     }
 
 
-def replace_symlinks_with_targets(text: str, links: Mapping[str, str]) -> str:
+def follow_links(text: str, links: Mapping[str, str]) -> str:
     """Replace each of these symlinks by its target, in a path or a text such as `--config=/srv/current/app.toml`."""
     if not links:
         return text
@@ -116,17 +116,17 @@ def find_release_directory(directory: Path, *named: str | None, links: Mapping[s
     such a link, the result is None.
 
     Args:
-        directory: the directory of the configuration, from `make_absolute_keeping_symlinks`.
+        directory: the directory of the configuration, from `locate_directory`.
         named: absolute paths that the configuration names.
         links: those in `directory`.
     """
     shared = [os.path.commonpath((directory, path)) for path in named if path is not None]
     nearest = max(shared, key=len, default=os.sep)
-    real = paths.resolve_symlinks(replace_symlinks_with_targets(nearest, links))
+    real = paths.resolve_symlinks(follow_links(nearest, links))
     return None if real == nearest else real
 
 
-def choose_release_or_symlinked_dir(directory: str | None, release: str | None) -> str | None:
+def choose_directory(directory: str | None, release: str | None) -> str | None:
     """Return `release`, the real directory of a deployed version, if it still exists; else `directory`.
 
     `directory` still contains its symlinks, so it leads to the version that is deployed now.
@@ -134,7 +134,7 @@ def choose_release_or_symlinked_dir(directory: str | None, release: str | None) 
     return release if release is not None and paths.is_directory(release) else directory
 
 
-def save_current_directory_identity(name: Path) -> None:
+def remember_cwd(name: Path) -> None:
     """Remember the path and the identity of the current directory, to detect when it is replaced.
 
     This process and its forks can then find its replacement.
@@ -147,7 +147,7 @@ def save_current_directory_identity(name: Path) -> None:
 def find_replaced_cwd() -> str | None:
     """Return the path of the working directory if another directory has replaced it, else None.
 
-    The path is the one that `save_current_directory_identity` has stored.
+    The path is the one that `remember_cwd` has stored.
     """
     if _remembered_cwd is None:
         return None

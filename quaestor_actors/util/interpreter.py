@@ -141,5 +141,5 @@ def _is_found(program: PurePath) -> bool:
 
 
 def _exists(path: str) -> bool:
-    bounded.wait_for_file_system_response(path)
+    bounded.await_answer(path)
     return os.path.exists(path)  # noqa: PTH110 - Path's raises where a directory may not be entered

@@ -49,9 +49,9 @@ def open_regular_file(path: os.PathLike[str] | str) -> BinaryIO:
     return open(path, "rb")  # noqa: PTH123 - likewise
 
 
-def require_responsive_file_system(path: os.PathLike[str] | str) -> None:
+def require_answer(path: os.PathLike[str] | str) -> None:
     """Check that the file system of a path answers now, whether the path exists or not."""
-    bounded.read_with_timeout(path, bounded.wait_for_file_system_response, os.fspath(path))
+    bounded.read_with_timeout(path, bounded.await_answer, os.fspath(path))
 
 
 def build_timeout_label_for_glob(pattern: str) -> str:

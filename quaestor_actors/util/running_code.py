@@ -139,7 +139,7 @@ def keep_package_copy() -> None:
             )
 
 
-def stop_importing_from_package_copy() -> None:
+def drop_package_copy() -> None:
     """Use the installed files from now on."""
     if (copy := _find_copy()) is not None:
         sys.meta_path.remove(copy)

@@ -140,7 +140,7 @@ def _read(name: str, rules: SecretFileRules, max_bytes: int) -> SecretFile:
             raise IrregularFileError(f"{name} is not a regular file; name the file itself")
         flaws |= _find_file_flaws(name, status, rules)
         _raise_on_refused_flaw(flaws, rules)
-        content = _read_file_by_o_path_descriptor(handle, name, max_bytes)
+        content = _read_through(handle, name, max_bytes)
     finally:
         os.close(handle)
     warnings = dict.fromkeys(message for flaw, message in flaws.items() if flaw not in rules.allowed_flaws)
@@ -206,7 +206,7 @@ def _raise_on_refused_flaw(flaws: dict[SecretFileFlaw, str], rules: SecretFileRu
             raise RefusedFileError(message)
 
 
-def _read_file_by_o_path_descriptor(handle: int, name: str, max_bytes: int) -> bytes:
+def _read_through(handle: int, name: str, max_bytes: int) -> bytes:
     try:
         # Without O_NONBLOCK, the holder of a lease on the file could delay this.
         descriptor = os.open(f"/proc/self/fd/{handle}", os.O_RDONLY | os.O_NONBLOCK)

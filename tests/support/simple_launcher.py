@@ -43,9 +43,7 @@ def read_without_forking(patch: pytest.MonkeyPatch) -> None:
         answers: list[object] = []
         reader._known_agents, reader._reap_child = (), lambda: None
         reader._result_pipe = pipe = SimpleNamespace(send=answers.append, recv=answers.pop, close=lambda: None)
-        configuration._read_config_and_send_to_parent(
-            pipe, partial(configuration._read_difference, read, ()), directory
-        )
+        configuration._read_and_send(pipe, partial(configuration._read_difference, read, ()), directory)
 
     patch.setattr(ConfigurationReader, "__init__", read_at_once)
 

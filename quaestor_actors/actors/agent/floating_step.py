@@ -24,7 +24,7 @@ class FloatingStep:
     def check_start(self, effect: SpawnProcess, spec: AgentSpec) -> tuple[MemberEvent | None, AgentSpec]:
         """Return what happens instead of a start, if anything, and the specification with the claim's token."""
         plan = self._agent.plan
-        self.state, result = floating_step.decide_one_off_step_start(
+        self.state, result = floating_step.decide_start(
             self.state,
             plan.step_permission,
             incarnation=effect.incarnation,
@@ -39,9 +39,9 @@ class FloatingStep:
         agent = self._agent
         is_step = agent.plan.spec.step_digest or self.state.token is not None
         if is_step and (member := agent.state.members.get(self._member)) is not None:
-            self.state = floating_step.apply_agent_events_to_one_off_step(self.state, member, events, now, agent.rules)
+            self.state = floating_step.apply_events(self.state, member, events, now, agent.rules)
 
     def drop_unneeded_claim(self) -> None:
         """Or the request for one. Call this after all starts are decided."""
         permission, member = self._agent.plan.step_permission, self._agent.state.members.get(self._member)
-        self.state = floating_step.drop_unneeded_run_request_or_claim(self.state, permission, member)
+        self.state = floating_step.drop_unneeded(self.state, permission, member)

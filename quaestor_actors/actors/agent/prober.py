@@ -47,7 +47,7 @@ from quaestor_actors.adapters.records.counter_file import MetricCounterFile, rem
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member.state import to_member_id
 from quaestor_actors.core.member_name import MemberName
-from quaestor_actors.core.metrics.counter_files import PROBE_LATENCY_BUCKETS, build_probe_counter_file_name
+from quaestor_actors.core.metrics.counter_files import PROBE_LATENCY_BUCKETS, name_probe_file
 from quaestor_actors.core.probe import ProbeKind
 
 Key = tuple[str, int]
@@ -240,7 +240,7 @@ class ProberActor(ProcessActor):
         if (agent := self._agents.get(name)) is None:
             return
         if agent.counters is None:
-            agent.counters = MetricCounterFile(self._directory / build_probe_counter_file_name(name))
+            agent.counters = MetricCounterFile(self._directory / name_probe_file(name))
         agent.counters.add_duration(PROBE_LATENCY_BUCKETS, duration_s)
 
     def _close_counters(self, agent: _Agent, message: UnwatchAgent) -> None:

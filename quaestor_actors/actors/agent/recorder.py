@@ -11,14 +11,14 @@ from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.agent.events import RESTART_KINDS, list_events, list_restarts
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.member_name import MemberName
-from quaestor_actors.core.metrics.counter_files import build_restart_counter_file_name
+from quaestor_actors.core.metrics.counter_files import name_restart_file
 
 
 class Recorder:
     def __init__(self, agent: AgentContext) -> None:
         self._agent, self._name = agent, agent.plan.spec.agent_type
         self.state_file = agent.env.create_adapter(AgentStateFile, agent.state_path)
-        self._counters = MetricCounterFile(agent.state_path.with_name(build_restart_counter_file_name(self._name)))
+        self._counters = MetricCounterFile(agent.state_path.with_name(name_restart_file(self._name)))
         agent.hold(MetricCounterFile, self._counters.close)
         self._runs_path = agent.log_directory / f"{self._name}.succeeded"
         self._saved_runs: frozenset[str] = frozenset()

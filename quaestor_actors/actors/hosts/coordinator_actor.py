@@ -24,7 +24,7 @@ from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.adapters.members import fencing_watchdog
 from quaestor_actors.adapters.members.fencing_watchdog import FloatingMemberKiller
 from quaestor_actors.adapters.members.processes import WatchedProcess
-from quaestor_actors.adapters.records.takeovers import may_reuse_lease_after_restart
+from quaestor_actors.adapters.records.takeovers import may_keep_lease
 from quaestor_actors.adapters.records.term_file import LeaseTermFile, SavedLeaseTerm
 from quaestor_actors.core.hosts import cluster_keys, coordination
 from quaestor_actors.core.hosts.coordination import (
@@ -94,7 +94,7 @@ class CoordinatorActor(ProcessActor):
         before = self._saved_term = self._term_file.load()
         term, granted = (None, {}) if before is None else (before.lease_and_expiry, dict(before.fencing_tokens_by_slot))
         now, takeovers = self.env.boot_clock(), message.directory / "coordinator.takeovers"
-        if term is not None and not may_reuse_lease_after_restart(takeovers, now=now, ttl_s=self._rules.ttl_s):
+        if term is not None and not may_keep_lease(takeovers, now=now, ttl_s=self._rules.ttl_s):
             term = None
         self._state = coordination.create_coordination_state(now=now, term=term, granted_tokens=granted)
         self._store_thread = self._create_thread(message)
@@ -232,9 +232,7 @@ class CoordinatorActor(ProcessActor):
         online = roles.online_hosts
         hosts = dict.fromkeys((*self._rules.hosts, *sorted(online)))
         # Without a valid lease, the keys may be stale, and other hosts may have replaced this one.
-        is_cut_off = bool(error) and not coordination.has_lease_to_run_floating_members(
-            state, self.env.boot_clock(), self._rules
-        )
+        is_cut_off = bool(error) and not coordination.may_run_members(state, self.env.boot_clock(), self._rules)
         deploy = state.entries.get(cluster_keys.build_deploy_key(self._rules.cluster))
         view = CoordinationView(
             host=self._rules.host,

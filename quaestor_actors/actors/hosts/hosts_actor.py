@@ -154,7 +154,7 @@ class HostsActor(ProcessActor):
             return
         try:
             reply = bounded.read_with_timeout(
-                self._log_directory, record_replies.answer_events_or_output_request, self._log_directory, request
+                self._log_directory, record_replies.answer_request, self._log_directory, request
             )
         except UnresponsiveError as error:
             # The host that asks then reports that this one has not answered.
@@ -346,9 +346,9 @@ class HostsActor(ProcessActor):
         hosts = [self._membership.hosts[name] for name in self._hosts_to_search(request)]
         if request.host:
             name = request.host
-            status = finding.check_actor_availability_on_other_host(hosts[0], statuses.get(name))
+            status = finding.check_there(hosts[0], statuses.get(name))
         else:
-            name, status = finding.find_host_with_available_actor(request.name, hosts, statuses)
+            name, status = finding.find_host(request.name, hosts, statuses)
         if (found := answers.get(name)) is not None:
             return replace(found, request_id=request.request_id)
         return FindActorReply(request_id=request.request_id, name=request.name, standing=status)

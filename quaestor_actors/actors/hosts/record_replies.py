@@ -37,7 +37,7 @@ TYPICAL_EVENT_BYTES = 256
 """It determines how many events fit into one reply."""
 
 
-def answer_events_or_output_request(
+def answer_request(
     directory: Path, request: EventsRequest | OutputRequest, *, page_bytes: int = MAX_REPLY_PAGE_BYTES
 ) -> EventsReply | OutputReply:
     """Read from this host's log directory, for any host or program with the cookie.

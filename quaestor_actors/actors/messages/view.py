@@ -466,7 +466,7 @@ def build_member_view(
         last_failure=member.cause,
         failing_since=None if member.failing_since is None else epoch_of_zero + member.failing_since,
         crashed_at=None if member.crashed_at is None else epoch_of_zero + member.crashed_at,
-        beside="" if successor is None else _describe_successor_or_old_process(member, successor),
+        beside="" if successor is None else _describe_beside(member, successor),
         is_changed=is_changed,
         is_step=is_step,
         is_excused=member.is_excused,
@@ -483,7 +483,7 @@ def mark_member_unknown(member: MemberView, silent_actor: str, *, since: float) 
     )
 
 
-def _describe_successor_or_old_process(member: Member, successor: Member) -> str:
+def _describe_beside(member: Member, successor: Member) -> str:
     where = (
         f"pid {successor.pid}"
         if successor.port in {None, member.port}

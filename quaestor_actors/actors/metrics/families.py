@@ -28,9 +28,9 @@ from quaestor_actors.core.metrics.counter_files import (
     DISCOVER_LATENCY_BUCKETS,
     NO_LOCATION_ANSWER_COUNTER_INDEX,
     PROBE_LATENCY_BUCKETS,
-    build_discovery_counter_file_name,
-    build_probe_counter_file_name,
-    build_restart_counter_file_name,
+    name_discovery_file,
+    name_probe_file,
+    name_restart_file,
 )
 from quaestor_actors.core.metrics.exposition import Labels, MetricFamily, MetricType, counter, gauge, list_samples
 from quaestor_actors.core.service_report import ServiceReport
@@ -83,7 +83,7 @@ def build_metric_families(
     probes = [
         sample
         for agent in tree.agents
-        if (counters := read_counters(build_probe_counter_file_name(agent.agent)))
+        if (counters := read_counters(name_probe_file(agent.agent)))
         for sample in list_samples((("agent", agent.agent),), PROBE_LATENCY_BUCKETS, counters)
     ]
     yield MetricFamily(
@@ -136,9 +136,7 @@ def _build_members(tree: TreeView, read_counters: CounterFileReader) -> Iterator
         "Whether a member has failed, or cannot start: 1 or 0. One that was stopped by hand has 0.",
         [(_label_member(member), member.member in troubled) for member in members],
     )
-    counters = {
-        agent: read_counters(build_restart_counter_file_name(agent)) for agent in {member.agent for member in members}
-    }
+    counters = {agent: read_counters(name_restart_file(agent)) for agent in {member.agent for member in members}}
     yield counter(
         "quaestor_member_restarts_total",
         "Restarts of a member, by the cause of the restart.",
@@ -317,7 +315,7 @@ def _build_cluster(tree: TreeView, measurements: HostMeasurements) -> Iterator[M
 
 def _build_balancer(tree: TreeView, read_counters: CounterFileReader) -> Iterator[MetricFamily]:
     frontends = [
-        (actor.name, read_counters(build_discovery_counter_file_name(int(actor.name.partition("/")[2] or 1))))
+        (actor.name, read_counters(name_discovery_file(int(actor.name.partition("/")[2] or 1))))
         for actor in tree.actors
         if actor.name.partition("/")[0] == "balancer"
     ]

@@ -19,7 +19,7 @@ from quaestor_actors.actors.messages.view import RegistryView
 from quaestor_actors.actors.registry.registry_actor import RegistryActor
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
 from quaestor_actors.adapters.records.lease_file import LeaseFile, SavedLease
-from quaestor_actors.adapters.records.takeovers import may_reuse_lease_after_restart
+from quaestor_actors.adapters.records.takeovers import may_keep_lease
 from quaestor_actors.core.etcd.space import DatabaseSpace, describe_space_warning
 from quaestor_actors.core.location import Location, Registration, join_address
 from quaestor_actors.core.registry import registrar
@@ -153,7 +153,7 @@ class EtcdRegistryActor(RegistryActor):
         may_reuse = (
             saved is not None
             and saved.ttl_s == self._settings.ttl_s
-            and may_reuse_lease_after_restart(takeovers, now=self.env.boot_clock(), ttl_s=saved.ttl_s)
+            and may_keep_lease(takeovers, now=self.env.boot_clock(), ttl_s=saved.ttl_s)
         )
         return registrar.create_registrar(
             now=self.env.clock(),

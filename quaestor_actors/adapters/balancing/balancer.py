@@ -80,7 +80,7 @@ from quaestor_actors.core.balancing.traffic import (
 )
 from quaestor_actors.core.location import ClientTls, Location, QueueLength, Registration
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.metrics.counter_files import build_discovery_counter_file_name
+from quaestor_actors.core.metrics.counter_files import name_discovery_file
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery, LocationCallCounts, ServiceAddress
 from quaestor_actors.core.pool_question import PoolAnswer, PoolQuestion
 from quaestor_actors.core.service_report import ServiceReport
@@ -150,7 +150,7 @@ class BalancerServer:
         if directory is not None and spec.frontends > 1:
             exchange = HandOutExchange(directory, number=number, count=spec.frontends)
         ranking = ranking or load_ranking_or_default(spec, seed=number - 1)
-        counter = MetricCounterFile(directory / build_discovery_counter_file_name(number) if directory else None)
+        counter = MetricCounterFile(directory / name_discovery_file(number) if directory else None)
         self._engine = _Engine(
             spec,
             self._loop,

@@ -14,7 +14,7 @@ from quaestor_actors.core.balancing.live_view import LiveView, ServiceKey, list_
 from quaestor_actors.core.balancing.service_health import find_trouble
 from quaestor_actors.core.balancing.tally import RECENT_S, EndedCall, Tally, add_rows, pack_rows
 from quaestor_actors.core.balancing.traffic import TrafficTracker
-from quaestor_actors.core.metrics.counter_files import build_call_counter_file_name
+from quaestor_actors.core.metrics.counter_files import name_call_file
 from quaestor_actors.core.service_report import ServiceReport
 from quaestor_actors.core.xds.names import build_resource_name
 
@@ -98,6 +98,6 @@ class ServiceTallies:
     def _open(self, service: str) -> Tally:
         if (tally := self._tallies.get(service)) is None:
             has_queue = service in self._queued
-            path = self._directory and self._directory / build_call_counter_file_name(service, has_queue=has_queue)
+            path = self._directory and self._directory / name_call_file(service, has_queue=has_queue)
             tally = self._tallies[service] = Tally(MetricCounterFile(path), has_queue=has_queue)
         return tally

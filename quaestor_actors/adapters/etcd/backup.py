@@ -12,7 +12,7 @@ from typing import ParamSpec, TypeVar
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.core.backup.elections import list_groups
 from quaestor_actors.core.hosts import cluster_keys
-from quaestor_actors.core.hosts.agreement_text import parse_agreement
+from quaestor_actors.core.hosts.agreement import parse_agreement
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.group import GroupState
 from quaestor_actors.core.peers.keys import GroupDataKey

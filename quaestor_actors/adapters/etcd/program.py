@@ -34,7 +34,7 @@ _LAST_START_FILE: Final = "last-start.json"
 _SCRIPT_HEAD_BYTES: Final = 4096
 
 
-def select_and_record_etcd_program(
+def select_program(
     directory: Path, *, search_path: str, named: str | None = None, joins: Version = (), log: Path | None = None
 ) -> EtcdProgram:
     """Choose the etcd program to start in a data directory, and record the choice there.
@@ -60,7 +60,7 @@ def select_and_record_etcd_program(
 
 
 def select_etcd_program(data: EtcdDataDirectory, *, search_path: str, named: str | None = None) -> EtcdProgram:
-    """Return the etcd program that `select_and_record_etcd_program` would choose, without recording the choice.
+    """Return the etcd program that `select_program` would choose, without recording the choice.
 
     Raises:
         NoSuitableEtcdError: no etcd may open the data.
@@ -110,7 +110,7 @@ def _list_unpackaged(search_path: str, packaged: EtcdProgram) -> Iterator[EtcdPr
 def inspect_data_directory(directory: Path, *, joins: Version = (), log: Path | None = None) -> EtcdDataDirectory:
     """Return the etcd version, the approved versions and the last start of an etcd data directory.
 
-    The directory need not exist. `select_and_record_etcd_program` describes the arguments.
+    The directory need not exist. `select_program` describes the arguments.
 
     Raises:
         OSError: it cannot be read.

@@ -94,9 +94,7 @@ class BackupRestorer:
             if restoring is not None and restoring.lease == self._lease:
                 return
             leaders = elections.find_leaders_to_replace(groups, self._lease)
-            if operations := list(
-                elections.plan_leadership_takeover(groups, self._backup.groups, self._lease, self._requester)
-            ):
+            if operations := list(elections.plan_takeover(groups, self._backup.groups, self._lease, self._requester)):
                 for batch in changes.split_into_batches(operations):
                     await retry(self._etcd.transact, batch)
             elif restoring is None and not leaders:
@@ -156,4 +154,4 @@ class BackupRestorer:
         listing = await retry(self._etcd.range, keys.GROUP_KEYS_PREFIX)
         for name, group in elections.list_groups(listing.entries).items():
             if group.members and group.leader is not None and group.leader.lease == self._lease:
-                await retry(self._etcd.transact, elections.build_operations_to_resign_as_leader(name, self._lease))
+                await retry(self._etcd.transact, elections.plan_resignation(name, self._lease))

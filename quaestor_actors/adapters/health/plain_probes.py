@@ -46,7 +46,7 @@ from quaestor_actors.util import bounded, system_calls
 from quaestor_actors.util.backoff import grow_delay
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.data_classes import dataclass
-from quaestor_actors.util.directory_names import find_retargeted_links, replace_symlinks_with_targets
+from quaestor_actors.util.directory_names import find_retargeted_links, follow_links
 from quaestor_actors.util.signal_names import format_signal_name
 
 MAX_CONCURRENT_CHECKS = 32
@@ -400,15 +400,15 @@ class CommandProbe:
     def _spawn(self) -> subprocess.Popen[bytes]:
         self._last_path = next((link for link, _ in self._target.links), self._command)
         moved = find_retargeted_links(self._target.links)
-        arguments = [replace_symlinks_with_targets(self._fill(each), moved) for each in shlex.split(self._command)]
+        arguments = [follow_links(self._fill(each), moved) for each in shlex.split(self._command)]
         if not arguments:
             raise ValueError("it is empty")
         given = self._target.working_directory
-        directory = None if given is None else replace_symlinks_with_targets(given, moved)
+        directory = None if given is None else follow_links(given, moved)
         for path in filter(None, (directory, arguments[0])):
             self._last_path = path
             if spawning.POPEN_BLOCKS_THREADS or path is directory:
-                bounded.wait_for_file_system_response(shutil.which(path) or path)
+                bounded.await_answer(shutil.which(path) or path)
         return subprocess.Popen(
             arguments,
             stdin=subprocess.DEVNULL,
@@ -417,7 +417,7 @@ class CommandProbe:
             bufsize=0,
             env={
                 **drop_risky_pwd(drop_uninherited(os.environ), directory),
-                **{name: replace_symlinks_with_targets(value, moved) for name, value in self._environment.items()},
+                **{name: follow_links(value, moved) for name, value in self._environment.items()},
             },
             cwd=directory,
             start_new_session=True,

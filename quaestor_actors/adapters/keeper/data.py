@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import ctypes
 import json
 import os
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
 
 from quaestor_actors.adapters.etcd.first_start import has_lost_log, undo_unfinished_start
 from quaestor_actors.adapters.etcd.wal import has_had_leader, has_write_ahead_log, read_data_owner
-from quaestor_actors.adapters.machine.file_access import access_files_as_user
 from quaestor_actors.core.etcd.flags import START_RECORD_FILE
 from quaestor_actors.core.etcd.founding import EtcdDataStatus, EtcdDiskState
 from quaestor_actors.util.atomic_file import write_atomically
@@ -52,14 +53,14 @@ class EtcdFiles:
 
     def prepare(self) -> None:
         """Call this before a start, while no etcd runs in the directory."""
-        with access_files_as_user(self._owner):
+        with _act_as(self._owner):
             if self._database.exists():
                 undo_unfinished_start(self.etcd_data_dir, self.wal_directory)
         self.create()
 
     def create(self) -> None:
         """Create the directories, for their owner alone, and the ticket that stands for this host without data."""
-        with access_files_as_user(self._owner):
+        with _act_as(self._owner):
             for each in (self.directory, self._data):
                 each.mkdir(mode=0o700, parents=True, exist_ok=True)
             if not has_write_ahead_log(self._wal) and not self._ticket.exists():
@@ -68,12 +69,12 @@ class EtcdFiles:
     @property
     def has_lost_log(self) -> bool:
         """A new member must not start with a database that is left without its write-ahead log."""
-        with access_files_as_user(self._owner):
+        with _act_as(self._owner):
             return has_lost_log(self.etcd_data_dir, self.wal_directory)
 
     def read_state(self) -> EtcdDiskState:
         founders = json.loads(self._read(self._founders) or "{}")
-        with access_files_as_user(self._owner):
+        with _act_as(self._owner):
             if not has_write_ahead_log(self._wal):
                 return EtcdDiskState(
                     status=EtcdDataStatus.EMPTY,
@@ -109,7 +110,7 @@ class EtcdFiles:
     @property
     def is_damaged(self) -> bool:
         """Whether this host's data was found to differ from that of the other hosts."""
-        with access_files_as_user(self._owner):
+        with _act_as(self._owner):
             return self._damaged.exists()
 
     def record_damage(self) -> None:
@@ -158,7 +159,7 @@ class EtcdFiles:
 
     def move_aside(self) -> Path:
         """Rename the data directory so that etcd starts without it, and return its new path."""
-        with access_files_as_user(self._owner):
+        with _act_as(self._owner):
             # The log goes first, because with a log alone the host would pass for a member.
             for each in (path for path in (self.wal_directory, self._data) if path is not None and path.exists()):
                 aside = next(path for number in count(1) if not (path := Path(f"{each}.unused-{number}")).exists())
@@ -178,15 +179,33 @@ class EtcdFiles:
     def _read(self, file: Path) -> str:
         """Return "" if the file cannot be read."""
         try:
-            with access_files_as_user(self._owner):
+            with _act_as(self._owner):
                 return file.read_text(encoding="utf-8")
         except OSError:
             return ""
 
     def _write(self, file: Path, text: str) -> None:
         """An empty text removes the file."""
-        with access_files_as_user(self._owner):
+        with _act_as(self._owner):
             if not text:
                 file.unlink(missing_ok=True)
             elif text != self._read(file):
                 write_atomically(file, text, is_synced=file.parent == self._data)
+
+
+@contextmanager
+def _act_as(owner: tuple[int, int] | None) -> Iterator[None]:
+    """Access files with this uid and gid, on this thread only; see setfsuid(2).
+
+    This protects root in that user's directories, where the user could plant symlinks to other files.
+    """
+    if owner is None:
+        yield
+        return
+    library = ctypes.CDLL(None)
+    group, user = library.setfsgid(ctypes.c_uint32(owner[1])), library.setfsuid(ctypes.c_uint32(owner[0]))
+    try:
+        yield
+    finally:
+        library.setfsuid(user)
+        library.setfsgid(group)

@@ -13,7 +13,7 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
-from quaestor_actors.adapters.etcd.program import select_and_record_etcd_program
+from quaestor_actors.adapters.etcd.program import select_program
 from quaestor_actors.adapters.keeper.cluster_etcd import parse_local_etcd, parse_upkeep_rules
 from quaestor_actors.adapters.keeper.cluster_hosts import ClusterEtcdHostsClient
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd
@@ -54,7 +54,7 @@ def main(program: str, arguments: list[str]) -> None:
     def choose_program(joins: Version) -> EtcdProgram:
         named = None if options.is_program_found else program
         search_path = os.environ.get("PATH", os.defpath)
-        return select_and_record_etcd_program(
+        return select_program(
             kept.files.etcd_data_dir, search_path=search_path, named=named, joins=joins, log=kept.files.wal_directory
         )
 

@@ -35,7 +35,7 @@ from quaestor_actors.errors import SpawnError
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.data_classes import dataclass
-from quaestor_actors.util.directory_names import find_replaced_cwd, find_retargeted_links, replace_symlinks_with_targets
+from quaestor_actors.util.directory_names import find_replaced_cwd, find_retargeted_links, follow_links
 from quaestor_actors.util.interpreter import (
     describe_missing_interpreter,
     loads_only_from_root_disk,
@@ -184,24 +184,24 @@ def pin_links(spec: LaunchSpec) -> LaunchSpec:
     if not moved:
         return spec
     try:
-        words = [replace_symlinks_with_targets(word, moved) for word in _split_arguments(spec.arguments)]
+        words = [follow_links(word, moved) for word in _split_arguments(spec.arguments)]
     except ValueError:
         # A quote is not closed. The start itself reports that.
         return spec
     program, directory = spec.executable, spec.working_directory
     return replace(
         spec,
-        executable=None if program is None else replace_symlinks_with_targets(program, moved),
+        executable=None if program is None else follow_links(program, moved),
         arguments=shlex.join(words),
-        environment=tuple((name, replace_symlinks_with_targets(value, moved)) for name, value in spec.environment),
-        working_directory=None if directory is None else replace_symlinks_with_targets(directory, moved),
+        environment=tuple((name, follow_links(value, moved)) for name, value in spec.environment),
+        working_directory=None if directory is None else follow_links(directory, moved),
     )
 
 
 def require_responsive_paths(spec: LaunchSpec) -> None:
     """Raise `UnresponsiveError` if the directory, program or interpreter does not answer. They need not exist."""
     if spec.working_directory is not None:
-        paths.require_responsive_file_system(spec.working_directory)
+        paths.require_answer(spec.working_directory)
     try:
         if spec.executable is not None:
             describe_missing_interpreter(spec.executable)

@@ -18,8 +18,8 @@ from quaestor_actors.adapters.members import membership, output_relay
 from quaestor_actors.adapters.members.member_groups import MemberCgroups
 from quaestor_actors.core.diagnosis import limit_rights
 from quaestor_actors.core.diagnosis.limit_rights import (
+    CgroupRights,
     EnclosingSystemdUnit,
-    LauncherCgroupPermissions,
     UnenforcedLimit,
     find_systemd_unit_of_cgroup,
 )
@@ -33,11 +33,11 @@ _SYSTEMD_RUN_DIRECTORY = Path("/run/systemd/system")
 """The directory that exists if systemd manages the machine; see sd_booted(3)."""
 
 
-def detect_rights(launcher: int, agents_directory: Path) -> LauncherCgroupPermissions:
+def detect_rights(launcher: int, agents_directory: Path) -> CgroupRights:
     in_v1, has_systemd = control_groups.list_v1_controllers(launcher), _SYSTEMD_RUN_DIRECTORY.is_dir()
     home, mount = control_groups.find_base_cgroup(launcher), control_groups.find_cgroup_mount(launcher)
     if home is None or mount is None:
-        return LauncherCgroupPermissions(home=None, v1_controllers=in_v1, has_systemd=has_systemd)
+        return CgroupRights(home=None, v1_controllers=in_v1, has_systemd=has_systemd)
     uid, is_root = _read_effective_uid(launcher), _is_root_cgroup(home)
     in_kernel = (
         control_groups.read_words(mount.directory / "cgroup.controllers")
@@ -45,7 +45,7 @@ def detect_rights(launcher: int, agents_directory: Path) -> LauncherCgroupPermis
         else CgroupController
     )
     foreign_pids = set() if is_root else set(_read_parent_pids(home)) - find_cluster_pids(launcher, agents_directory)
-    return LauncherCgroupPermissions(
+    return CgroupRights(
         home=home,
         uid=uid,
         v1_controllers=in_v1,
@@ -156,18 +156,16 @@ def _is_unit_delegated(unit: EnclosingSystemdUnit) -> bool:
 
 
 def find_unenforceable_limits(
-    spec: ClusterSpec, rights: LauncherCgroupPermissions, *, is_running: bool
+    spec: ClusterSpec, rights: CgroupRights, *, is_running: bool
 ) -> Iterator[UnenforcedLimit]:
     """`rights` are those of the launcher if one `is_running`, and else those of this process in its place."""
     for agent, controller in limit_rights.list_configured_limits(spec):
-        if (found := limit_rights.find_why_limit_cannot_be_enforced(rights, controller)) is not None:
-            is_certain = is_running or limit_rights.find_machine_cgroup_problem(rights, controller) is not None
+        if (found := limit_rights.find_problem(rights, controller)) is not None:
+            is_certain = is_running or limit_rights.find_machine_problem(rights, controller) is not None
             yield limit_rights.build_limit_warning(agent, controller, found, if_started_here=not is_certain)
 
 
-def find_unapplied_limits(
-    spec: ClusterSpec, rights: LauncherCgroupPermissions, agents_directory: Path
-) -> Iterator[UnenforcedLimit]:
+def find_unapplied_limits(spec: ClusterSpec, rights: CgroupRights, agents_directory: Path) -> Iterator[UnenforcedLimit]:
     """Yield the limits that new members would get, but that running members were started without."""
     groups = MemberCgroups(agents_directory)
     tags = membership.find_tagged(f"{agents_directory}/")
@@ -178,9 +176,9 @@ def find_unapplied_limits(
             {name for pid, name in own.items() if not groups.has_limit(pid, controller)}, key=build_member_sort_key
         )
         # The next run of a job gets its limits anyway, and a restart would end the current one.
-        if without and agent.job is None and limit_rights.find_why_limit_cannot_be_enforced(rights, controller) is None:
+        if without and agent.job is None and limit_rights.find_problem(rights, controller) is None:
             yield UnenforcedLimit(
-                where=limit_rights.locate_limit_in_configuration(agent, controller),
+                where=limit_rights.locate_limit(agent, controller),
                 problem=(
                     f"{format_member_list(without)} {'were' if len(without) > 1 else 'was'} started without this limit"
                 ),

@@ -38,7 +38,7 @@ def describe_missing_prerequisite(spec: AgentSpec) -> str:
         return ""
     try:
         if spec.missing_env_file is not None:
-            paths.require_responsive_file_system(spec.missing_env_file)
+            paths.require_answer(spec.missing_env_file)
             return f"there is no envFile {spec.missing_env_file}"
         launch = pin_links(build_launch_spec(spec, next(iter(spec.members.values()))))
         require_responsive_paths(launch)

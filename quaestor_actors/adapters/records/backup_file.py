@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from quaestor_actors.adapters.machine import remote_disks
-from quaestor_actors.core.backup.contents import Backup, describe_backup_overwrite_risk
+from quaestor_actors.core.backup.contents import Backup, describe_overwrite
 from quaestor_actors.core.backup.file_format import (
     FILE_PREFIX,
     UnusableBackupError,
@@ -71,7 +71,7 @@ def _check_old_file(path: Path, backup: Backup, *, is_forced: bool) -> None:
             previous = parse_header(file.readline())
     except UnusableBackupError as error:
         raise ConflictError(f"{path} {error}: {remedy}") from error
-    if loss := describe_backup_overwrite_risk(previous, backup):
+    if loss := describe_overwrite(previous, backup):
         raise ConflictError(f"{path} {loss}: {remedy}")
 
 

@@ -19,8 +19,8 @@ from pathlib import Path
 from quaestor_actors.core.metrics.counter_files import (
     COUNTER_FILE_SUFFIX,
     LatencyHistogramLayout,
-    build_probe_counter_file_name,
-    build_restart_counter_file_name,
+    name_probe_file,
+    name_restart_file,
 )
 
 _COUNTER = struct.Struct("d")
@@ -143,7 +143,7 @@ def read_counters(path: Path) -> tuple[float, ...]:
 
 
 def remove_agent_counters(directory: Path, agent: str) -> None:
-    for name in (build_restart_counter_file_name(agent), build_probe_counter_file_name(agent)):
+    for name in (name_restart_file(agent), name_probe_file(agent)):
         try:
             (directory / name).unlink(missing_ok=True)
         except OSError as error:

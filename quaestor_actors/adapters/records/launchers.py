@@ -14,7 +14,7 @@ from pathlib import Path
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.data_classes import dataclass
-from quaestor_actors.util.directory_names import find_links_to_release, make_absolute_keeping_symlinks
+from quaestor_actors.util.directory_names import find_links_to_release, locate_directory
 
 BALANCER_ONLY_CLUSTER_NAME_PATTERN = re.compile(r"loadbalancer-[0-9]+")
 """The name under which `quaestor load-balancer` runs a balancer on its own."""
@@ -55,7 +55,7 @@ def find_launched_cluster(environ: Mapping[str, str], file: Path, name: str | No
         elif known is not None and name in {None, directory.name} and find_links_to_release(known.parent, file.parent):
             found.append((2, directory, known.parent))
         elif directory.name == name:
-            found.append((3, directory, make_absolute_keeping_symlinks(file.parent)))
+            found.append((3, directory, locate_directory(file.parent)))
     for _, directory, config_directory in sorted(found):
         if (launcher := runtime_directory.find_launcher_pid(directory)) is not None:
             return LaunchedCluster(launcher_pid=launcher, directory=config_directory)
@@ -82,7 +82,7 @@ def find_config_directory(environ: Mapping[str, str], name: str | None) -> Path 
     return None if file is None else file.parent
 
 
-def copy_env_and_cwd_from_process(pid: int) -> None:
+def imitate_process(pid: int) -> None:
     """Give this process the environment and the current directory of another one.
 
     Raises:
@@ -100,7 +100,7 @@ def _iter_running(environ: Mapping[str, str]) -> Iterator[tuple[Path, Path | Non
     """Yield the runtime directories of this user's running clusters, each with its configuration file."""
     places = (
         runtime_directory.find_runtime_base_directory(environ),
-        *runtime_directory.list_alternative_runtime_base_dirs(environ),
+        *runtime_directory.list_other_bases(environ),
     )
     for place in places:
         # The directory may be missing, or belong to another user.

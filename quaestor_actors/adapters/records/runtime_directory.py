@@ -88,7 +88,7 @@ def _temp_base() -> Path:
     return Path(tempfile.gettempdir()) / f"quaestor-{os.geteuid()}"
 
 
-def list_alternative_runtime_base_dirs(environ: Mapping[str, str]) -> tuple[Path, ...]:
+def list_other_bases(environ: Mapping[str, str]) -> tuple[Path, ...]:
     """Return the other default places in which this user's runtime directories may be.
 
     A login session has XDG_RUNTIME_DIR; `su`, `sudo` and cron have not. Both must find the same clusters.

@@ -66,7 +66,7 @@ class ClusterEtcdSettings:
     """None on the cluster's only host, and if an earlier version has written the file."""
 
 
-def serialize_cluster_etcd_settings(spec: ClusterSpec, environ: Mapping[str, str]) -> bytes:
+def format_stores(spec: ClusterSpec, environ: Mapping[str, str]) -> bytes:
     """Return the content of `stores.json`. `environ` has the user of a store that names none."""
     user = environ.get(STORE_USER_VARIABLE)
     services = {each.agent_type: each.service_names for each in spec.agents if not each.exclude_from_registry}

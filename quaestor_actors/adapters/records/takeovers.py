@@ -12,7 +12,7 @@ from quaestor_actors.util.atomic_file import write_atomically
 log = logging.getLogger(__name__)
 
 
-def may_reuse_lease_after_restart(path: Path, *, now: float, ttl_s: float) -> bool:
+def may_keep_lease(path: Path, *, now: float, ttl_s: float) -> bool:
     """Return whether a restarted process may keep its predecessor's etcd lease, and count the restart.
 
     It may not if the restarts form a crash loop.

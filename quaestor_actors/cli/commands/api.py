@@ -7,7 +7,7 @@ import socket
 import click
 
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.core.access.api_access import derive_api_token_from_cookie
+from quaestor_actors.core.access.api_access import derive_token
 from quaestor_actors.core.alerts.links import replace_wildcard_address
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.queries.hosts import find_running_cluster
@@ -33,7 +33,7 @@ def api(name: str | None, *, is_token: bool, is_page: bool) -> None:
     if (url := tree.api_url) is None:
         raise ConflictError(f"the cluster {cluster.name!r} has no API: add `api: {{port: 5180}}` to clusterConfig")
     if is_token or is_page:
-        token = derive_api_token_from_cookie(load_cluster_cookie(cluster.directory, cluster.record))
+        token = derive_token(load_cluster_cookie(cluster.directory, cluster.record))
         click.echo(build_page_link(tree.page_url or url, token) if is_page else token)
     else:
         click.echo(url)

@@ -173,8 +173,8 @@ def _wait_with_progress(descriptors: list[int], cluster: str, timeout_s: float) 
     # The launcher has been forked by now, so it does not get these modules.
     from quaestor_actors.cli.terminal.following import create_stderr_progress
     from quaestor_actors.operations.queries.hosts import RunningCluster
+    from quaestor_actors.operations.waiting.blockers import find_wait_blockers
     from quaestor_actors.operations.waiting.goals import WaitBlocker, WantedState, format_blockers
-    from quaestor_actors.operations.waiting.waiting import find_wait_blockers
 
     progress = create_stderr_progress()
     running = RunningCluster(runtime_directory.find_runtime_base_directory(os.environ) / cluster)

@@ -69,11 +69,7 @@ def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Findi
 
     base = runtime_directory.find_runtime_base_directory(os.environ)
     # Clusters of a login session, and those that cron or `su` have started, are in different directories.
-    others = [
-        each
-        for each in runtime_directory.list_alternative_runtime_base_dirs(os.environ)
-        if os.access(each, os.R_OK | os.X_OK)
-    ]
+    others = [each for each in runtime_directory.list_other_bases(os.environ) if os.access(each, os.R_OK | os.X_OK)]
     findings = [
         *check_installation(),
         *(found for each in (base, *others) for found in check_clusters(each)),

@@ -12,14 +12,15 @@ from pathlib import Path
 
 import click
 
+from quaestor_actors.adapters.machine import systemd
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.cli.options import cluster_option, declare_timeout_option
 from quaestor_actors.cli.terminal.following import create_stderr_progress
 from quaestor_actors.cli.terminal.progress_line import ProgressReporter
 from quaestor_actors.core.diagnosis.problems import describe_leftover_members
 from quaestor_actors.core.hosts.near_names import format_name_list
+from quaestor_actors.core.member.limits import LAUNCHER_CGROUP_NAME
 from quaestor_actors.core.states import HostConnectionState
-from quaestor_actors.daemon.launcher.service_unit import find_systemctl_start_command
 from quaestor_actors.daemon.launcher.tree.leftovers import end_helpers, end_members, select_ending_members
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
@@ -28,8 +29,8 @@ from quaestor_actors.operations.queries.past_clusters import record_down
 from quaestor_actors.operations.waiting.shutdown import ClusterShutdown
 from quaestor_actors.transport.running_clusters import (
     find_live_cluster,
-    find_orphans_by_runtime_directory,
     list_stopped_clusters,
+    map_orphans,
 )
 
 PROGRESS_DELAY_S = 1.0
@@ -111,8 +112,7 @@ def _stop_cluster(name: str | None, wait: _Wait, *, with_members: bool, force: b
     for hint in hints:
         click.echo(f"quaestor: {hint}", err=True)
     orphans = {
-        runtime_path.absolute(): members
-        for runtime_path, members in find_orphans_by_runtime_directory(os.environ, directory.name).items()
+        runtime_path.absolute(): members for runtime_path, members in map_orphans(os.environ, directory.name).items()
     }
     members = orphans.get(directory.absolute(), {})
     due = members if with_members else select_ending_members(directory, members) if has_left else {}
@@ -126,7 +126,7 @@ def _stop_cluster(name: str | None, wait: _Wait, *, with_members: bool, force: b
 
 def _clean_up(name: str | None, wait: _Wait, *, with_members: bool, force: bool) -> bool:
     """Return whether any process was left to end."""
-    orphans = find_orphans_by_runtime_directory(os.environ, name) if with_members else {}
+    orphans = map_orphans(os.environ, name) if with_members else {}
     if len(orphans) > 1:
         names = ", ".join(each.name for each in orphans)
         raise OperationError(f"several clusters have left members: {names}; name one with --cluster") from None
@@ -180,3 +180,29 @@ def _stop_orphans(directory: Path, members: Mapping[int, str], wait: _Wait, *, f
     if living:
         named = ", ".join(f"{member} (pid {pid})" for pid, member in living.items())
         raise OperationError(f"cannot end {named}, even with SIGKILL: probably the kernel waits for a disk or a device")
+
+
+def find_systemctl_start_command(launcher_pid: int) -> str | None:
+    """Return None if the launcher has no service, or has ended."""
+    try:
+        cgroups = Path(f"/proc/{launcher_pid}/cgroup").read_text(encoding="utf-8", errors="replace")
+        environ = systemd.read_process_environment(launcher_pid)
+    except OSError:
+        return None
+    return build_systemctl_start_command(cgroups, environ, launcher_pid)
+
+
+def build_systemctl_start_command(cgroups: str, environ: Mapping[str, str], launcher_pid: int) -> str | None:
+    """Return None unless systemd itself has started the process. A service's descendants inherit its environment."""
+    if not systemd.is_started_by_systemd(launcher_pid, environ):
+        return None
+    paths = (
+        line.split(":", 2)[2].removesuffix(f"/{LAUNCHER_CGROUP_NAME}")
+        for line in cgroups.splitlines()
+        if line.count(":") > 1
+    )
+    unit_path = next((path for path in paths if path.endswith(".service")), None)
+    if unit_path is None:
+        return None
+    per_user = " --user" if "/user@" in unit_path.rpartition("/")[0] else ""
+    return f"systemctl{per_user} start {unit_path.rpartition('/')[2].removesuffix('.service')}"

@@ -26,7 +26,7 @@ from quaestor_actors.config import CLUSTER_FILE, find_main_config_file, load_clu
 from quaestor_actors.config.loaded import LoadedClusterConfig
 from quaestor_actors.core.diagnosis.limit_rights import (
     build_limit_warning,
-    find_machine_cgroup_problem,
+    find_machine_problem,
     list_configured_limits,
 )
 from quaestor_actors.core.spec import ClusterSpec
@@ -142,7 +142,7 @@ def _warn_of_limits(spec: ClusterSpec) -> Iterator[str]:
     if wanted := list(list_configured_limits(spec)):
         rights = detect_rights(os.getpid(), find_runtime_base_directory(os.environ) / spec.name / "agents")
         for agent, controller in wanted:
-            if (found := find_machine_cgroup_problem(rights, controller)) is not None:
+            if (found := find_machine_problem(rights, controller)) is not None:
                 yield str(build_limit_warning(agent, controller, found, if_started_here=False))
 
 

@@ -136,14 +136,14 @@ def join(*, text: str, directory: Path, no_start: bool, timeout_s: float) -> Non
     """
     from quaestor_actors.core.hosts.admission import JoinToken
     from quaestor_actors.operations.actions.host_join import join_cluster
-    from quaestor_actors.util.directory_names import make_absolute_keeping_symlinks
+    from quaestor_actors.util.directory_names import locate_directory
 
     if text == "-":
         text = sys.stdin.buffer.readline(1000).decode(errors="replace")
     if (token := JoinToken.parse(text.strip().removeprefix("quaestor join"))) is None:
         raise click.UsageError("the token is incomplete or mistyped; copy the line that `quaestor hosts admit` prints")
     with _run_with_progress(timeout_s) as run:
-        join_cluster(token, make_absolute_keeping_symlinks(directory), run, should_start=not no_start)
+        join_cluster(token, locate_directory(directory), run, should_start=not no_start)
 
 
 @click.command()

@@ -45,9 +45,9 @@ from quaestor_actors.operations.queries.past_clusters import describe_undone_sto
 from quaestor_actors.util import bounded, paths, running_code
 from quaestor_actors.util.directory_names import (
     find_current_directory,
-    make_absolute_keeping_symlinks,
-    replace_symlinks_with_targets,
-    save_current_directory_identity,
+    follow_links,
+    locate_directory,
+    remember_cwd,
 )
 
 _NEW_OBJECTS_PER_COLLECTION = 3000
@@ -150,7 +150,7 @@ def _read_and_run(
     for remark in describe_undone_stops(reading.spec):
         launch.print_warning(remark)
     # Later readings use the directory by its name, not by where its links lead today: that may become the next release.
-    place = make_absolute_keeping_symlinks(reading.watched_files[0].parent)
+    place = locate_directory(reading.watched_files[0].parent)
     here = _find_launch_directory(place)
     if (
         systemd.is_started_by_systemd(os.getpid(), os.environ)
@@ -158,11 +158,11 @@ def _read_and_run(
         and not paths.is_directory(place)
     ):
         # The unit's WorkingDirectory is a link that leads nowhere. The release in force may still be there.
-        here, release = place, replace_symlinks_with_targets(str(place), reading.configuration.links)
+        here, release = place, follow_links(str(place), reading.configuration.links)
         with contextlib.suppress(OSError):
             bounded.write_with_timeout(release, os.chdir, release)
     # Members without a workingDirectory start here.
-    save_current_directory_identity(here)
+    remember_cwd(here)
 
     own_names: list[str] = []
     current_agents = reading.spec.agents

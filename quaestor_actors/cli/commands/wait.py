@@ -15,9 +15,9 @@ from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.queries.selection import refuse_unknown
+from quaestor_actors.operations.waiting.blockers import find_wait_blockers, format_timeout
 from quaestor_actors.operations.waiting.goals import WaitBlocker, WantedState, format_blockers
 from quaestor_actors.operations.waiting.polling import watch_hosts
-from quaestor_actors.operations.waiting.waiting import find_wait_blockers, format_timeout
 from quaestor_actors.transport.running_clusters import find_orphans_of_cluster
 
 

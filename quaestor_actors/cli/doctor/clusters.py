@@ -37,7 +37,7 @@ from quaestor_actors.transport.running_clusters import (
     format_launch_command,
     get_owner_name,
     is_cluster_alive,
-    is_cluster_directory_readable,
+    is_readable,
 )
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.directory_names import read_symlinks
@@ -62,7 +62,7 @@ def check_clusters(base: Path) -> Iterator[Finding]:
         )
         return
     # Other users check their own clusters.
-    directories = [each for each in found if is_cluster_directory_readable(each)]
+    directories = [each for each in found if is_readable(each)]
     unreachable = {each.directory: each for each in find_unreachable_clusters(base)}
     for each in unreachable.values():
         yield Finding(

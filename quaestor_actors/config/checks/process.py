@@ -24,14 +24,14 @@ from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, UNLIMITED
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.data_classes import dataclass
-from quaestor_actors.util.directory_names import find_current_directory, replace_symlinks_with_targets
+from quaestor_actors.util.directory_names import find_current_directory, follow_links
 from quaestor_actors.util.etcd_program import find_any_etcd
 from quaestor_actors.util.interpreter import (
     describe_missing_interpreter,
     describe_missing_shebang,
     suggest_interpreter_remedy,
 )
-from quaestor_actors.util.paths import is_directory, is_file, make_absolute, require_responsive_file_system
+from quaestor_actors.util.paths import is_directory, is_file, make_absolute, require_answer
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -133,7 +133,7 @@ def find_executable(name: str, *, directories: Iterable[Path], links: Mapping[st
     bare = os.sep not in name
     unusable = unanswered = ""
     for candidate in (*candidates, *_list_in_path(search_path, name)):
-        real = replace_symlinks_with_targets(candidate, links) if candidate in candidates else candidate
+        real = follow_links(candidate, links) if candidate in candidates else candidate
         try:
             exists, is_executable = bounded.read_with_timeout(real, _stat_executable, real)
         except UnresponsiveError as error:
@@ -249,9 +249,9 @@ def check_directory(agent: AgentSection, context: LoadContext) -> str | None:
         return None
     place = section.locate_key("workingDirectory")
     path = make_absolute(context.directory / section.keys.working_directory)
-    real = replace_symlinks_with_targets(path, context.links)
+    real = follow_links(path, context.links)
     try:
-        require_responsive_file_system(real)
+        require_answer(real)
     except UnresponsiveError as error:
         report.add_lack(place, str(error))
         return path

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.errors import ConfigError, ConfigFault, ConfigFaultKind
 from quaestor_actors.util.data_classes import dataclass
-from quaestor_actors.util.directory_names import replace_symlinks_with_targets
+from quaestor_actors.util.directory_names import follow_links
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -88,7 +88,7 @@ class ConfigReport:
 
     def follow_links(self, text: str) -> str:
         """Return a path or a message with the names that its files have until the assumed links are moved."""
-        return replace_symlinks_with_targets(text, self.assumed_links)
+        return follow_links(text, self.assumed_links)
 
     def add_error(
         self,

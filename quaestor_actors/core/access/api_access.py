@@ -54,7 +54,7 @@ class ApiToken:
     """Those that the token may see and command. Empty for the whole cluster."""
 
 
-def derive_api_token_from_cookie(cookie: bytes) -> str:
+def derive_token(cookie: bytes) -> str:
     """Derive the cluster's own API token, which has all rights, from its cookie.
 
     Users with access to the cookie have this token without any file.

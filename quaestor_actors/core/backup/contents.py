@@ -65,7 +65,7 @@ def select_group(backup: Backup, group: str) -> Backup:
     )
 
 
-def describe_backup_overwrite_risk(previous: Backup, new: Backup) -> str:
+def describe_overwrite(previous: Backup, new: Backup) -> str:
     """Return why overwriting a previous backup with a new one may lose data, or "" if it is safe.
 
     The text is the rest of a sentence about the file.

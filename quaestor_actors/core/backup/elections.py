@@ -42,7 +42,7 @@ def find_leaders_to_replace(groups: Mapping[str, GroupState], lease: int = 0) ->
     }
 
 
-def plan_leadership_takeover(
+def plan_takeover(
     groups: Mapping[str, GroupState], restored_groups: Iterable[str], lease: int, by: str
 ) -> Iterator[Operation]:
     """Yield the next etcd writes that make the restore command the leader of all groups.
@@ -61,7 +61,7 @@ def plan_leadership_takeover(
             yield Put(key=keys.build_hand_over_key(name), value=encode_hand_over(request), lease=lease)
 
 
-def build_operations_to_resign_as_leader(group: str, lease: int) -> list[Operation]:
+def plan_resignation(group: str, lease: int) -> list[Operation]:
     """Return the operations that end the restore's leadership of a group, and tell the next leader why."""
     why = Put(
         key=keys.build_end_reason_key(group),

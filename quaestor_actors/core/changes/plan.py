@@ -163,7 +163,7 @@ def list_removed_agents(
     return tuple(replace(each, shutdown_action=ShutdownAction.KILL) for each in known.values())
 
 
-def with_members_killed_at_shutdown(spec: ClusterSpec) -> ClusterSpec:
+def with_members_ending(spec: ClusterSpec) -> ClusterSpec:
     agents = tuple(replace(each, shutdown_action=ShutdownAction.KILL) for each in spec.agents)
     return replace(spec, agents=agents)
 

@@ -35,7 +35,7 @@ def find_systemd_unit_of_cgroup(group: PurePath) -> EnclosingSystemdUnit | None:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LauncherCgroupPermissions:
+class CgroupRights:
     """What the machine's control groups allow one launcher to do."""
 
     home: PurePath | None
@@ -63,9 +63,7 @@ class CgroupLimitProblem:
     remedy: str
 
 
-def find_machine_cgroup_problem(
-    rights: LauncherCgroupPermissions, controller: CgroupController
-) -> CgroupLimitProblem | None:
+def find_machine_problem(rights: CgroupRights, controller: CgroupController) -> CgroupLimitProblem | None:
     """Return the problem that prevents the limit on this whole machine, whoever starts the launcher."""
     if controller in rights.v1_controllers:
         return CgroupLimitProblem(
@@ -85,10 +83,8 @@ def find_machine_cgroup_problem(
     return None
 
 
-def find_why_limit_cannot_be_enforced(
-    rights: LauncherCgroupPermissions, controller: CgroupController
-) -> CgroupLimitProblem | None:
-    found = find_machine_cgroup_problem(rights, controller)
+def find_problem(rights: CgroupRights, controller: CgroupController) -> CgroupLimitProblem | None:
+    found = find_machine_problem(rights, controller)
     if found is not None or rights.home is None:
         return found
     judge = _check_with_systemd if rights.has_systemd else _check_without_systemd
@@ -96,7 +92,7 @@ def find_why_limit_cannot_be_enforced(
 
 
 def _check_with_systemd(
-    rights: LauncherCgroupPermissions, home: PurePath, controller: CgroupController
+    rights: CgroupRights, home: PurePath, controller: CgroupController
 ) -> CgroupLimitProblem | None:
     unit = find_systemd_unit_of_cgroup(home)
     if unit is not None and rights.is_main_process:
@@ -130,7 +126,7 @@ def _check_with_systemd(
 
 
 def _check_without_systemd(
-    rights: LauncherCgroupPermissions, home: PurePath, controller: CgroupController
+    rights: CgroupRights, home: PurePath, controller: CgroupController
 ) -> CgroupLimitProblem | None:
     if rights.is_read_only:
         remedy = "mount it for writing; a container needs a writable cgroup mount in a cgroup namespace of its own"
@@ -164,7 +160,7 @@ def _check_without_systemd(
     return None
 
 
-def _describe_sharing(rights: LauncherCgroupPermissions, name: str) -> str:
+def _describe_sharing(rights: CgroupRights, name: str) -> str:
     named = ", ".join(rights.foreign_processes[:_MAX_NAMED]) + (
         ", ..." if len(rights.foreign_processes) > _MAX_NAMED else ""
     )
@@ -210,7 +206,7 @@ def list_configured_limits(spec: ClusterSpec) -> Iterator[tuple[AgentSpec, Cgrou
             )
 
 
-def locate_limit_in_configuration(agent: AgentSpec, controller: CgroupController) -> str:
+def locate_limit(agent: AgentSpec, controller: CgroupController) -> str:
     """Return where a limit is set in the configuration's file. Without a file, only the key and agent are named."""
     return dict(agent.limit_places).get(controller.config_key, f"{controller.config_key} of {agent.agent_type}")
 
@@ -224,7 +220,7 @@ def build_limit_warning(
     """
     effect = "would run without this limit if started from this shell" if if_started_here else "run without this limit"
     return UnenforcedLimit(
-        where=locate_limit_in_configuration(agent, controller),
+        where=locate_limit(agent, controller),
         problem=f"members {effect}: {found.cause}",
         remedy=found.remedy,
     )

@@ -13,13 +13,16 @@ that they declare, so hosts with the same configuration get exactly that configu
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import field, replace
+from functools import lru_cache
 from hashlib import sha256
 from typing import Annotated
 
 from quaestor_actors.core.spec import Floating, Slot
+from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.records import INLINE, Key
 
@@ -98,7 +101,7 @@ class Agreement:
         return is_known and not self.has_member(slot)
 
 
-def merge_host_config_into_agreement(
+def add_declaration(
     agreement: Agreement,
     host: str,
     own: DeclaredHostConfig,
@@ -227,3 +230,26 @@ def list_floating_agents(agreement: Agreement, own: Iterable[Floating], placed_s
     for each in (*sorted(declared, key=lambda each: each.agent), *(Floating(agent=name, count=0) for name in counts)):
         known.setdefault(each.agent, each)
     return [replace(each, count=counts[name]) for name, each in known.items() if name in counts]
+
+
+def format_agreement(agreement: Agreement) -> str:
+    document = records.encode(agreement)
+    for record in document["records"].values():
+        record["dropped"] = sorted((slot["agent"], slot["number"]) for slot in record["dropped"])
+    return json.dumps(document, separators=(",", ":"), sort_keys=True)
+
+
+@lru_cache(maxsize=2)
+def parse_agreement(text: str) -> Agreement:
+    """Parse an agreement from the JSON of `format_agreement`, ignoring the fields of later versions.
+
+    Invalid text gives an empty agreement. That is safe: the hosts then declare their configurations again, which
+    removes nothing that any of them has.
+    """
+    try:
+        document = json.loads(text)
+        for record in document["records"].values():
+            record["dropped"] = [{"agent": agent, "number": number} for agent, number in record["dropped"]]
+        return records.decode(Agreement, document)
+    except records.DAMAGED:
+        return Agreement()

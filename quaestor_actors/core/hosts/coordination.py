@@ -197,7 +197,7 @@ def find_next_deadline(state: CoordinationState, now: float, rules: HostCoordina
     return min((at for at in times if at > now), default=None)
 
 
-def has_lease_to_run_floating_members(state: CoordinationState, now: float, rules: HostCoordinationSettings) -> bool:
+def may_run_members(state: CoordinationState, now: float, rules: HostCoordinationSettings) -> bool:
     """Return whether this host may still run the members that it has claimed."""
     return state.follower.has_valid_lease(now, rules)
 
@@ -369,7 +369,7 @@ def _update_grant(state: CoordinationState, now: float, rules: HostCoordinationS
 
     A claim is lost if it is gone without having been released.
     """
-    if not has_lease_to_run_floating_members(state, now, rules):
+    if not may_run_members(state, now, rules):
         to_kill = frozenset(state.fencing_token_by_granted_member) | (state.running_members or frozenset())
         loss = "is lost" if state.lease_with_expiry is None else "could not be kept alive"
         reason = f"the host's lease {loss}"

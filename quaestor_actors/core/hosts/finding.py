@@ -37,7 +37,7 @@ class ActorAvailability(WireMessage):
     reason: str = ""
 
 
-def check_actor_availability(name: str, child: ChildActor | None, known_names: Iterable[str]) -> ActorAvailability:
+def check_here(name: str, child: ChildActor | None, known_names: Iterable[str]) -> ActorAvailability:
     """Answer as the root of the actor's own host. `name` includes the host if there are several.
 
     `child` is None if the root has no such actor, and `known_names` are all that it has.
@@ -62,7 +62,7 @@ def check_actor_availability(name: str, child: ChildActor | None, known_names: I
     return ActorAvailability(trouble=problem, reason=f"it {state}: {child.reason}")
 
 
-def check_actor_availability_on_other_host(host: KnownHost, answer: ActorAvailability | None) -> ActorAvailability:
+def check_there(host: KnownHost, answer: ActorAvailability | None) -> ActorAvailability:
     """`answer` is that of the host's root, or None if it has not answered."""
     if answer is not None:
         return answer
@@ -70,7 +70,7 @@ def check_actor_availability_on_other_host(host: KnownHost, answer: ActorAvailab
     return ActorAvailability(trouble=problem, reason=f"{host.name} is {_describe_silent(host)}")
 
 
-def find_host_with_available_actor(
+def find_host(
     name: str, hosts: Iterable[KnownHost], answers: Mapping[str, ActorAvailability]
 ) -> tuple[str, ActorAvailability]:
     """Return the first of the hosts on which the actor can receive messages, or "" and the reason."""

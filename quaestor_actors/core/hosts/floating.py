@@ -13,7 +13,7 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Slot
 
 
-def limit_spec_to_granted_members(spec: ClusterSpec, slots: Mapping[Slot, int]) -> ClusterSpec:
+def limit_to_grant(spec: ClusterSpec, slots: Mapping[Slot, int]) -> ClusterSpec:
     """Return the specification with the floating members that may run here, and their fencing tokens."""
     agents = [each if each.floating is None else _limit_agent(each, slots) for each in spec.agents]
     return replace(spec, agents=tuple(agents))
@@ -32,6 +32,6 @@ def parse_floating_member_names(members: Iterable[str], agents: AbstractSet[str]
     return frozenset(Slot(name.agent, name.number) for name in named if name.agent in agents)
 
 
-def find_grant_applied_by_all_agents(grant: int, agents: Iterable[str], applied_grants: Mapping[str, int]) -> int:
+def find_applied_grant(grant: int, agents: Iterable[str], applied_grants: Mapping[str, int]) -> int:
     """`grant` is the current one's number. An agent that has applied none is missing in `applied_grants`."""
     return min((applied_grants.get(agent, 0) for agent in agents), default=grant)

@@ -39,7 +39,7 @@ class FloatingOneOffStepState:
     """Whether an operator has started the member although it had completed."""
 
 
-def decide_one_off_step_start(
+def decide_start(
     step: FloatingOneOffStepState, permit: OneOffRunPermission, *, incarnation: int, digest: str, previous_digest: str
 ) -> tuple[FloatingOneOffStepState, MemberEvent | None]:
     """Decide whether a floating one-off step starts its process here, waits, or uses another host's result.
@@ -72,7 +72,7 @@ def decide_one_off_step_start(
     return step, SpawnFailed(incarnation=incarnation, reason=reason)
 
 
-def apply_agent_events_to_one_off_step(
+def apply_events(
     step: FloatingOneOffStepState, member: Member, events: Iterable[Event], now: float, rules: MemberRules
 ) -> FloatingOneOffStepState:
     """Note operators' restarts and the exits of processes. `member` is the step's member before these events."""
@@ -99,7 +99,7 @@ def _judge_run(token: int, before: Member, ended: Member, rules: MemberRules) ->
     return OneOffRunResult(token=token, outcome=OneOffRunOutcome.STOPPED)
 
 
-def drop_unneeded_run_request_or_claim(
+def drop_unneeded(
     step: FloatingOneOffStepState, permit: OneOffRunPermission, member: Member | None
 ) -> FloatingOneOffStepState:
     """Call this after all pending starts have been decided, so that a claim that is about to be used is not dropped."""

@@ -13,10 +13,11 @@ from quaestor_actors.core.hosts import cluster_keys
 from quaestor_actors.core.hosts.agreement import (
     Agreement,
     DeclaredHostConfig,
+    add_declaration,
+    format_agreement,
     list_floating_agents,
-    merge_host_config_into_agreement,
+    parse_agreement,
 )
-from quaestor_actors.core.hosts.agreement_text import format_agreement, parse_agreement
 from quaestor_actors.core.hosts.cluster_keys import require_unchanged
 from quaestor_actors.core.hosts.grants import HostRelease, MemberMove
 from quaestor_actors.core.hosts.placement import place_members
@@ -91,7 +92,7 @@ class PlacementPlanner:
         record, online = self.releases, self.online_hosts
         is_known = record.wanted and before.declared_config_by_host.keys() <= record.running.keys()
         is_old = self.release.release in record.releases if is_known else None
-        after = merge_host_config_into_agreement(before, self.host, own, online, is_old=is_old)
+        after = add_declaration(before, self.host, own, online, is_old=is_old)
         operations: list[Operation] = []
         unseen = after.hosts - after.record_by_host.keys()
         declared = declare_release(record, self.host, self.release, listed=after.hosts, online=online, unseen=unseen)

@@ -84,21 +84,21 @@ NO_LOCATION_ANSWER_COUNTER_INDEX = DISCOVER_LATENCY_BUCKETS.counter_count
 COUNTERS_PER_RPC_METHOD = DISCOVER_LATENCY_BUCKETS.counter_count + 1
 
 
-def build_restart_counter_file_name(agent: str) -> str:
+def name_restart_file(agent: str) -> str:
     """An agent's supervisor keeps one count per reason for each member number there."""
     return f"{agent}.restarts{COUNTER_FILE_SUFFIX}"
 
 
-def build_probe_counter_file_name(agent: str) -> str:
+def name_probe_file(agent: str) -> str:
     """An agent's prober keeps one histogram there."""
     return f"{agent}.probes{COUNTER_FILE_SUFFIX}"
 
 
-def build_discovery_counter_file_name(frontend: int) -> str:
+def name_discovery_file(frontend: int) -> str:
     return f"discover-{frontend}{COUNTER_FILE_SUFFIX}"
 
 
-def build_call_counter_file_name(service: str, *, has_queue: bool) -> str:
+def name_call_file(service: str, *, has_queue: bool) -> str:
     """The name of a service may be any text."""
     readable = "".join(each for each in service if each.isascii() and each.isalnum())[-100:]
     return f"{readable}-{zlib.crc32(service.encode()):08x}.{'queue' if has_queue else 'calls'}{COUNTER_FILE_SUFFIX}"

@@ -15,8 +15,8 @@ from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, Coordinat
 from quaestor_actors.adapters.records.term_file import LeaseTermFile
 from quaestor_actors.core.agent.state import MovedMemberState
 from quaestor_actors.core.hosts.floating import (
-    find_grant_applied_by_all_agents,
-    limit_spec_to_granted_members,
+    find_applied_grant,
+    limit_to_grant,
     parse_floating_member_names,
 )
 from quaestor_actors.core.hosts.grants import (
@@ -85,7 +85,7 @@ class FloatingAgents:
         self._update_step_permissions()
 
     def apply_grant(self, spec: ClusterSpec) -> ClusterSpec:
-        return limit_spec_to_granted_members(spec, self._grant.token_by_member)
+        return limit_to_grant(spec, self._grant.token_by_member)
 
     def find_unplaced(self) -> set[str]:
         """Return the agents with a member that has no host yet, or that this host has not accepted yet.
@@ -183,7 +183,7 @@ class FloatingAgents:
         requests = {slot: request for slot in steps if (request := self._step_requests.get(slot)) is not None}
         report = RunningMembersChanged(
             running_members=self._list_running(agents, steps),
-            applied_grant=find_grant_applied_by_all_agents(self._grant.number, active, self._applied),
+            applied_grant=find_applied_grant(self._grant.number, active, self._applied),
             job_records=dict(self._histories),
             steps=HostOneOffSteps(
                 configured_step_members=steps, pending_run_requests=requests, results_to_store=dict(self._step_results)

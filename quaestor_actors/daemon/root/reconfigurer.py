@@ -19,7 +19,7 @@ from quaestor_actors.actors.messages.supervision import SetLogLevel
 from quaestor_actors.actors.messages.view import ConfigurationView
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.alerts.links import list_page_addresses
-from quaestor_actors.core.changes.plan import build_plan, with_members_killed_at_shutdown
+from quaestor_actors.core.changes.plan import build_plan, with_members_ending
 from quaestor_actors.core.changes.planning import plan_change
 from quaestor_actors.core.changes.verdict import ConfigurationChange, edit_previous
 from quaestor_actors.core.diagnosis.certificates import list_certificates
@@ -111,8 +111,8 @@ class Reconfigurer:
         return PlanReply(request_id=request.request_id, plan=planned.plan)
 
     def include_all_members_in_stop(self) -> None:
-        change = edit_previous(self._root.changes.change, with_members_killed_at_shutdown)
-        self._apply(with_members_killed_at_shutdown(self._root.changes.desired), change)
+        change = edit_previous(self._root.changes.change, with_members_ending)
+        self._apply(with_members_ending(self._root.changes.desired), change)
 
     def _apply(self, desired: ClusterSpec, change: ConfigurationChange | None, *, scaled_by: str = "") -> None:
         root, plans = self._root, self._root.plans

@@ -36,7 +36,7 @@ from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.core.agent.launch import add_xds_bootstrap
 from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.changes.scaling import Unscalable
-from quaestor_actors.core.hosts.finding import ActorAvailability, ActorUnavailableReason, check_actor_availability
+from quaestor_actors.core.hosts.finding import ActorAvailability, ActorUnavailableReason, check_here
 from quaestor_actors.core.hosts.member_choice import choose_member
 from quaestor_actors.core.hosts.selector import append_host_to_member_name, split_selector
 from quaestor_actors.core.location import join_address
@@ -152,7 +152,7 @@ def find_local_actor(root: RootContext, name: str, request_id: str) -> FindActor
     return FindActorReply(
         request_id=request_id,
         name=full_name,
-        standing=check_actor_availability(full_name, child, select_local_actors(root.plans.spec)),
+        standing=check_here(full_name, child, select_local_actors(root.plans.spec)),
         address=root.children.find_address(child_name),
         incarnation=0 if child is None else child.incarnation,
     )

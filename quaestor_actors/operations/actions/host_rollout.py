@@ -16,7 +16,7 @@ from quaestor_actors.actors.messages.configuration import (
 )
 from quaestor_actors.actors.messages.hosts import MaintenanceReply
 from quaestor_actors.actors.messages.view import ConfigurationView, TreeView
-from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
+from quaestor_actors.adapters.machine.proc_stat import identify_self
 from quaestor_actors.core.changes.confirmation import (
     compute_plan_digest,
     explain_digest_mismatch,
@@ -27,7 +27,6 @@ from quaestor_actors.core.changes.request import ChangeOrigin
 from quaestor_actors.core.changes.rollback_target import Histories
 from quaestor_actors.core.changes.verdict import try_parse_canary
 from quaestor_actors.core.hosts.grants import FinishedDeploy
-from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import ConfigurationOutcome, PlanActionKind
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
@@ -134,7 +133,7 @@ def claim_deploy(rollout: HostRollout) -> Iterator[None]:
         return
     what = f"{'rollback' if request.goes_back else 'deploy'} {os.urandom(3).hex()}"
     text = f"{what}{request.release and f' to release {request.release}'} by {request.by}"
-    process = ProcessId(pid=os.getpid(), start_ticks=read_start_ticks(os.getpid()) or 0)
+    process = identify_self()
     try:
         cluster.ask(DeployClaim(request_id="", text=text, process=process), MaintenanceReply)
         _await_claim(rollout, text)

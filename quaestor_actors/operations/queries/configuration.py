@@ -29,8 +29,8 @@ from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.directory_names import (
     find_current_directory,
     find_links_to_release,
+    follow_links,
     read_symlinks,
-    replace_symlinks_with_targets,
 )
 
 if TYPE_CHECKING:
@@ -168,7 +168,7 @@ def _run_child(answer: Connection, read: Callable[[Path | None], object], direct
         # Ctrl+C reaches the parent, too, which reports it.
         signal.signal(signal.SIGINT, signal.SIG_DFL)
         bounded.set_max_timeout(LOOKUP_TIMEOUT_S)
-        _read_config_and_send_to_parent(answer, read, directory)
+        _read_and_send(answer, read, directory)
         code = 0
     except Exception:  # noqa: BLE001 - nothing above this function may run in the child
         sys.excepthook(*sys.exc_info())
@@ -179,9 +179,7 @@ def _run_child(answer: Connection, read: Callable[[Path | None], object], direct
         os._exit(code)
 
 
-def _read_config_and_send_to_parent(
-    answer: Connection, read: Callable[[Path | None], object], directory: Path | None
-) -> None:
+def _read_and_send(answer: Connection, read: Callable[[Path | None], object], directory: Path | None) -> None:
     try:
         outcome = read(directory)
     except ConfigError as error:
@@ -272,13 +270,13 @@ def _read_as_launcher(
     read: Callable[..., ConfigurationReadResult], launched: LaunchedCluster | None, file: Path
 ) -> ConfigurationReadResult | None:
     """Take on a launcher's environment, and read its configuration; return None if that is impossible."""
-    from quaestor_actors.adapters.records.launchers import copy_env_and_cwd_from_process
+    from quaestor_actors.adapters.records.launchers import imitate_process
 
     if launched is not None:
         # The launcher may have ended meanwhile, or belong to another user.
         with contextlib.suppress(OSError):
             read_files = _prepare_read(read, launched.directory, file)
-            copy_env_and_cwd_from_process(launched.launcher_pid)
+            imitate_process(launched.launcher_pid)
             return _warn_of_limits(_warn_of_writers(read_files()), launched.launcher_pid)
     return None
 
@@ -404,7 +402,7 @@ def _edit_host_list(read: Configuration, cluster: str) -> Configuration | None:
 
 def _name_on_disk(files: Sequence[Path], previous: Configuration | None) -> tuple[Path, ...]:
     links = {} if previous is None or previous.files else previous.links
-    return tuple(Path(replace_symlinks_with_targets(str(file), links)) for file in files)
+    return tuple(Path(follow_links(str(file), links)) for file in files)
 
 
 def _find_in_force(cluster: str) -> Configuration | None:

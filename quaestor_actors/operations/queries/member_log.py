@@ -6,7 +6,7 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from quaestor_actors.actors.hosts.record_replies import answer_events_or_output_request
+from quaestor_actors.actors.hosts.record_replies import answer_request
 from quaestor_actors.actors.messages.records import OutputReply, OutputRequest
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.queries.hosts import find_running_cluster
@@ -39,11 +39,7 @@ class MemberLogReader:
             positions=() if self._position is None else ((self.member, self._position),),
             asked_at=time.time(),
         )
-        reply = (
-            self._ask_host(request)
-            if self.host
-            else answer_events_or_output_request(find_log_directory(self.cluster), request)
-        )
+        reply = self._ask_host(request) if self.host else answer_request(find_log_directory(self.cluster), request)
         if not isinstance(reply, OutputReply):
             raise NotRunningError(f"the host {self.host} does not answer")
         if not reply.outputs:

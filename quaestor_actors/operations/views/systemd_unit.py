@@ -13,7 +13,7 @@ import pwd
 import re
 from pathlib import Path
 
-from quaestor_actors.core.changes.plan import with_members_killed_at_shutdown
+from quaestor_actors.core.changes.plan import with_members_ending
 from quaestor_actors.core.diagnosis.limit_rights import DELEGATE_SETTING, list_configured_limits
 from quaestor_actors.core.spec import ClusterSpec, ShutdownAction
 from quaestor_actors.core.tree.readiness import (
@@ -155,7 +155,7 @@ def _render_user(service: SystemdService) -> UnitLines:
 
 
 def _render_stop(service: SystemdService) -> UnitLines:
-    all_stopping = with_members_killed_at_shutdown(service.spec)
+    all_stopping = with_members_ending(service.spec)
     stopped_s = compute_max_member_stop_s(all_stopping)
     down = " ".join(map(quote_argument, (str(service.program), "down", "--members", "--cluster", service.spec.name)))
     at_shutdown = f"-/bin/sh -c '{format_systemctl(service)} is-system-running | grep -q stopping && \"$$@\"' sh {down}"

@@ -23,7 +23,7 @@ from quaestor_actors.core.access.api_access import (
     ApiPermission,
     ApiToken,
     build_api_token,
-    derive_api_token_from_cookie,
+    derive_token,
     parse_tokens_file,
 )
 from quaestor_actors.core.location import join_address
@@ -107,7 +107,7 @@ class ApiServer:
     def _load_tokens(self) -> tuple[ApiToken, ...]:
         """Read the token file again if it has changed. An unusable file grants no access."""
         derived = tuple(
-            build_api_token(self._user_name, derive_api_token_from_cookie(each), ApiPermission.OPERATE)
+            build_api_token(self._user_name, derive_token(each), ApiPermission.OPERATE)
             for each in settings.get_access().cookies
         )
         if self._spec.tokens_file is None:

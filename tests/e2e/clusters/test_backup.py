@@ -11,7 +11,7 @@ from testbed.etcd import run_etcd
 from testbed.floating_hosts import run_hosts
 from testbed.waiting import wait_until
 
-from quaestor_actors.core.hosts.agreement_text import format_agreement, parse_agreement
+from quaestor_actors.core.hosts.agreement import format_agreement, parse_agreement
 from quaestor_actors.core.hosts.cluster_keys import build_agreement_key
 
 JOB_KEY = "quaestor/clusters/test/jobs/Bills/1"

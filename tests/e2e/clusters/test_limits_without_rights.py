@@ -10,12 +10,12 @@ import pytest
 from testbed.cluster import Cluster
 
 from quaestor_actors.adapters.members.limit_rights import detect_rights
-from quaestor_actors.core.diagnosis.limit_rights import find_machine_cgroup_problem
+from quaestor_actors.core.diagnosis.limit_rights import find_machine_problem
 from quaestor_actors.core.member.limits import CgroupController
 
 
 def test__machine_without_the_controller__member_runs__and_the_warning_is_at_the_key(cluster: Cluster) -> None:
-    found = find_machine_cgroup_problem(detect_rights(os.getpid(), cluster.directory), CgroupController.MEMORY)
+    found = find_machine_problem(detect_rights(os.getpid(), cluster.directory), CgroupController.MEMORY)
     if found is None:
         pytest.skip("this machine has cgroup v2 with the memory controller: see tests/e2e/limits")
     cluster.write("""

@@ -29,7 +29,7 @@ from testbed.waiting import wait_until
 from quaestor_actors.adapters.connections.cookie_identity import make_identity_for_cookies
 from quaestor_actors.adapters.peers.link_tags import find_daemons_with_other_secret
 from quaestor_actors.adapters.records.rotation_lock import hold_rotation_lock
-from quaestor_actors.core.access.api_access import derive_api_token_from_cookie
+from quaestor_actors.core.access.api_access import derive_token
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.operations.actions.cookie_rotation import rotate_cookie
 from quaestor_actors.operations.queries.hosts import RunningCluster
@@ -222,7 +222,7 @@ def test__a_single_machine__keeps_a_program_connected_and_ends_the_old_token(tmp
         connection.request("GET", "/v1/events?follow=true", headers={"Authorization": f"Bearer {token}"})
         return connection.getresponse()
 
-    old = derive_api_token_from_cookie((runtime(cluster) / "cookie").read_bytes())
+    old = derive_token((runtime(cluster) / "cookie").read_bytes())
     stream, program = follow_events(old), stack.enter_context(RemoteCluster(runtime(cluster)))
     assert (stream.status, program.ask("Echo", 1, timeout_s=TIMEOUT_S)) == (200, 1)
     rotate(cluster)

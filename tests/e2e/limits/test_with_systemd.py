@@ -27,7 +27,7 @@ from e2e.limits.limited_site import (
 )
 from testbed.waiting import wait_until
 
-from quaestor_actors.daemon.launcher.service_unit import find_systemctl_start_command
+from quaestor_actors.cli.commands.down import find_systemctl_start_command
 
 pytestmark = [needs_cgroup_v2, pytest.mark.skipif(not HAS_SYSTEMD, reason="needs systemd"), pytest.mark.timeout(1500)]
 

@@ -25,7 +25,7 @@ from quaestor_actors.util.atomic_file import write_atomically
 def mark_of_member(folder: Path, spec: ClusterSpec) -> str:
     """Return the mark of a member of a cluster that runs with this specification."""
     folder.mkdir()
-    (folder / store_file.STORES_FILE_NAME).write_bytes(store_file.serialize_cluster_etcd_settings(spec, {}))
+    (folder / store_file.STORES_FILE_NAME).write_bytes(store_file.format_stores(spec, {}))
     return f"{folder}/agents/Worker Worker/2 1 5161"
 
 
@@ -84,7 +84,7 @@ def test__the_cluster_switches_its_etcd_to_tls__the_leader_goes_on_in_it(
             node.start()
             store = etcd.spec(use_tls=True, tls=ClientTls(ca_certificate_file=authority.root_file))
             (tmp_path / "cluster" / store_file.STORES_FILE_NAME).write_bytes(
-                store_file.serialize_cluster_etcd_settings(replace(spec, stores=(store,)), {})
+                store_file.format_stores(replace(spec, stores=(store,)), {})
             )
             wait_until(lambda: (groups.show() or {})["stores"][0]["tls"], what="the change in the daemon")
             with Cluster("shop", "b", lease_s=60) as other:
@@ -116,9 +116,7 @@ def test__the_cluster_gets_hosts_and_then_another_cookie__messages_work(groups: 
 
         try:
             wait_until(lambda: all(len(each.view.peers) == 2 for each in members), what="both members")
-            write_atomically(
-                tmp_path / "a2" / store_file.STORES_FILE_NAME, store_file.serialize_cluster_etcd_settings(spec, {})
-            )
+            write_atomically(tmp_path / "a2" / store_file.STORES_FILE_NAME, store_file.format_stores(spec, {}))
             wait_until(lambda: "other hosts reach" in (others.folder / "daemon.log").read_text(), what="a link")
             write_atomically(tmp_path / "a2" / COOKIE_COPY_FILE_NAME, "a1" * 16)
             wait_until(is_delivered, what="a message")

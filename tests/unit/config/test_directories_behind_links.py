@@ -19,8 +19,8 @@ from quaestor_actors.util.directory_names import (
     find_current_directory,
     find_links_to_release,
     find_replaced_cwd,
-    make_absolute_keeping_symlinks,
-    save_current_directory_identity,
+    locate_directory,
+    remember_cwd,
 )
 
 TEXT = """
@@ -119,7 +119,7 @@ def test__standing_name__leads_to_the_same_folder_as_for_the_system(
     releases: Path, monkeypatch: pytest.MonkeyPatch, named: str, expected: str
 ) -> None:
     monkeypatch.chdir(releases)
-    found = make_absolute_keeping_symlinks(Path(named))
+    found = locate_directory(Path(named))
     assert found == releases / expected
     assert found.samefile(named)
 
@@ -153,7 +153,7 @@ def test__current_folder__behind_a_changed_link__has_a_successor(
     # After the program changed its folder, the name does not mean the current one.
     monkeypatch.setenv("PWD", str(releases))
     assert find_replaced_cwd() is None
-    save_current_directory_identity(releases / "current")
+    remember_cwd(releases / "current")
     assert find_replaced_cwd() is None
     point_at(releases / "current", "releases/2")
     assert find_replaced_cwd() == str(releases / "current")

@@ -221,7 +221,7 @@ class Machine:
             return
         if answers := coordination.answer_one_off_step_requests(self.state, rules):
             self._tell(partial(self._take_answer, answers[STEP]), dies_with=TREE)
-        if executing and not coordination.has_lease_to_run_floating_members(self.state, now, rules):
+        if executing and not coordination.may_run_members(self.state, now, rules):
             self._end_all_soon(executing)
         self.wake_number += 1
         wake_at = coordination.find_next_deadline(self.state, now, rules)

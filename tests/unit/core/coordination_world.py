@@ -18,8 +18,13 @@ from unit.core.coordination_host import RPC_S, START_S, STEP, STOP_S, Machine, P
 from unit.core.simulated_store import SimStore
 
 from quaestor_actors.core.hosts import cluster_keys, coordination
-from quaestor_actors.core.hosts.agreement import Agreement, DeclaredHostConfig, merge_host_config_into_agreement
-from quaestor_actors.core.hosts.agreement_text import format_agreement, parse_agreement
+from quaestor_actors.core.hosts.agreement import (
+    Agreement,
+    DeclaredHostConfig,
+    add_declaration,
+    format_agreement,
+    parse_agreement,
+)
 from quaestor_actors.core.hosts.coordination import Event, HostCoordinationSettings
 from quaestor_actors.core.hosts.releases import parse_release_record
 from quaestor_actors.core.spec import Floating, Slot
@@ -451,7 +456,7 @@ def agreed(*rules: HostCoordinationSettings) -> KeyValue:
     agreement = Agreement()
     for each in rules:
         own = DeclaredHostConfig(hosts=frozenset(each.hosts), floating_agents=frozenset(each.floating_agents))
-        agreement = merge_host_config_into_agreement(agreement, each.host, own, set())
+        agreement = add_declaration(agreement, each.host, own, set())
     key = cluster_keys.build_agreement_key(rules[0].cluster)
     return KeyValue(key=key, value=format_agreement(agreement), create_revision=1, mod_revision=1, lease=NO_LEASE)
 

@@ -22,7 +22,7 @@ from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.atomic_file import sync_directory
-from quaestor_actors.util.directory_names import read_symlinks, replace_symlinks_with_targets
+from quaestor_actors.util.directory_names import follow_links, read_symlinks
 
 _MAIN_FILES = (CLUSTER_FILE, LOAD_BALANCER_FILE)
 
@@ -59,7 +59,7 @@ def place(
     """
     folder = own[0].parent
     links = read_symlinks(folder) if release is None else release.links
-    real = Path(replace_symlinks_with_targets(str(folder), links))
+    real = Path(follow_links(str(folder), links))
     files = bounded.read_with_timeout(own[0], _merge_files, carried, tuple(real / file.name for file in own))
     contents = {str(folder / file.relative_to(real)): content for file, content in files.items()}
     return Configuration(files=contents, folder=str(folder), links=links)
@@ -91,13 +91,13 @@ def check(wanted: ConfigurationRequest, request: ChangeRequest, spec: ClusterSpe
         )
     # A cluster bears with the lack of a program that it runs already. But in another release, it is another program.
     for lack in spec.lacks if wanted.release and running.origin and running.origin.links != read.links else ():
-        if (in_release := replace_symlinks_with_targets(lack, read.links)) != lack:
+        if (in_release := follow_links(lack, read.links)) != lack:
             return in_release
     if wanted.files and request.configuration is not None:
         return _check_carried(request.configuration.files, read)
     if wanted.release in {"", read.release}:
         return ""
-    folder = replace_symlinks_with_targets(read.folder, read.links)
+    folder = follow_links(read.folder, read.links)
     return f"its files in {folder} have other settings than release {wanted.release}; copy them there, or use --carry"
 
 
@@ -118,7 +118,7 @@ def _refuse_file(name: str) -> str:
 
 def install(new: Configuration) -> None:
     """Write any carried files into their release, and only then point the link at it."""
-    if files := {Path(replace_symlinks_with_targets(name, new.links)): each for name, each in new.files.items()}:
+    if files := {Path(follow_links(name, new.links)): each for name, each in new.files.items()}:
         write_configuration_files(files)
     if new.release_link:
         _point_link(new)

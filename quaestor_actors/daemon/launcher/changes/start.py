@@ -26,7 +26,7 @@ from quaestor_actors.errors import ConfigError, ConfigNotFoundError, ConflictErr
 from quaestor_actors.operations.queries.configuration import ConfigurationReader, ConfigurationReadResult
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.data_classes import dataclass
-from quaestor_actors.util.directory_names import find_current_directory, make_absolute_keeping_symlinks, read_symlinks
+from quaestor_actors.util.directory_names import find_current_directory, locate_directory, read_symlinks
 
 WRITER_TIMEOUT_S = 30.0
 """How long a start waits for a file that is being written, if it has no earlier configuration to take instead."""
@@ -149,7 +149,7 @@ class LaunchCommand:
         if self.directory is None:
             return find_current_directory()
         is_file = normalize_file_name(self.directory.name).endswith(".yml") and not paths.is_directory(self.directory)
-        return make_absolute_keeping_symlinks(self.directory.parent if is_file else self.directory)
+        return locate_directory(self.directory.parent if is_file else self.directory)
 
     def _list_clusters(self) -> list[str]:
         """Return the clusters that this command may have launched before, the one with the latest log first."""

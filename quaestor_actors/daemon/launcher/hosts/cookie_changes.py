@@ -17,7 +17,7 @@ from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.daemon.launcher.tree.setup import Setup
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.transport.cookie_exchange import CookieReceiver
-from quaestor_actors.util.paths import require_responsive_file_system
+from quaestor_actors.util.paths import require_answer
 
 
 class CookieChanger:
@@ -109,5 +109,5 @@ def _is_outdated(etcd: Path) -> bool:
     """Return whether that etcd must restart to trust the CAs of the current cookies, or raise an OSError."""
     from quaestor_actors.adapters.keeper.certificates import are_cas_loaded  # noqa: PLC0415 - each actor would carry it
 
-    require_responsive_file_system(etcd)
+    require_answer(etcd)
     return not are_cas_loaded(etcd)

@@ -25,7 +25,7 @@ from quaestor_actors.daemon.launcher.changes.queue import ReadResult
 from quaestor_actors.daemon.launcher.changes.source import NO_FILES_REASON
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded, paths
-from quaestor_actors.util.directory_names import find_retargeted_links, replace_symlinks_with_targets
+from quaestor_actors.util.directory_names import find_retargeted_links, follow_links
 
 OTHER_CHANGE_TIMEOUT_S = 15.0
 """How long an edit waits for the verdict of another change, before it is refused."""
@@ -120,7 +120,7 @@ class ListEditor:
             raise OperationError(planned.plan.refusal)
         # The link may lead to a release that is not in force, which gets the edit when it is read.
         moved = find_retargeted_links(base.links.items())
-        names = [replace_symlinks_with_targets(name, moved) for name in base.files]
+        names = [follow_links(name, moved) for name in base.files]
         on_disk: Mapping[str, bytes] = bounded.read_with_timeout(base.folder, _read_files, names)
         if base.release_link:
             on_disk = self._deploys.keep_host_list(replace(base, files=on_disk)).files

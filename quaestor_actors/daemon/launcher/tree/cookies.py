@@ -19,7 +19,7 @@ from quaestor_actors.daemon.launcher.tree.runtime_files import RuntimeFiles
 from quaestor_actors.errors import OperationError
 from quaestor_actors.transport import settings
 from quaestor_actors.transport.host_endpoint import COOKIE_FILE_NAME, HostEndpoint
-from quaestor_actors.util.paths import require_responsive_file_system
+from quaestor_actors.util.paths import require_answer
 
 
 class Cookies:
@@ -89,7 +89,7 @@ class Cookies:
 
         cookie_file = self._runtime / COOKIE_COPY_FILE_NAME if spec.has_other_hosts else None
         try:
-            require_responsive_file_system(Path(directory))
+            require_answer(Path(directory))
             certificates.write_certificates(Path(directory), host_name=agent.host_name, cookie_file=cookie_file)
         except (OSError, OperationError) as error:
             return f"cannot write the certificates for etcd, so this host cannot use it: {error}"

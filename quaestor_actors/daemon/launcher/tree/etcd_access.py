@@ -128,7 +128,7 @@ class EtcdAccess:
             files[store_file.IDENTITY_FILE_NAME] = self.issue_identity()
         with contextlib.suppress(FileNotFoundError):
             files[DRAIN_FILE_NAME] = (self._runtime / DRAIN_FILE_NAME).read_bytes()
-        settings = store_file.serialize_cluster_etcd_settings(replace(self._spec, stores=tuple(stores)), self._environ)
+        settings = store_file.format_stores(replace(self._spec, stores=tuple(stores)), self._environ)
         # This one comes last, so that a reader finds all that it names.
         return {**files, store_file.STORES_FILE_NAME: settings}
 

@@ -20,7 +20,7 @@ from quaestor_actors.adapters.members.member_groups import MemberCgroups
 from quaestor_actors.core.diagnosis.limit_rights import (
     CgroupLimitProblem,
     build_limit_warning,
-    find_why_limit_cannot_be_enforced,
+    find_problem,
     list_configured_limits,
 )
 from quaestor_actors.core.member.limits import LAUNCHER_CGROUP_NAME, CgroupController
@@ -56,9 +56,7 @@ class MemberLimits:
 
         rights = limit_rights.detect_rights(os.getpid(), self._agents)
         yield from map(str, limit_rights.find_unenforceable_limits(spec, rights, is_running=True))
-        possible = [
-            each for each in list_configured_limits(spec) if find_why_limit_cannot_be_enforced(rights, each[1]) is None
-        ]
+        possible = [each for each in list_configured_limits(spec) if find_problem(rights, each[1]) is None]
         if not possible or rights.home is None:
             return
         home = Path(rights.home)

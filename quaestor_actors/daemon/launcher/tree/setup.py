@@ -55,7 +55,7 @@ class Directories:
         self.secrets = kept_secrets.find_persistent_directory(environ, self.logs)
         """It keeps secrets over a reboot."""
         self._cluster = cluster
-        self._others = [each / cluster for each in runtime_directory.list_alternative_runtime_base_dirs(environ)]
+        self._others = [each / cluster for each in runtime_directory.list_other_bases(environ)]
         """The runtime directories that this cluster would get with other environment variables."""
 
     def create(self) -> None:
@@ -195,7 +195,7 @@ class Setup:
         if error := self.cookies.write_certificates(spec):
             self._say(error)
         scale_file.save_scaling(deploys.spec, deploys.trials.change, self.files)
-        stores = store_file.serialize_cluster_etcd_settings(spec, self.member_environ)
+        stores = store_file.format_stores(spec, self.member_environ)
         self.files.keep(store_file.STORES_FILE_NAME, stores)
         agents = (*deploys.removed_agents, *spec.agents)
         self.etcd_access.configure(spec, agents)

@@ -58,7 +58,7 @@ class Shutdown:
     def on_cluster_ending(self, message: ClusterEnding) -> None:
         self.has_failed = self.has_failed or message.has_failed
         if message.stops_all_members:
-            self._deploys.edit_specs(plan.with_members_killed_at_shutdown)
+            self._deploys.edit_specs(plan.with_members_ending)
         self._begin(message.reason)
         if message.force:
             self._hurry()

@@ -21,7 +21,7 @@ from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.tree import silence
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.operations.views.status import ClusterStatus, build_cluster_document, build_status_listing
-from quaestor_actors.operations.waiting import waiting
+from quaestor_actors.operations.waiting.blockers import find_wait_blockers
 from quaestor_actors.operations.waiting.goals import WantedState
 from quaestor_actors.web.overview import HostStatusSnapshot, build_host_overview, build_overview
 
@@ -71,7 +71,7 @@ def test__status_wait_doctor_metrics_and_page__agree(silent):
     assert "0/3 members serving, 3 unknown" in build_status_listing(status).header_lines[0]
     assert {each["state"] for each in build_cluster_document(status)["members"]} == {"unknown"}
     for wanted in (WantedState.SERVING, WantedState.STOPPED):
-        assert len(waiting.find_wait_blockers([host], (), wanted, now=now).blockers) == 3
+        assert len(find_wait_blockers([host], (), wanted, now=now).blockers) == 3
     assert ["is unknown" in each.what for each in clusters._report_problems(status)] == [True, True]
     metrics = render_metrics(
         build_metric_families(

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.actors.hosts.record_replies import MAX_REPLY_PAGE_BYTES, answer_events_or_output_request
+from quaestor_actors.actors.hosts.record_replies import MAX_REPLY_PAGE_BYTES, answer_request
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, MemberOutput, OutputReply, OutputRequest
 from quaestor_actors.adapters.output.rotation import rotate
 from quaestor_actors.adapters.records.event_log import EventLog
@@ -19,7 +19,7 @@ EVENT = Event(at=1.0, kind=EventKind.MEMBER, subject="W/1", before=None, after="
 
 def events(directory: Path, *selectors: str, page_bytes: int = MAX_REPLY_PAGE_BYTES, **more: object) -> EventsReply:
     request = EventsRequest(request_id="7", selectors=selectors, **more)  # type: ignore[arg-type]  # the fields' types are mixed
-    reply = answer_events_or_output_request(directory, request, page_bytes=page_bytes)
+    reply = answer_request(directory, request, page_bytes=page_bytes)
     assert isinstance(reply, EventsReply)
     assert reply.request_id == "7"
     return reply
@@ -27,7 +27,7 @@ def events(directory: Path, *selectors: str, page_bytes: int = MAX_REPLY_PAGE_BY
 
 def outputs(directory: Path, *selectors: str, page_bytes: int = MAX_REPLY_PAGE_BYTES, **more: object) -> OutputReply:
     request = OutputRequest(request_id="7", selectors=selectors, **more)  # type: ignore[arg-type]  # the fields' types are mixed
-    reply = answer_events_or_output_request(directory, request, page_bytes=page_bytes)
+    reply = answer_request(directory, request, page_bytes=page_bytes)
     assert isinstance(reply, OutputReply)
     return reply
 

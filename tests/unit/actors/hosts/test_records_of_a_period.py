@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from support.appending_process import AppendingProcess
 
-from quaestor_actors.actors.hosts.record_replies import answer_events_or_output_request
+from quaestor_actors.actors.hosts.record_replies import answer_request
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, MemberOutput, OutputReply, OutputRequest
 from quaestor_actors.adapters.output.output_file import MemberLogFile
 from quaestor_actors.adapters.records.event_log import EventLog
@@ -29,7 +29,7 @@ def test__output_of_a_period__has_the_times_of_the_asking_machine(tmp_path: Path
 
     def found(**period: float) -> MemberOutput:
         request = OutputRequest(request_id="7", selectors=("W/1",), asked_at=now, **period)  # type: ignore[arg-type]  # the fields' types are mixed
-        reply = answer_events_or_output_request(tmp_path, request)
+        reply = answer_request(tmp_path, request)
         assert isinstance(reply, OutputReply)
         return reply.outputs[0]
 
@@ -41,7 +41,7 @@ def test__output_of_a_period__has_the_times_of_the_asking_machine(tmp_path: Path
 def test__events_of_a_period__end_with_it(tmp_path: Path) -> None:
     event = Event(at=0, kind=EventKind.MEMBER, subject="W/1", before=None, after="starting", reason="cluster start")
     EventLog(tmp_path / "W.events").append([event])
-    reply = answer_events_or_output_request(tmp_path, EventsRequest(request_id="7", selectors=(), until=-1.0))
+    reply = answer_request(tmp_path, EventsRequest(request_id="7", selectors=(), until=-1.0))
     assert isinstance(reply, EventsReply)
     assert reply.events == ()
 

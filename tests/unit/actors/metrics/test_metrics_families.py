@@ -18,9 +18,9 @@ from quaestor_actors.core.metrics.counter_files import (
     DISCOVER_LATENCY_BUCKETS,
     NO_LOCATION_ANSWER_COUNTER_INDEX,
     PROBE_LATENCY_BUCKETS,
-    build_discovery_counter_file_name,
-    build_probe_counter_file_name,
-    build_restart_counter_file_name,
+    name_discovery_file,
+    name_probe_file,
+    name_restart_file,
 )
 from quaestor_actors.core.metrics.exposition import render_metrics
 
@@ -209,10 +209,10 @@ def test__certificates__by_file() -> None:
 
 def test__files__are_named_after_their_numbers() -> None:
     names = {
-        build_restart_counter_file_name("W"),
-        build_probe_counter_file_name("W"),
-        build_discovery_counter_file_name(1),
-        build_discovery_counter_file_name(2),
+        name_restart_file("W"),
+        name_probe_file("W"),
+        name_discovery_file(1),
+        name_discovery_file(2),
     }
     assert names == {"W.restarts.tally", "W.probes.tally", "discover-1.tally", "discover-2.tally"}
 

@@ -13,7 +13,7 @@ from testbed.etcd import program, run_etcd
 from testbed.etcd_programs import install
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.etcd.program import inspect_data_directory, select_and_record_etcd_program
+from quaestor_actors.adapters.etcd.program import inspect_data_directory, select_program
 from quaestor_actors.core.etcd.choice import NoSuitableEtcdError
 from quaestor_actors.util.etcd_program import detect_etcd_version
 
@@ -40,12 +40,7 @@ def install_all(directory: Path, versions: str) -> str:
 def test__the_machines_own_etcd_comes_first_within_the_minor_version_of_the_data(
     tmp_path: Path, installed: str, data: tuple[int, ...], chosen: tuple[int, ...]
 ) -> None:
-    assert (
-        select_and_record_etcd_program(
-            tmp_path / "data", search_path=install_all(tmp_path, installed), joins=data
-        ).version
-        == chosen
-    )
+    assert select_program(tmp_path / "data", search_path=install_all(tmp_path, installed), joins=data).version == chosen
 
 
 @pytest.mark.parametrize("line", ["echo etcd Version: 3.4.23 >&2", "printf 'Gr\\374n\\netcd Version: 3.4.23\\n'"])
@@ -57,7 +52,7 @@ def test__a_wrapper__tells_its_version_in_either_stream_and_any_encoding(tmp_pat
 
 def test__scripts_that_lead_to_the_package_are_not_the_machines_own(tmp_path: Path) -> None:
     search_path = f"{Path(sys.executable).parent}:{install_all(tmp_path, '3.5.1')}"
-    assert select_and_record_etcd_program(tmp_path / "data", search_path=search_path).is_packaged
+    assert select_program(tmp_path / "data", search_path=search_path).is_packaged
 
 
 @pytest.mark.parametrize(
@@ -74,18 +69,18 @@ def test__an_older_etcd_and_a_jump_are_refused_whatever_the_user_asks(
     named = install(tmp_path / "bin", "3.5.21") if is_named else None
     (tmp_path / "upgrade-to-3.5").touch()
     with pytest.raises(NoSuitableEtcdError, match=remedy):
-        select_and_record_etcd_program(tmp_path, search_path="", named=named, joins=data)
+        select_program(tmp_path, search_path="", named=named, joins=data)
 
 
 def test__the_command_of_the_refusal_moves_the_data_and_can_be_withdrawn(tmp_path: Path) -> None:
     data = tmp_path / "my data"
     with pytest.raises(NoSuitableEtcdError, match=r"is of etcd 3\.4, and .* is 3\.5\.1") as refusal:
-        select_and_record_etcd_program(data, search_path="", joins=(3, 4))
+        select_program(data, search_path="", joins=(3, 4))
     subprocess.run(["sh", "-c", str(refusal.value).split("`")[1]], check=True)
     search_path = install_all(tmp_path, "3.4.23")
-    assert select_and_record_etcd_program(data, search_path=search_path, joins=(3, 4)).minor_version == (3, 5)
+    assert select_program(data, search_path=search_path, joins=(3, 4)).minor_version == (3, 5)
     (data / "upgrade-to-3.5").unlink()
-    assert select_and_record_etcd_program(data, search_path=search_path, joins=(3, 4)).minor_version == (3, 4)
+    assert select_program(data, search_path=search_path, joins=(3, 4)).minor_version == (3, 4)
 
 
 @pytest.mark.parametrize(("has_run", "chosen"), [(True, (3, 6)), (False, (3, 5))])
@@ -93,29 +88,27 @@ def test__only_a_founder_keeps_its_etcd_in_a_cluster_with_older_members(
     tmp_path: Path, chosen: tuple[int, ...], *, has_run: bool
 ) -> None:
     search_path = install_all(tmp_path, "3.6.4")
-    select_and_record_etcd_program(tmp_path / "data", search_path=search_path)
+    select_program(tmp_path / "data", search_path=search_path)
     if has_run:
         (tmp_path / "data" / "member").mkdir()
-    assert (
-        select_and_record_etcd_program(tmp_path / "data", search_path=search_path, joins=(3, 5)).minor_version == chosen
-    )
+    assert select_program(tmp_path / "data", search_path=search_path, joins=(3, 5)).minor_version == chosen
 
 
 def test__the_etcd_of_the_last_start_is_found_with_another_search_path(tmp_path: Path) -> None:
-    first = select_and_record_etcd_program(tmp_path / "data", search_path=install_all(tmp_path, "3.4.16"))
-    assert select_and_record_etcd_program(tmp_path / "data", search_path="", joins=(3, 4)) == first
+    first = select_program(tmp_path / "data", search_path=install_all(tmp_path, "3.4.16"))
+    assert select_program(tmp_path / "data", search_path="", joins=(3, 4)) == first
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to another user")
 def test__a_program_in_the_record_of_another_user_is_not_run(tmp_path: Path) -> None:
-    select_and_record_etcd_program(tmp_path / "data", search_path=install_all(tmp_path, "3.4.16"))
+    select_program(tmp_path / "data", search_path=install_all(tmp_path, "3.4.16"))
     os.chown(tmp_path / "data" / "last-start.json", 12345, 12345)
-    assert select_and_record_etcd_program(tmp_path / "data", search_path="").is_packaged
+    assert select_program(tmp_path / "data", search_path="").is_packaged
 
 
 def test__naming_a_newer_etcd_moves_the_data_and_an_upgrade_in_its_place_does_not(tmp_path: Path) -> None:
     def start(named: str) -> tuple[int, ...]:
-        return select_and_record_etcd_program(tmp_path / "data", search_path="", named=named, joins=(3, 5)).version
+        return select_program(tmp_path / "data", search_path="", named=named, joins=(3, 5)).version
 
     assert start(install(tmp_path / "usr", "3.5.16")) == (3, 5, 16)
     assert start(install(tmp_path / "usr", "3.5.21")) == (3, 5, 21)
@@ -128,9 +121,7 @@ def test__naming_a_newer_etcd_moves_the_data_and_an_upgrade_in_its_place_does_no
 
 def test__a_program_without_a_version_opens_data_only_if_it_is_named_and_never_had_one(tmp_path: Path) -> None:
     def start(named: str | None) -> tuple[int, ...]:
-        return select_and_record_etcd_program(
-            tmp_path / "data", search_path=str(tmp_path / "usr"), named=named, joins=(3, 6)
-        ).version
+        return select_program(tmp_path / "data", search_path=str(tmp_path / "usr"), named=named, joins=(3, 6)).version
 
     script = install(tmp_path / "usr", "unknown")
     with pytest.raises(NoSuitableEtcdError, match="unknown version"):
@@ -153,16 +144,16 @@ def test__data_of_an_older_etcd_moves_whole_at_the_users_request_and_never_back(
         node.process.wait()
         data = node.plan.folder / "data"
         with pytest.raises(NoSuitableEtcdError, match=r"upgrade-to-3\.5"):
-            select_and_record_etcd_program(data, search_path="")
-        assert select_and_record_etcd_program(data, search_path=str(older.parent)).path == str(older)
+            select_program(data, search_path="")
+        assert select_program(data, search_path=str(older.parent)).path == str(older)
         (data / "upgrade-to-3.5").touch()
-        newer = select_and_record_etcd_program(data, search_path=str(older.parent))
+        newer = select_program(data, search_path=str(older.parent))
         node.process = subprocess.Popen([newer.path, *node.plan.command[1:]])
         node.expect_ready()
         assert etcd.ctl("get", "key", "--print-value-only") == "value\n"
         wait_until(lambda: inspect_data_directory(data).minor_version == (3, 5), what="the data to move")
     with pytest.raises(NoSuitableEtcdError, match="an older etcd cannot open it"):
-        select_and_record_etcd_program(data, search_path="", named=str(older))
+        select_program(data, search_path="", named=str(older))
 
 
 def test__the_version_of_data_is_read_from_the_log_and_from_the_database(tmp_path: Path) -> None:

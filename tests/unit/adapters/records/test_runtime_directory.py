@@ -122,11 +122,11 @@ def test__user_without_name_and_home__has_a_log_directory(
 def test__other_base_directories__are_those_with_and_without_a_login(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 7)
     login, none = Path("/run/user/7/quaestor"), runtime_directory.find_runtime_base_directory({})
-    assert runtime_directory.list_alternative_runtime_base_dirs({"XDG_RUNTIME_DIR": "/run/user/7"}) == (none,)
-    assert runtime_directory.list_alternative_runtime_base_dirs({}) == (login,)
-    assert runtime_directory.list_alternative_runtime_base_dirs({"QUAESTOR_RUNTIME_DIR": "/x"}) == ()
+    assert runtime_directory.list_other_bases({"XDG_RUNTIME_DIR": "/run/user/7"}) == (none,)
+    assert runtime_directory.list_other_bases({}) == (login,)
+    assert runtime_directory.list_other_bases({"QUAESTOR_RUNTIME_DIR": "/x"}) == ()
     monkeypatch.setattr(os, "geteuid", lambda: 0)
-    assert runtime_directory.list_alternative_runtime_base_dirs({}) == ()
+    assert runtime_directory.list_other_bases({}) == ()
 
 
 def test__lock__is_held_by_one_launcher_and_freed_by_its_death(tmp_path: Path) -> None:

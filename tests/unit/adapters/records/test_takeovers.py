@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.adapters.records.takeovers import may_reuse_lease_after_restart
+from quaestor_actors.adapters.records.takeovers import may_keep_lease
 
 
 @pytest.mark.parametrize(
@@ -23,9 +23,9 @@ from quaestor_actors.adapters.records.takeovers import may_reuse_lease_after_res
 def test__series_of_starts(tmp_path: Path, ttl_s: float, starts: list[int], refused: list[int]) -> None:
     path = tmp_path / "takeovers"
     path.write_text("[torn")
-    assert [now for now in starts if not may_reuse_lease_after_restart(path, now=now, ttl_s=ttl_s)] == refused
+    assert [now for now in starts if not may_keep_lease(path, now=now, ttl_s=ttl_s)] == refused
 
 
 def test__count_that_cannot_be_written__the_lease_goes_on(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    assert may_reuse_lease_after_restart(tmp_path / "removed" / "takeovers", now=0, ttl_s=5)
+    assert may_keep_lease(tmp_path / "removed" / "takeovers", now=0, ttl_s=5)
     assert "cannot write" in caplog.text

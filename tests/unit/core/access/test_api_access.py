@@ -8,7 +8,7 @@ from quaestor_actors.core.access.api_access import (
     ApiPermission,
     ApiToken,
     build_api_token,
-    derive_api_token_from_cookie,
+    derive_token,
     describe_unknown_agents,
     find_matching_token,
     is_selector_allowed,
@@ -73,11 +73,7 @@ def test__shown_token__gives_its_holder_and_no_other() -> None:
 
 
 def test__own_token__follows_from_the_cookie_alone() -> None:
-    assert (
-        derive_api_token_from_cookie(b"a" * 32)
-        == derive_api_token_from_cookie(b"a" * 32)
-        != derive_api_token_from_cookie(b"b" * 32)
-    )
+    assert derive_token(b"a" * 32) == derive_token(b"a" * 32) != derive_token(b"b" * 32)
 
 
 @pytest.mark.parametrize(

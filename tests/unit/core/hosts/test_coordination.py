@@ -86,7 +86,7 @@ class Host:
         return coordination.find_next_deadline(self.state, self.now, RULES)
 
     def is_entitled(self) -> bool:
-        return coordination.has_lease_to_run_floating_members(self.state, self.now, RULES)
+        return coordination.may_run_members(self.state, self.now, RULES)
 
 
 @pytest.fixture

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from quaestor_actors.core.diagnosis.limit_rights import (
-    LauncherCgroupPermissions,
+    CgroupRights,
     find_descendant_pids,
-    find_why_limit_cannot_be_enforced,
+    find_problem,
 )
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.member.limits import (
@@ -23,7 +23,7 @@ from quaestor_actors.core.member.limits import (
 )
 
 LIMITS = CgroupLimits.from_spec_values(100_000_000, 0.25)
-SERVICE = LauncherCgroupPermissions(
+SERVICE = CgroupRights(
     home=PurePath("/sys/fs/cgroup/system.slice/shop.service"),
     available_controllers=frozenset({"cpu", "memory"}),
     has_systemd=True,
@@ -93,7 +93,7 @@ def test__other_end__such_as_a_kill_by_a_full_machine__is_not_blamed_on_the_limi
     ],
 )
 def test__missing_right__is_named_with_what_to_grant(facts: dict[str, Any], cause: str, grant: str) -> None:
-    found = find_why_limit_cannot_be_enforced(replace(SERVICE, **facts), CgroupController.CPU)
+    found = find_problem(replace(SERVICE, **facts), CgroupController.CPU)
     assert found is not None
     assert cause in found.cause
     assert grant in found.remedy
@@ -101,7 +101,7 @@ def test__missing_right__is_named_with_what_to_grant(facts: dict[str, Any], caus
 
 def test__one_missing_controller__does_not_prevent_the_other_limit() -> None:
     rights = replace(SERVICE, v1_controllers=frozenset({"cpu"}), available_controllers=frozenset({"memory"}))
-    assert find_why_limit_cannot_be_enforced(rights, CgroupController.MEMORY) is None
+    assert find_problem(rights, CgroupController.MEMORY) is None
 
 
 def test__processes_of_the_cluster__do_not_include_its_shell_or_that_shells_other_children() -> None:

@@ -89,22 +89,22 @@ def child(state: ActorState) -> ChildActor:
 def test__standing__distinguishes_temporary_from_final_trouble(
     state: ActorState, trouble: ActorUnavailableReason | None
 ) -> None:
-    found = finding.check_actor_availability("T", child(state), ["T"])
+    found = finding.check_here("T", child(state), ["T"])
     assert found.trouble is trouble
     assert found.reason.endswith(": why") == (trouble is not None)
 
 
 def test__standing__actor_that_is_being_replaced__is_only_away() -> None:
     going = replace(child(ActorState.STOPPING), is_being_replaced=True)
-    assert finding.check_actor_availability("T", going, ["T"]).trouble is ActorUnavailableReason.AWAY
+    assert finding.check_here("T", going, ["T"]).trouble is ActorUnavailableReason.AWAY
 
 
 def test__standing__unknown_actor__lists_the_known_ones() -> None:
-    assert finding.check_actor_availability("X", None, ["T", "S"]) == ActorAvailability(
+    assert finding.check_here("X", None, ["T", "S"]) == ActorAvailability(
         trouble=ActorUnavailableReason.UNKNOWN, reason="there is no actor X; there are: S, T"
     )
-    assert finding.check_actor_availability("X", None, []).reason == "there is no actor X; there are: none"
-    many = finding.check_actor_availability("X", None, [f"T{number}" for number in range(20)])
+    assert finding.check_here("X", None, []).reason == "there is no actor X; there are: none"
+    many = finding.check_here("X", None, [f"T{number}" for number in range(20)])
     assert many.reason.endswith("T15, ...")
 
 
@@ -127,7 +127,7 @@ def hosts(**states: HostConnectionState) -> HostMembership:
 
 def anywhere(known: HostMembership, **answers: ActorAvailability) -> tuple[str, ActorUnavailableReason | None, str]:
     others = [host for name, host in known.hosts.items() if name != "a1"]
-    name, standing = finding.find_host_with_available_actor("T", others, answers)
+    name, standing = finding.find_host("T", others, answers)
     return name, standing.trouble, standing.reason
 
 
@@ -168,7 +168,7 @@ def test__anywhere__unknown_actor__names_the_hosts_that_did_not_answer() -> None
 def test__on_one_host__is_its_answer_or_why_there_is_none(
     state: HostConnectionState, answer: ActorAvailability | None, trouble: ActorUnavailableReason | None
 ) -> None:
-    assert finding.check_actor_availability_on_other_host(hosts(a2=state).hosts["a2"], answer).trouble is trouble
+    assert finding.check_there(hosts(a2=state).hosts["a2"], answer).trouble is trouble
 
 
 # Among the agents

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from quaestor_actors.actors.hosts.record_replies import TYPICAL_EVENT_BYTES, answer_events_or_output_request
+from quaestor_actors.actors.hosts.record_replies import TYPICAL_EVENT_BYTES, answer_request
 from quaestor_actors.actors.messages.records import EventsRequest
 from quaestor_actors.adapters.records.event_log import EventLog
 from quaestor_actors.core.event import Event, EventKind
@@ -25,7 +25,7 @@ class OtherHost(RemoteLogFetcher):
 
     def fetch_events(self, _selectors, since, count=None, *, until=None):
         request = EventsRequest(request_id="", selectors=(), since=since["a2"], count=count, until=until)
-        return {"a2": answer_events_or_output_request(self._directory, request, page_bytes=5 * TYPICAL_EVENT_BYTES)}
+        return {"a2": answer_request(self._directory, request, page_bytes=5 * TYPICAL_EVENT_BYTES)}
 
 
 def test__cut_replies__get_a_remark_once_for_each_gap(tmp_path):

@@ -8,8 +8,8 @@ import pytest
 from support.listings import NOW, SHOWN, TROUBLED, host, member
 
 from quaestor_actors.actors.messages.view import CoordinationView, HostView, TreeView
+from quaestor_actors.operations.waiting.blockers import find_wait_blockers, format_timeout
 from quaestor_actors.operations.waiting.goals import WantedState, format_blockers
-from quaestor_actors.operations.waiting.waiting import find_wait_blockers, format_timeout
 
 
 def here(shown: TreeView) -> tuple[HostView, ...]:

@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from quaestor_actors.daemon.launcher.service_unit import build_systemctl_start_command, find_systemctl_start_command
+from quaestor_actors.cli.commands.down import build_systemctl_start_command, find_systemctl_start_command
 
 SYSTEM = "0::/system.slice/quaestor-demo.service\n"
 OF_USER = "0::/user.slice/user-1000.slice/user@1000.service/app.slice/quaestor-demo.service\n"
