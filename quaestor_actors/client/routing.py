@@ -3,13 +3,13 @@
 A call comes from balanced_channel.py, and takes this path:
 
 1. `route` repeats steps 2 and 3 until it has an `Attempt`, or the call has no time or tries left.
-2. `_begin` finds a member. Usually `_choose` does that: it asks choice.py, or a balancer if that knows better. The
-   other ways are a slot from the service's queue, and the location that calls stick to.
+2. `_begin` finds a member. If the service has a queue, slots.py takes a slot there. Otherwise `_choose` asks choice.py,
+   or a balancer if that knows better. Calls may also stick to one location.
 3. `_await_connection` gives the connection a moment to get ready.
 4. The channel sends the call, and reports its status to `end`. After a failure, retries.py may allow another try.
 
 The router leaves all waiting to the channel, which may block or await. So its methods are generators: they yield an
-`AskBalancer` or a `Wait`, and go on when the channel has done that. Read choice.py next.
+`AskBalancer` or a `Wait`, and go on when the channel has done that. Read slots.py next.
 """
 
 from __future__ import annotations

@@ -4,6 +4,8 @@ A call takes the path `enter`, `use`, `confirm`, `leave`. All clients try the ba
 at the first that answers, unless survey.py passes it over. A new stream begins with the calls that wait or run, so
 these keep their places and their slots at another balancer. While none answers, the waiting calls get the members that
 this host's calls leave free.
+
+Read `adapters/balancing/queues.py` next, which is the other end of the stream.
 """
 
 from __future__ import annotations

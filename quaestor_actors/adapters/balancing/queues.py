@@ -1,7 +1,8 @@
 """Serves `TakeSlots`, the method by which clients use the queues of services.
 
-It translates between the messages and `core.balancing.pool`, which decides. A request is handled on the thread that
-receives it, so a freed slot reaches the next call without a turn of the event loop.
+It translates between the messages and `core.balancing.pool`, which decides. A request takes the path `_handle`,
+`_apply`, `_tell`, and `_grant` then sends what the pool has decided. All that happens on the thread that receives the
+request, so a freed slot reaches the next call without a turn of the event loop.
 """
 
 from __future__ import annotations

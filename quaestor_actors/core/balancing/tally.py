@@ -1,5 +1,7 @@
 """Counts the calls of one service at one balancer: in total, and in each step of the last hour.
 
+The pool's ended calls come to `count_call`, by way of `adapters/balancing/tallies.py`. `service_health.py` judges them.
+
 A tally is a fixed number of *rows* of counters. The first has the totals, and the others are a ring with one for each
 step. Rows add up, so any period, and the calls of several balancers, make one row again. Hosts send rows to each other,
 so a row may only grow at its end. Times are seconds since the epoch.
