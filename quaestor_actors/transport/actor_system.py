@@ -25,7 +25,7 @@ ADMIN_TIMEOUT = timedelta(seconds=10)
 """Enough for a busy machine."""
 
 ADMIN_POLL_INTERVAL = timedelta(seconds=2)
-"""The admin rejects a client by closing its connections without an answer. So often a client looks for that."""
+"""A client checks at this interval whether the admin has rejected it, by closing its connections without an answer."""
 
 
 class SealedTCPBase(multiprocTCPBase.ActorSystemBase):  # type: ignore[misc]  # Thespian has no type information

@@ -37,7 +37,7 @@ class Specifications:
         self.runtime_directory = runtime_directory
         self._earlier: EarlierSpecs = {}
         self._without_successor: set[str] = set()
-        """The fingerprints of the members whose own settings allow none."""
+        """The fingerprints of the members whose own settings allow no successor."""
         self._secrets: frozenset[str] = frozenset()
         """Also those of earlier configurations, which a running process may still use."""
         self.apply(plan)
@@ -120,7 +120,7 @@ class Specifications:
     def find_holder_of_value(self, name: str, spec: AgentSpec, state: AgentState) -> Member | None:
         """Return the member whose process has the item of `memberValues` that the member `name` gets from `spec`.
 
-        Members that `spec` itself gives the same value do not count.
+        If `spec` itself gives both members that item, the other one does not count.
         """
         value = spec.find_member_value(MemberName.parse(name).number)
         current = self._new if spec is self.plan.spec else self._last_good

@@ -42,7 +42,7 @@ DRAIN_GRACE_S = 1.0
 MIN_REPORT_INTERVAL_S = 0.1
 """When thousands of locations change at once, one message for each would burden three processes."""
 MIN_WITHHELD_S = 5.0
-"""Before it counts as lasting. The balancer usually finds a dead or hung member before its supervisor does."""
+"""Only then is a withheld location reported. The balancer usually finds a dead member before its supervisor does."""
 THREAD_SWITCH_INTERVAL_S = 0.0005
 """With Python's default, a request would wait 5 ms several times while the loop processes load reports."""
 

@@ -78,7 +78,7 @@ def find_launchers_without_lock(base: Path) -> dict[Path, int]:
     with_lock = {each.pid for each in find_lock_holders(ProcessRole.LAUNCHER).values()}
     found = {}
     for pid, _, target in _iter_open_files(_read_locked_inodes()):
-        # If its file system is gone, too, as after a logout, the path begins at the previous root of that.
+        # If the file system was unmounted, as after a logout, /proc shows the path without its mount point.
         lost = target.removesuffix(_DELETED_LOCK) if target.endswith(_DELETED_LOCK) else ""
         directory = base.absolute() / Path(lost).name
         if (

@@ -51,7 +51,7 @@ def parse_keys(text: str, read_more: Callable[[], str]) -> tuple[list[str], str]
     text, begin, pasted = text.partition(_PASTE_START)
     keys = _KEY.findall(text)
     is_text = len({key for key in keys if key.isprintable()}) > 1
-    # The end of a pasted text may come in pieces, too.
+    # Of an unfinished paste, keep enough to recognise an end marker that comes in pieces. It is as long as the start.
     return [] if is_text else [_KEY_NAMES.get(key, key) for key in keys], begin + pasted[-len(_PASTE_START) :]
 
 

@@ -1,7 +1,8 @@
 """Decides which running processes a new supervisor adopts as members, and which are duplicates.
 
 It adopts those in the last supervisor's state file. That file may be outdated, half written or lost, so it also takes
-the processes with the agent's tag. Thus a damaged file never causes a member to be started twice.
+the processes that have the agent's environment tag (`adapters.members.membership`). Thus a damaged file never causes a
+member to be started twice.
 """
 
 from __future__ import annotations
@@ -55,11 +56,11 @@ def plan_adoption(
         if (name not in members or name not in alive) and not _is_orphan(recorded, processes[-1]):
             members[name] = _adopt(members.get(name), processes[-1], configured.get(name, ""), now, rules)
         kept = members[name].process if name in members else None
-        # Otherwise the member has ended, or has overwritten its environment, and these have inherited its tag.
+        # If the member's own process is not among them, they are its children, which have inherited its tag.
         if any(each.process == kept for each in processes):
             duplicates += [each for each in processes if each.process != kept]
 
-    # The agent goes further only when it knows whether its members may start.
+    # A trial begins at its first stage, until the root says whether the members may start.
     incoming = Trial(new=dict(configured)) if trial is None else replace(trial, stage=TrialStage.WAIT)
     state.trial = begin_trial(recorded.trial, members, incoming, now)
     state.configured = state.trial.configured
@@ -73,7 +74,7 @@ def plan_adoption(
 
 def _take_successors(state: AgentState, found: Iterable[FoundProcess]) -> list[FoundProcess]:
     """Give the recorded successors their processes, and return all others."""
-    # A health check that was tried on a process begins anew.
+    # A foreign successor only tries a changed health check on the member's own process. That test begins anew.
     state.successors = successors = {name: each for name, each in state.successors.items() if not each.foreign}
     others = []
     for each in found:
@@ -86,7 +87,7 @@ def _take_successors(state: AgentState, found: Iterable[FoundProcess]) -> list[F
 
 
 def _is_orphan(recorded: AgentState, found: FoundProcess) -> bool:
-    """A child inherits the tag. It is known by a main process on record with the same or a later incarnation."""
+    """Return whether a process has only inherited the tag: the file has another one for its incarnation or a later."""
     member = recorded.members.get(found.member_id)
     if member is None:
         return found.incarnation <= recorded.retired.get(found.member_id, 0)

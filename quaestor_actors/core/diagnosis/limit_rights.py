@@ -216,7 +216,7 @@ def build_limit_warning(
 ) -> UnenforcedLimit:
     """Return the warning that an agent's CPU or memory limit cannot be enforced.
 
-    With `if_started_here`, no launcher runs, and the obstacle is one of this shell; a service has another group.
+    With `if_started_here`, no launcher runs, so the problem was found for this shell. A service may not have it.
     """
     effect = "would run without this limit if started from this shell" if if_started_here else "run without this limit"
     return UnenforcedLimit(

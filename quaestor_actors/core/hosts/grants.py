@@ -166,7 +166,7 @@ class FinishedDeploy:
     """A command has brought a release to all hosts but the absent ones."""
 
     number: int
-    """That of the `ReleaseRecord` which the command has seen. The deploy changes no other."""
+    """Of the `ReleaseRecord` that the command has seen. If etcd has a later record, the deploy is not recorded."""
     release: str
     is_rollback: bool = False
     absent_hosts: frozenset[str] = frozenset()
@@ -177,9 +177,9 @@ class HostRelease:
     """What one host adds to the `ReleaseRecord`."""
 
     release: str = ""
-    """The one in force or on trial, or an empty string for a cluster without files."""
+    """The one in force or on trial, or "" for a cluster that was started from Python, without files."""
     is_on_trial: bool = False
     is_rollback: bool = False
     deploy: FinishedDeploy | None = None
     claim: str = ""
-    """The `DeployClaim.text` of the command on this host whose turn it is, if any."""
+    """The `DeployClaim.text` of the first of this host's commands that want to deploy, if any."""

@@ -1,4 +1,9 @@
-"""Makes a rollout to all hosts end on one release: chooses it, and takes the hosts back when a deploy fails."""
+"""Makes a rollout to all hosts end on one release: chooses it, and takes the hosts back when a deploy fails.
+
+`plan_rollout` orders the hosts, and fetches their histories. For `apply`, `_choose_own` takes the release of this
+host's files, and refuses it if another host has moved on. For `rollback`, `_choose_earlier` takes an earlier one.
+A release is named by its directory and its settings, so two configurations of one release differ only in their secrets.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +85,7 @@ def plan_rollout(
 
 
 def _find_own_files(histories: Histories, own: str) -> str:
-    """Return a host whose settings have always differed from this one's, as 0.3.0 has allowed, or an empty string."""
+    """Return a host that has never had the same settings as this one, or "". Version 0.3.0 allowed such clusters."""
     digests = {host: {entry.configuration.digest for entry in each.entries} for host, each in histories.items()}
     if any(parse_release_name(each.release) for each in histories.values()):
         return ""
@@ -92,7 +97,7 @@ def _fetch_history(cluster: RunningCluster, host: str) -> ConfigurationHistory:
 
 
 def _select_current(rollout: HostRollout, record: CoordinationView | None) -> Histories:
-    """Return the histories of the hosts that are not behind, or of all if no other answers."""
+    """Return the histories of the hosts that have the cluster's release, or all histories if there is no such host."""
     behind = record.behind if record else ()
     return {host: each for host, each in rollout.histories.items() if host not in behind} or rollout.histories
 
@@ -112,11 +117,11 @@ def _choose_own(rollout: HostRollout, trees: Mapping[str, TreeView]) -> HostRoll
         raise ConflictError(f"the canary is release {trees[own].release}, but the files now have {release}")
     name, current = parse_release_name(release), _select_current(rollout, record)
     for host, history in current.items():
-        has_left_it = history.find_release(release) and parse_release_name(history.release) != name
-        is_backwards = has_left_it and not history.has_rolled_back and release == trees[own].release
-        is_newer = is_backwards or history.has_overtaken(rollout.histories[own], release)
-        # The wanted release may return to such a host, but no migration may meet newer data.
-        if (is_backwards and release not in releases[-1:]) or (is_newer and _would_run_step(rollout, host, release)):
+        has_moved_on = history.find_release(release) and parse_release_name(history.release) != name
+        would_go_back = has_moved_on and not history.has_rolled_back and release == trees[own].release
+        is_ahead = would_go_back or history.has_overtaken(rollout.histories[own], release)
+        # A host may go back only to the release that the cluster wants, and never through an older migration.
+        if (would_go_back and release not in releases[-1:]) or (is_ahead and _would_run_step(rollout, host, release)):
             raise ConflictError(
                 f"{host} has moved on from this host's release {release} to {history.release}; run this there, or "
                 f"run `{format_advised_command('rollback', '--hosts', 'all')}`; {_NOTHING_DONE}"
@@ -134,7 +139,7 @@ def _would_run_step(rollout: HostRollout, host: str, release: str) -> bool:
 
 
 def _check_old_link(rollout: HostRollout, host: str, name: str) -> None:
-    """Refuse unless the link of a host of 0.3.0 leads to the release. Only its plan shows where that has moved."""
+    """Refuse unless a host of 0.3.0 has its link at the release. Such a host shows a moved link only in its plan."""
     actions = fetch_plans(replace(rollout, host_order=(host,)))[host].actions
     moved = next((str(new) for each in actions for key, _, new in each.changes if key == "release"), "")
     if name not in (moved or parse_release_name(_fetch_history(rollout.cluster, host).release)).split("/"):
@@ -156,14 +161,14 @@ def _choose_earlier(rollout: HostRollout, trees: Mapping[str, TreeView]) -> Host
     elif not (release := rollback_target.choose_rollback_release(current, releases)):
         raise ConflictError(f"there is no good release before the current one; {_NOTHING_DONE}")
     elif all(each.release == release for each in current.values()):
-        # Only the secrets have changed.
+        # All hosts have that release already, so their last change was one of secrets. Undo that.
         earlier = {host: each.previous_good_entry for host, each in current.items() if each.previous_release == release}
         chosen = {host: entry.number for host, entry in earlier.items() if entry is not None}
     entries = {host: _find_entry(each, release) for host, each in histories.items()} | chosen
     if lacking := [host for host, number in entries.items() if not number and not trees[host].release]:
         raise ConfigurationRefusedError(f"{lacking[0]}: its history lacks release {release}\n{_NOTHING_DONE}")
     rollout = replace(rollout, entries=entries)
-    # With the hosts that were added or removed since, the settings differ from those in the history.
+    # The release may get another name, because the list of hosts has changed since. So ask a host for it.
     lead = next((host for host, number in entries.items() if number and trees[host].release), "")
     release = _ask_for_release(rollout, lead) if lead else release
     return replace(rollout, request=replace(rollout.request, release=release))
@@ -190,7 +195,7 @@ def take_back(rollout: HostRollout) -> Iterator[RequestedChange]:
             if base != failed:
                 back = replace(request, release=base, entry=_find_entry(history, base))
             elif history.previous_release == base and entry.number > rollout.histories[host].latest_number:
-                # Only the secrets have changed.
+                # The deploy has kept the release, and changed only secrets.
                 back = request
             else:
                 continue

@@ -18,7 +18,7 @@ from quaestor_actors.core.secrets.masking import prepare_masker
 from quaestor_actors.operations.queries.output_of_hosts import encode_json_lines
 
 MAX_MARKED_LINES = 1000
-"""Of those that a member has written at one time. The page shows no more, and marking takes far longer than sending."""
+"""Of the lines that a member has written at once. The web page shows no more, and marking them is slow."""
 _MAX_JUDGED_BYTES = 1000
 _BEGINNING_CHARS = 200
 """A line's level stands within these, except in JSON."""

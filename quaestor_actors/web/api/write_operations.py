@@ -222,7 +222,7 @@ def _respond(
 
 def _describe_goal(state: GoalCheckResult, own: str) -> MemberGoalProgressDocument:
     goal = state.goal
-    # A member that is replaced if necessary serves in the end, and so does a new one.
+    # To a client, the goal of a member that is replaced or added is `serving`.
     wanted = WantedState.SERVING if goal.outcome is WantedState.REPLACED else goal.outcome
     host = _name_host(goal.host, own)
     return build_document(MemberGoalProgressDocument, state, member=goal.member, cluster_host=host, goal=wanted.value)
@@ -355,7 +355,8 @@ def _begin_on_host(
     try:
         return change_host(rollout, host, plans[host], command, is_binding=is_binding)
     except ConflictError as error:
-        # 409 says that nothing has changed. That is not known of a host that has not answered.
+        # A raised error becomes 409, which promises that nothing has changed. But a refusal may be that of a host
+        # that has not answered, and may have made the change.
         if host == rollout.host_order[0] and not isinstance(error, ConfigurationRefusedError):
             raise
         return RequestedChange(
