@@ -22,7 +22,6 @@ from quaestor_actors.core.location import join_address, split_address
 from quaestor_actors.core.peers.hosts import build_etcd_host, derive_etcd_port, describe_unreachable_etcds
 from quaestor_actors.core.peers.join_request import Address, EtcdHosts
 from quaestor_actors.core.store import StoreError
-from quaestor_actors.peers.background import run_in_thread
 from quaestor_actors.peers.etcd_process import EtcdPlan, find_running_etcd
 from quaestor_actors.peers.group_session import GroupSession
 from quaestor_actors.peers.host_etcd import MultiHostEtcdPlan
@@ -31,6 +30,7 @@ from quaestor_actors.peers.links import Link
 from quaestor_actors.peers.own_etcd import ETCD_MAINTENANCE_RULES, DaemonManagedEtcd
 from quaestor_actors.peers.stores import build_multi_host_etcd_spec
 from quaestor_actors.util import records
+from quaestor_actors.util.background import run_in_thread
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import EmptyFields

@@ -27,7 +27,6 @@ from quaestor_actors.adapters.records.cookie_file import read_accepted_cookies
 from quaestor_actors.adapters.records.store_file import IDENTITY_FILE_NAME
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import OperationError
-from quaestor_actors.peers.background import run_in_thread
 from quaestor_actors.peers.streams import (
     CLOSING_NUMBER,
     ForeignCookieError,
@@ -35,6 +34,7 @@ from quaestor_actors.peers.streams import (
     HostStream,
     HostUnreachableError,
 )
+from quaestor_actors.util.background import run_in_thread
 from quaestor_actors.util.secret_file import COOKIE_FILE_RULES, describe_read_error, load_secret
 
 if TYPE_CHECKING:

@@ -32,7 +32,6 @@ from quaestor_actors.core.peers.session_state import (
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.revision_offset import to_etcd_revision
 from quaestor_actors.peers import stores
-from quaestor_actors.peers.background import run_in_thread
 from quaestor_actors.peers.connection import ControlConnection
 from quaestor_actors.peers.fields import (
     MAX_KEY_BYTES,
@@ -52,6 +51,7 @@ from quaestor_actors.peers.parts import LazyParts
 from quaestor_actors.peers.session_updates import DrainFollower, SessionUpdater
 from quaestor_actors.peers.sessions import SessionPool
 from quaestor_actors.peers.stores import ChosenEtcd
+from quaestor_actors.util.background import run_in_thread
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable

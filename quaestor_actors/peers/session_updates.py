@@ -22,11 +22,11 @@ from quaestor_actors.core.peers.peer import PeerRecord
 from quaestor_actors.core.peers.session_state import PeerUpdated
 from quaestor_actors.errors import OperationError
 from quaestor_actors.peers import stores
-from quaestor_actors.peers.background import run_in_thread
 from quaestor_actors.peers.group_session import GroupSession
 from quaestor_actors.peers.parts import LazyParts
 from quaestor_actors.peers.sessions import SessionPool
 from quaestor_actors.peers.stores import ChosenEtcd
+from quaestor_actors.util.background import run_in_thread
 
 UPDATE_INTERVAL_S = 2.0
 DRAIN_POLL_INTERVAL_S = 1.0

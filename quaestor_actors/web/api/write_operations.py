@@ -10,12 +10,11 @@ import threading
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import Future
 from contextlib import ExitStack
 from contextvars import copy_context
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from starlette.concurrency import run_in_threadpool
 from starlette.exceptions import HTTPException
@@ -66,6 +65,7 @@ from quaestor_actors.operations.waiting.outcome import (
     describe_timeout,
 )
 from quaestor_actors.operations.waiting.polling import follow_change
+from quaestor_actors.util.background import run_in_thread
 from quaestor_actors.util.signal_names import parse_signal_name
 from quaestor_actors.web.api.operations import (
     ApiOperation,
@@ -98,8 +98,6 @@ would restart members twice, or undo a rollback by rolling back again.
 
 MAX_WAIT_S = 86_400.0
 
-T = TypeVar("T")
-
 
 # Waiting
 
@@ -126,7 +124,9 @@ async def _wait_for_changes(
         )
 
     try:
-        return await _run_in_own_thread(partial(_follow_changes, request, changes, after_failure, is_abandoned))
+        # Waiting clients must not use up the pool of threads that answers all others. The context collects the remarks.
+        follow = partial(_follow_changes, request, changes, after_failure, is_abandoned)
+        return await run_in_thread(copy_context().run, follow)
     finally:
         # A request that is cancelled must not go on to the next host.
         is_over.set()
@@ -162,22 +162,6 @@ def _follow_changes(
         failed = ChangeEvaluation(change=unknown, progress=GoalProgress.FAILED, results=(), error=str(error))
         return [*outcomes.values(), failed]
     return list(outcomes.values())
-
-
-async def _run_in_own_thread(function: Callable[[], T]) -> T:
-    """Waiting clients must not use up the pool of threads that answers all others."""
-    result: Future[T] = Future()
-    result.set_running_or_notify_cancel()
-
-    def run() -> None:
-        try:
-            result.set_result(function())
-        except BaseException as error:  # noqa: BLE001 - the request raises it
-            result.set_exception(error)
-
-    # The context collects the remarks. A daemon, because the thread may wait for an event loop that has stopped.
-    threading.Thread(target=copy_context().run, args=(run,), daemon=True).start()
-    return await asyncio.wrap_future(result)
 
 
 # The documents
