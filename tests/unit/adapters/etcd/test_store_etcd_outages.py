@@ -20,6 +20,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.etcd.connection import KEEPALIVE_S
 from quaestor_actors.adapters.etcd.store import EtcdStore
+from quaestor_actors.core.etcd.known_bugs import WORKAROUND
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import (
     Deleted,
@@ -80,7 +81,8 @@ async def test__killed_etcd__is_unavailable_until_it_runs_again(start_etcd: Star
 @on_loop
 async def test__watch__resumed_over_kills__misses_nothing(start_etcd: StartEtcd) -> None:
     # Up to etcd 3.5.4, a single node answers before it has written the change to its disk (etcd issue 14370).
-    cluster = start_etcd("--unsafe-no-fsync=false", size=3)
+    # Up to 3.5.2, a killed node may skip a change for good, unless it has the workaround (etcd issue 13766).
+    cluster = start_etcd("--unsafe-no-fsync=false", *WORKAROUND, size=3)
     number = 300
     events: list[KeyValue | Deleted] = []
 
