@@ -21,7 +21,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
-from dataclasses import asdict, field
+from dataclasses import asdict, field, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, assert_never
@@ -276,6 +276,7 @@ class _Engine:
             has_dns=spec.dns is not None,
             has_queue=self._has_queue,
             is_full=lambda location: self.queues.is_full(location),  # noqa: PLW0108 - it is made below
+            complete_tls=self._complete_tls,
         )
         self._non_grpc_servers = self._health_watch.non_grpc_servers
         self._reconnects: dict[Registration, int] = {}
@@ -412,7 +413,10 @@ class _Engine:
         self._health_watch.add(registration, target)
 
     def _on_health(self, report: HealthReport[Registration]) -> None:
-        registration, health, is_unknown = report.key, report.health, report.is_unknown
+        registration, health = report.key, report.health
+        # A queue takes any server, and many report only their health as a whole.
+        is_unlisted = any(each.is_unlisted for each in report.services)
+        is_unknown = report.is_unknown or (is_unlisted and self._has_queue(registration.location))
         reconnects = self._reconnects.pop(registration, 0)
         says_no = health is Health.NOT_SERVING and not is_unknown
         if says_no and reconnects < MAX_RECONNECTS and is_last_usable(self.view, registration):
@@ -430,10 +434,11 @@ class _Engine:
     def _get_credentials(self, tls: ClientTls) -> Credentials:
         """Return the same object for the same files, so that a server's locations share a connection."""
         if (credentials := self._credentials.get(tls)) is None:
-            files = asdict(tls)
-            files["ca_certificate_file"] = files["ca_certificate_file"] or self._spec.ca_certificate_file
-            credentials = self._credentials[tls] = partial(load_channel_credentials, **files)
+            credentials = self._credentials[tls] = partial(load_channel_credentials, **asdict(self._complete_tls(tls)))
         return credentials
+
+    def _complete_tls(self, tls: ClientTls) -> ClientTls:
+        return replace(tls, ca_certificate_file=tls.ca_certificate_file or self._spec.ca_certificate_file)
 
     def _has_queue(self, location: Location) -> bool:
         return self._spec.find_service(build_resource_name(*get_service_key(location))).has_queue

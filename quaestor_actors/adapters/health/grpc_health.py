@@ -134,6 +134,8 @@ class ServiceHealth:
     detail: str
     is_unknown: bool = False
     """The server answers but reports no health, as it lacks the service or requires credentials."""
+    is_unlisted: bool = False
+    """The server has a health service, which does not know this name."""
     has_failed: bool = False
     """The check has failed with an unexpected status, as from a web server that also speaks HTTP/2."""
 
@@ -676,7 +678,8 @@ def _judge_status(service_name: str, status: int) -> ServiceHealth:
         case health_pb2.HealthCheckResponse.SERVING:
             health, detail = Health.SERVING, "serving"
         case health_pb2.HealthCheckResponse.SERVICE_UNKNOWN:
-            health, detail = Health.NOT_SERVING, f"{subject} is unknown to the server"
+            detail = f"{subject} is unknown to the server"
+            return ServiceHealth(service_name=service_name, health=Health.NOT_SERVING, detail=detail, is_unlisted=True)
         case health_pb2.HealthCheckResponse.NOT_SERVING:
             health, detail = Health.NOT_SERVING, f"{subject} says NOT_SERVING"
         case _:

@@ -24,7 +24,7 @@ from quaestor_actors.adapters.health.grpc_health import (
     is_non_http2_error,
 )
 from quaestor_actors.adapters.health.plain_probes import check_tcp_connect
-from quaestor_actors.core.location import Location, Registration
+from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.util.backoff import grow_delay
 
@@ -62,8 +62,10 @@ class LocationWatch:
         has_dns: bool,
         has_queue: Callable[[Location], bool],
         is_full: Callable[[Location], bool],
+        complete_tls: Callable[[ClientTls], ClientTls],
     ) -> None:
-        """`is_full` tells whether calls hold all slots of a location."""
+        """`is_full` tells whether calls hold all slots of a location. `complete_tls` adds the balancer's own CAs."""
+        self._complete_tls = complete_tls
         self._loop = loop
         self._health_timing = timing
         self._on_health_report = on_report
@@ -131,8 +133,8 @@ class LocationWatch:
             server.health_report_arrived_event.clear()
             accepts = await self._accepts_tcp_connections(key)
             report = server.report
-            if has_queue and key.location.use_tls and report is not None and _may_be_tls_error(report):
-                accepts = False
+            if accepts and has_queue and key.location.use_tls and (failure := await self._check_tls(key, report)):
+                accepts, report = False, failure
             if not accepts:
                 self.non_grpc_servers.discard(key)
                 if report is not None:
@@ -157,6 +159,22 @@ class LocationWatch:
                 async with asyncio.timeout(TCP_CHECK_INTERVAL_S if accepts or has_queue else None):
                     await server.health_report_arrived_event.wait()
 
+    async def _check_tls(
+        self, key: Registration, report: HealthReport[Registration] | None
+    ) -> HealthReport[Registration] | None:
+        """Return why no client could call a server by TLS. One with a wrong certificate accepts connections, too."""
+        if report is not None and _may_be_tls_error(report):
+            return report
+        if key in self.non_grpc_servers:
+            return None
+        # gRPC gives up on a server without HTTP/2 before it has compared the certificate with the host's name.
+        location, timeout_s = key.location, self._health_timing.response_timeout_s
+        tls = self._complete_tls(key.tls)
+        result = await check_tcp_connect(location.host_name, location.port, timeout_s=timeout_s, tls=tls)
+        if result.health is not Health.UNREACHABLE:
+            return None
+        return HealthReport(key=key, health=result.health, detail=result.detail, services=())
+
     async def _accepts_tcp_connections(self, key: Registration) -> bool:
         location, timeout_s = key.location, self._health_timing.response_timeout_s
         verdict = await check_tcp_connect(location.host_name, location.port, timeout_s=timeout_s)
@@ -164,7 +182,6 @@ class LocationWatch:
 
 
 def _may_be_tls_error(report: HealthReport[Registration]) -> bool:
-    """A member with a wrong certificate accepts connections, too."""
     shows_protocol = is_non_http2_error(report.detail) or _NO_HTTP2_IN_TLS.search(report.detail)
     return report.health is Health.UNREACHABLE and not shows_protocol
 

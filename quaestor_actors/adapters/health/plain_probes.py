@@ -244,9 +244,16 @@ async def _check_through(relay: ProcessRelay, target: PlainTarget, check: Check)
 # TCP and HTTP
 
 
-async def check_tcp_connect(host_name: str, port: int, *, timeout_s: float) -> CheckResult:
+async def check_tcp_connect(
+    host_name: str, port: int, *, timeout_s: float, tls: ClientTls | None = None
+) -> CheckResult:
+    """With `tls`, the server must also show a certificate that is valid for `host_name`."""
     try:
-        async with AwakeTimeout(timeout_s), open_tcp_connection(host_name, port):
+        context = None if tls is None else load_client_context(**asdict(tls))
+    except OperationError as error:
+        return CheckResult(health=Health.UNREACHABLE, detail=to_printable_line(str(error)))
+    try:
+        async with AwakeTimeout(timeout_s), open_tcp_connection(host_name, port, tls=context):
             return CheckResult(health=Health.SERVING, detail="accepts connections")
     except TimeoutError:
         return _timed_out(timeout_s)

@@ -181,6 +181,17 @@ def test__chunked_body_beyond_the_limit__gets_413__and_no_member_is_blamed(make_
 
 
 @pytest.mark.long
+def test__member_with_the_certificate_of_another_host__is_not_offered(make_pool, tmp_path):
+    authority = Authority(tmp_path, is_strict=True)
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(*authority.issue("elsewhere"))
+    tls = ClientTls(ca_certificate_file=authority.root_file)
+    pool = make_pool(0, member_tls=tls)
+    member = pool.enter_context(closing(WebMember(context)))
+    pool.running.register(one := Registration(location=registration(member.port, use_tls=True).location, tls=tls))
+    assert "mismatch" in pool.running.expect_withheld(one)
+
+
 def test__member_with_mutual_tls__gets_requests(make_pool, tmp_path):
     authority = Authority(tmp_path, is_strict=True)
     certificate, key = authority.issue("localhost")

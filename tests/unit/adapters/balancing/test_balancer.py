@@ -31,7 +31,7 @@ from quaestor_actors.adapters.balancing.balancer import BalancerBecameReady, Bal
 from quaestor_actors.adapters.balancing.frontend import FrontendState
 from quaestor_actors.core.balancing.live_view import LocationWithheld
 from quaestor_actors.core.location import Registration
-from quaestor_actors.core.spec import BalancerSpec
+from quaestor_actors.core.spec import BalancerSpec, ServiceSpec
 from quaestor_actors.errors import ConflictError
 
 Start = Callable[..., RunningBalancer]
@@ -127,6 +127,18 @@ def test__worker_reports_not_serving__is_withheld_until_it_serves(start: Start, 
     assert running.all() == []
     worker.turn_over()
     running.expect_offered(one)
+
+
+@pytest.mark.parametrize("has_queue", [False, True])
+def test__health_service_without_the_name__is_offered_only_by_a_queue(start, start_worker, has_queue):
+    running = start(services=(ServiceSpec(name="Other", has_queue=has_queue),))
+    one = registration(start_worker().port, service="Other")
+    running.register(one)
+    if has_queue:
+        running.expect_offered(one)
+    else:
+        reason = 'service "Other" is unknown to the server'
+        wait_until(lambda: running.expect_withheld(one) == reason, DEADLINE_S, reason)
 
 
 def test__first_view__decides_when_the_balancer_serves(start: Start, start_worker: StartWorker) -> None:
