@@ -177,7 +177,9 @@ def _wait_with_progress(descriptors: list[int], cluster: str, timeout_s: float) 
     from quaestor_actors.operations.waiting.goals import WaitBlocker, WantedState, format_blockers
 
     progress = create_stderr_progress()
-    running = RunningCluster(runtime_directory.find_runtime_base_directory(os.environ) / cluster)
+    running = RunningCluster(directory := runtime_directory.find_runtime_base_directory(os.environ) / cluster)
+    # The old configuration may be the reason for the wait.
+    _warn_of_waiting_files(directory)
     try:
         while not ready and (left_s := deadline - time.monotonic()) > 0:
             store = ""
@@ -198,6 +200,21 @@ def _wait_with_progress(descriptors: list[int], cluster: str, timeout_s: float) 
     return ready
 
 
+def _warn_of_waiting_files(directory: Path) -> None:
+    """With `applyChanges: manual`, a start keeps the configuration in force, whatever the files say."""
+    # Imported late for the same reason as in `_wait_with_progress`.
+    from quaestor_actors.operations.queries.hosts import RunningCluster
+    from quaestor_actors.operations.views.changes import mention_waiting_files
+
+    try:
+        (host,) = RunningCluster(directory).fetch_hosts(only_here=True).values()
+    except (NotRunningError, OperationError):
+        # The lines about its start say that.
+        return
+    for line in mention_waiting_files(None if host.tree is None else host.tree.change):
+        click.echo(f"warning: {line}", err=True)
+
+
 def _await_start(spec: ClusterSpec, pid: int, *, status_pipe: int, log: Path, read_log: Callable[[], str]) -> int:
     launcher_pidfd = system_calls.pidfd_open(pid)
     timeout_s = readiness.compute_max_startup_s(spec) + STARTUP_MARGIN_S
@@ -215,6 +232,7 @@ def _await_start(spec: ClusterSpec, pid: int, *, status_pipe: int, log: Path, re
             f"`{format_command('down', base, spec.name)}` stops it",
             err=True,
         )
+        _warn_of_waiting_files(base / spec.name)
         return ExitCode.OK
     if not ready:
         raise OperationError(

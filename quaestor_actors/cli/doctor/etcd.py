@@ -102,7 +102,7 @@ def _report_even_count(voters: int, *, where: str) -> Finding:
             f"etcd has {voters} members: it survives the loss of {survived or 'none'}, as one with {voters - 1} does"
         ),
         where=where,
-        remedy="add a member, or remove one: etcdctl member add, etcdctl member remove",
+        remedy="add a member: `quaestor hosts admit` for the cluster's own etcd, or else `etcdctl member add`",
     )
 
 

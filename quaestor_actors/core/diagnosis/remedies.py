@@ -54,7 +54,7 @@ _ANSWER_REMEDIES = (
     ),
     (
         r"is unknown to the server$",
-        "correct `serviceNames` of {agent}, or have the program report the health of that name",
+        "correct `serviceNames` of {agent}, have the program report the health of that name, or set its `probe` to tcp",
     ),
     (
         r"^GET .* is answered with status (401|403|404|405)$",
@@ -394,6 +394,14 @@ def suggest_etcd_remedy(reason: str) -> str:
     return "that etcd hangs or has no majority, or the network to it is down" if "no answer" in reason else ""
 
 
+def suggest_start_remedy(reason: str, agent: str) -> str:
+    """Return the advice for a member that is still starting. Waiting seldom helps if it answers its check wrongly."""
+    for pattern, text in _ANSWER_REMEDIES:
+        if found := re.search(pattern, reason.removeprefix("starting: "), re.IGNORECASE):
+            return f"unless it is still loading: {text.format(agent=agent, **found.groupdict())}"
+    return f"wait for its start; the output of {agent} may say what it waits for"
+
+
 def suggest_withheld_remedy(reason: str) -> str:
     """Return what to do about a member that serves, and that a balancer gives no calls."""
     if "no load report within" in reason:
@@ -402,4 +410,6 @@ def suggest_withheld_remedy(reason: str) -> str:
         return "have it report a capacity above 0; to take a member out of service, use `quaestor drain`"
     if "NOT_SERVING" in reason or "unknown to the server" in reason:
         return "have its gRPC health service say SERVING for each of its serviceNames"
-    return "let the balancers of all hosts reach its port by gRPC: check the firewall, its hostName and its TLS files"
+    if "WRONG_VERSION_NUMBER" in reason:
+        return "it speaks plain text; turn on TLS in the program, or remove `useTLS` of its agent"
+    return "let the balancers of all hosts reach its port: check the firewall, its hostName and its TLS files"

@@ -19,7 +19,7 @@ from quaestor_actors.actors.problems import (
 )
 from quaestor_actors.actors.services import ServiceView
 from quaestor_actors.core.balancing.service_health import Cause
-from quaestor_actors.core.diagnosis.remedies import suggest_remedy, suggest_withheld_remedy
+from quaestor_actors.core.diagnosis.remedies import suggest_remedy, suggest_start_remedy, suggest_withheld_remedy
 from quaestor_actors.core.hosts.selector import MAX_NAMED_MEMBERS, append_host_to_member_name, format_member_list
 from quaestor_actors.core.job.record import JobRunOutcome
 from quaestor_actors.core.member_name import MemberName
@@ -232,7 +232,7 @@ def _suggest_remedy(problem: Problem, agent: AgentView | None, host: str) -> str
         )
         return f"see why {other} is not ready: {explain}; {problem.agent} follows by itself{own}"
     if problem.kind is ProblemKind.LATE:
-        return f"wait for its start; the output of {problem.agent} may say what it waits for"
+        return suggest_start_remedy(problem.reason, problem.agent)
     return suggest_remedy(problem.reason, problem.agent)
 
 

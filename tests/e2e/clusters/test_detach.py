@@ -102,6 +102,16 @@ def test__detach__says_what_it_waits_for__and_returns_when_a_dependency_is_given
 
 
 @pytest.mark.long
+def test__detach__with_files_that_wait_for_apply__says_so(detached: Cluster) -> None:
+    agents = '- {agentType: Web, executablePath: /bin/sleep, commandLineArguments: "1000", probe: none}'
+    detached.write(agents, cluster_extra="applyChanges: manual")
+    assert "warning" not in detach(detached)[1]
+    assert detached.run("down", "--members").returncode == 0
+    detached.write(agents.replace("Web", "Shop"), cluster_extra="applyChanges: manual")
+    assert "warning: the files have changed, and no process gets that before `quaestor apply`" in detach(detached)[1]
+
+
+@pytest.mark.long
 def test__detach__with_unreadable_files__starts_the_configuration_in_force_and_watches_them(detached: Cluster) -> None:
     agents = '- {agentType: Web, executablePath: /bin/sleep, commandLineArguments: "1000", probe: none}'
     detached.write(agents)
