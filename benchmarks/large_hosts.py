@@ -20,7 +20,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from api import Figure
 from balancing.children import ChildError
 from balancing.whole_run import BROKEN_GOAL, conditions, run, say
 from measure import processes
@@ -70,6 +69,21 @@ class Size:
 
 
 BASELINE, LARGE, WIDE = Size(3, 10), Size(3, 1000), Size(10, 100)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Figure:
+    """One line of the table."""
+
+    text: str
+    value: float
+    goal: float | None = None
+    """The greatest value that is good."""
+
+    def __str__(self) -> str:
+        verdict = "" if self.goal is None else "PASS" if self.value <= self.goal else "FAIL"
+        goal = "" if self.goal is None else f"<= {self.goal:g}"
+        return f"{verdict:5}{self.value:9.2f}   {goal:8}{self.text}"
 
 
 @contextmanager

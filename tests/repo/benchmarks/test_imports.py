@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 import ast
+import importlib
 
 from support.project_files import project_files
 from testbed.cluster import ROOT
 
 FILES = project_files(untracked=True)
+
+
+def test__scripts__load() -> None:
+    scripts = [importlib.import_module(file.stem) for file in (ROOT / "benchmarks").glob("*.py")]
+    assert sum(hasattr(script, "main") for script in scripts) > 15
 
 
 def test__benchmarks__import_nothing_from_the_tests() -> None:
