@@ -117,7 +117,7 @@ bench: $(if $(NAME),$(if $(filter balance,$(NAME)),$(CLIENTS_READY),$(TEST_READY
 	@test -n '$(filter $(NAME),$(BENCHMARKS))' || { echo "choose one with NAME=: $(BENCHMARKS)" >&2; exit 2; }
 	$(BIN)/python benchmarks/$(NAME).py $(ARGS)
 
-figures: $(CLIENTS_READY)  ## Measure the figures of the manual again, in about 80 minutes
+figures: $(CLIENTS_READY)  ## Measure the figures of the manual again, in about two hours
 	$(BIN)/python benchmarks/record.py
 	$(BIN)/python benchmarks/publish.py
 
@@ -155,6 +155,7 @@ reference: $(TEST_READY)  ## Write the generated tables of the manual, the JSON 
 
 screenshots: $(TEST_READY) $(NODE_READY)  ## Take the pictures of the manual again
 	$(BIN)/python docs/reference/screenshots/take.py
+	PYTHONPATH=tests:benchmarks $(BIN)/python docs/reference/screenshots/take_pool.py
 	QUAESTOR_PICTURES=docs/reference/screenshots $(BIN)/python -m pytest -q tests/e2e/page/test_looks.py
 
 # The web address of the repository, and `github` or `gitlab` if its host name does not tell. Set here, so that only the

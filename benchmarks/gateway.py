@@ -1,4 +1,6 @@
-"""Measures a pool of HTTP servers, by its gateway and by `slot`, beside LitServe, mosec and HAProxy.
+"""Measures a pool of HTTP servers, by its gateway and by `slot`, beside HAProxy, LitServe, mosec and Ray Serve.
+
+It needs root, because it runs in namespaces with only loopback.
 
 Exit code: 0 if every target is kept; 1 if one is not; 2 if something could not be measured; 130 after Ctrl+C.
 """
@@ -15,15 +17,16 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from http.client import HTTPConnection
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from balancing import isolation
 from balancing.children import Child, ChildError
 from balancing.goals import Goal, is_broken
-from balancing.proxies import web_haproxy
+from balancing.proxies import haproxy_version, web_haproxy
 from balancing.whole_run import BROKEN_GOAL, NOTHING_MEASURED, conditions, run, say
 from measure import processes
 from peers.packages import cache_directory, python_program
@@ -33,7 +36,13 @@ from testbed.ports import free_port
 from testbed.waiting import wait_until
 
 _PROGRAMS = Path(__file__).resolve().parent / "balancing"
-_CONTENDERS = "gateway", "litserve", "mosec", "slot", "haproxy"
+_CONTENDERS = "gateway", "litserve", "mosec", "slot", "haproxy", "ray-queue", "ray"
+_PACKAGES = {"litserve": "litserve", "mosec": "mosec", "ray": "ray[serve]"}
+_RAY_ON_LOOPBACK = {
+    "RAY_USAGE_STATS_ENABLED": "0",
+    "RAY_USAGE_STATS_REPORT_URL": "http://127.0.0.1:9",  # It also reports that its reports are off.
+    "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # Then it probes for no address of its own.
+}
 _WORKERS, _CLIENTS, _CALLS, _WORK_S, _UTILISATION = 4, 2, 500, 0.1, 0.8
 _DEADLINE_S = 120.0
 _UPLOAD_MB = 1_000
@@ -47,9 +56,11 @@ class _Call(NamedTuple):
 
 class _Figures(NamedTuple):
     mean: float
-    """By that of the ideal queue."""
+    """By that of the ideal queue, as is `p99`."""
+    p99: float
     idle_ms: float
     cpu_ms: float
+    memory_mb: float
     failed: float
 
 
@@ -62,13 +73,13 @@ def draw_calls(seed: int, count: int = _CALLS) -> list[_Call]:
     return [_Call(at, each * scale, chance.randrange(_CLIENTS)) for at, each in zip(arrivals, work, strict=True)]
 
 
-def simulate(calls: Sequence[_Call]) -> float:
-    """Return the mean time in a queue that costs nothing."""
-    free_at, total_s = [0.0] * _WORKERS, 0.0
+def simulate(calls: Sequence[_Call]) -> list[float]:
+    """Return the time of each call in a queue that costs nothing."""
+    free_at, times = [0.0] * _WORKERS, []
     for call in calls:
         heapq.heapreplace(free_at, end := max(call.at, free_at[0]) + call.work_s)
-        total_s += end - call.at
-    return total_s / len(calls)
+        times.append(end - call.at)
+    return times
 
 
 # The contenders
@@ -105,13 +116,35 @@ def _run_cluster(directory: Path, port: int, *, has_gateway: bool) -> Iterator[C
         cluster.clean_up()
 
 
+def _install(name: str) -> Path:
+    """Return the Python of a peer's environment."""
+    return python_program(name, package=_PACKAGES[name], cache=cache_directory(), install=True).with_name("python")
+
+
+def _describe_peers() -> str:
+    """Return their versions, after installing those that are missing."""
+    script = "import importlib.metadata, sys; print(importlib.metadata.version(sys.argv[1]))"
+    versions = {name: subprocess.check_output([_install(name), "-c", script, name], text=True) for name in _PACKAGES}
+    versions["haproxy"] = haproxy_version().partition("-")[0]
+    return ", ".join(f"{name} {version.strip()}" for name, version in versions.items())
+
+
+def _confine_ray(home: Path) -> dict[str, str]:
+    """Return the environment of Ray's processes."""
+    # Without this file, it asks the clouds' metadata addresses where it runs.
+    (home / "ray_bootstrap_config.yaml").write_text("provider: {type: local}\n")
+    return _RAY_ON_LOOPBACK | {"HOME": str(home), "PYTHONPATH": str(_PROGRAMS)}
+
+
 def _list_programs(name: str, directory: Path, port: int) -> list[Launch]:
     if name == "haproxy":
         ports = [free_port() for _ in range(_WORKERS)]
         workers = [Launch(command=(sys.executable, f"{_PROGRAMS}/web_worker.py", str(each))) for each in ports]
         return [*workers, web_haproxy(directory, port=port, locations=ports)]
-    python = python_program(name, package=name, cache=cache_directory(), install=True).with_name("python")
-    program = str(python), f"{_PROGRAMS}/{name}_server.py"
+    peer = name.partition("-")[0]
+    program = str(_install(peer)), f"{_PROGRAMS}/{peer}_server.py"
+    if peer == "ray":
+        return [Launch(command=(*program, str(port), str(_WORKERS), name), environment=_confine_ray(directory))]
     if name == "litserve":
         return [Launch(command=(*program, str(port), str(_WORKERS)))]
     options = f"--address 127.0.0.1 --port {port} --timeout 15000 --path {directory}/m --log-level warning"
@@ -136,12 +169,17 @@ def _run_peer(name: str, directory: Path, port: int) -> Iterator[None]:
 # The calls
 
 
+def _start_client(name: str, directory: Path, port: int) -> Child:
+    if name == "ray-queue":
+        return Child("ray_client", _install("ray"), **_confine_ray(directory))
+    return Child("web_client", ADDRESS=f"127.0.0.1:{port}", BY_SLOT="1" * (name == "slot"))
+
+
 @contextmanager
-def _connect(port: int, *, by_slot: bool = False) -> Iterator[list[Child]]:
+def _connect(name: str, directory: Path, port: int) -> Iterator[list[Child]]:
     """Yield the clients when all workers answer, and connections and threads are warm."""
     with ExitStack() as stack:
-        environment = {"ADDRESS": f"127.0.0.1:{port}", "BY_SLOT": "1" * by_slot}
-        clients = [stack.enter_context(Child("web_client", **environment)) for _ in range(_CLIENTS)]
+        clients = [stack.enter_context(_start_client(name, directory, port)) for _ in range(_CLIENTS)]
         burst = [_Call(0, 0.2, number % _CLIENTS) for number in range(2 * _WORKERS)]
         wait_until(lambda: len(_list_workers(_play(clients, burst))) == _WORKERS, _DEADLINE_S, "all workers")
         _play(clients, draw_calls(0, 100))
@@ -170,25 +208,40 @@ def _list_workers(results: Sequence[dict[str, Any]]) -> set[int]:
 # The measurements
 
 
+def _read_clocks() -> dict[int, int]:
+    """Return the CPU time of each running process in nanoseconds. Ray ends spare processes at any time."""
+    clocks = {}
+    for pid in filter(processes.is_alive, processes.descendants(os.getpid())):
+        with suppress(OSError):
+            clocks[pid] = processes.clocked_ns([pid])
+    return clocks
+
+
+def _p99(times: Sequence[float]) -> float:
+    return statistics.quantiles(times, n=100, method="inclusive")[-1]
+
+
 def _race(name: str, directory: Path, calls: Sequence[_Call]) -> _Figures:
     directory.mkdir()
     port, is_ours = free_port(), name in {"gateway", "slot"}
     running = _run_cluster(directory, port, has_gateway=name != "slot") if is_ours else _run_peer(name, directory, port)
-    with running, _connect(port, by_slot=name == "slot") as clients:
+    with running, _connect(name, directory, port) as clients:
         time.sleep(8)  # Until a first configuration has passed its trial.
-        pids = set(filter(processes.is_alive, processes.descendants(os.getpid())))
-        before_ns = processes.clocked_ns(pids)
+        before = _read_clocks()
         results = _play(clients, calls)
-        cpu_ms = (processes.clocked_ns(pids) - before_ns) / 1e6 / len(calls)
+        after = _read_clocks()
+        memory_mb = processes.proportional_bytes(after) / 1e6
+    cpu_ms = sum(ns - before.get(pid, 0) for pid, ns in after.items()) / 1e6 / len(calls)
     good = sorted((each for each in results if "pid" in each), key=lambda each: (each["pid"], each["began"]))
     pairs = [(a, b) for a, b in pairwise(good) if a["pid"] == b["pid"] and b["due"] < a["ended"] - 0.02]
     idle_ms = 1000 * statistics.median(b["began"] - a["ended"] for a, b in pairs)
-    mean = statistics.fmean(each["took_s"] for each in results) / simulate(calls)
-    return _Figures(mean, idle_ms, cpu_ms, len(results) - len(good))
+    times, ideal = [each["took_s"] for each in results], simulate(calls)
+    mean, p99 = sum(times) / sum(ideal), _p99(times) / _p99(ideal)
+    return _Figures(mean, p99, idle_ms, cpu_ms, memory_mb, len(results) - len(good))
 
 
 def _count_lost_in_deploy(cluster: Cluster, port: int) -> int:
-    with _connect(port) as clients:
+    with _connect("gateway", cluster.directory, port) as clients:
         _send(clients, draw_calls(1, 2 * _CALLS))
         _configure(cluster, port, release=2)
         done = cluster.run("apply", "--yes")
@@ -214,7 +267,7 @@ def _measure_upload_mb(cluster: Cluster, port: int) -> float:
 
 
 def _measure(directory: Path, *, rounds: int) -> int:
-    print(conditions())
+    print(f"{conditions()}\npeers: {_describe_peers()}")
     found: dict[str, list[_Figures]] = {name: [] for name in _CONTENDERS}
     for seed in range(1, rounds + 1):
         for name in _CONTENDERS[:: 1 if seed % 2 else -1]:
@@ -223,7 +276,8 @@ def _measure(directory: Path, *, rounds: int) -> int:
     with _run_cluster(directory, port := free_port(), has_gateway=True) as cluster:
         lost, upload_mb = _count_lost_in_deploy(cluster, port), _measure_upload_mb(cluster, port)
 
-    print(f"\n{'medians':10}{'mean/ideal':>12}{'idle ms':>12}{'CPU ms':>12}{'failed':>12}")
+    titles = "mean/ideal", "p99/ideal", "idle ms", "CPU ms", "memory MB", "failed"
+    print(f"\n{'medians':10}", *(f"{title:>11}" for title in titles))
     for name, figures_of_rounds in found.items():
         print(f"{name:10}", *(f"{statistics.median(each):11.3f}" for each in zip(*figures_of_rounds, strict=True)))
 
@@ -237,6 +291,7 @@ def _measure(directory: Path, *, rounds: int) -> int:
         Goal(title="the mean with slot, by HAProxy's", measured=compare("slot", "haproxy", "mean"), limit=1.03),
         Goal(title=f"lost to a deploy, of {2 * _CALLS}", measured=lost, limit=0, unit="requests"),
         Goal(title="added to the gateway by an upload of 1 GB", measured=upload_mb, limit=20, unit="MB"),
+        Goal(title="sent beyond loopback", measured=isolation.count_packets_without_route(), limit=0, unit="packets"),
     ]
     print("\ntargets", *(each.line for each in goals), sep="\n")
     return BROKEN_GOAL if is_broken(goals) else 0
@@ -247,7 +302,14 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--quick", action="store_true", help="one round instead of five")
     rounds = 1 if parser.parse_args().quick else 5
+    if os.geteuid() != 0:
+        say("run this as root, so that it can keep the peers on loopback")
+        return NOTHING_MEASURED
     try:
+        if not isolation.is_isolated():
+            say(f"peers: {_describe_peers()}")
+            isolation.restart_isolated()
+        isolation.set_up_loopback()
         return run(lambda directory: _measure(directory, rounds=rounds), in_memory=True)
     except UnavailableError as error:
         say(f"a peer is missing: {error}")

@@ -2,7 +2,7 @@
 
 python benchmarks/record.py [NAME ...]
 
-A whole run takes about 80 minutes, and needs root. Each file begins with the command, the version and the machine.
+A whole run takes about two hours, and needs root. Each file begins with the command, the version and the machine.
 
 Exit code: 0 if all of them have measured, also if a target is missed; 2 if one could not: its file stays as it is.
 """
@@ -28,6 +28,7 @@ DIRECTORY: Final = Path(__file__).resolve().parent
 RESULTS: Final = DIRECTORY / "results"
 
 COMMANDS: Final = {
+    "peers": "gateway.py",
     "supervisors": "supervisors.py --measure restart,scale,memory,crash,idle -o short --quick",
     "services": "supervisors.py --measure agents,services -o short --quick",
     "balance": "balance.py --cases sdk-equal,stock-equal,stock-unequal,failing,slow --clients 4",
@@ -70,7 +71,8 @@ def record(name: str) -> bool:
     began = datetime.now(UTC)
     words = [sys.executable, *shlex.split(command)[1:]]
     done = subprocess.run(words, cwd=DIRECTORY.parent, stdout=subprocess.PIPE, text=True, check=False)
-    if done.returncode not in _EXIT_CODES_WITH_FIGURES:
+    # Python, too, exits with 1 if a script cannot be loaded.
+    if done.returncode not in _EXIT_CODES_WITH_FIGURES or not done.stdout:
         print(f"{done.stdout}exit code {done.returncode}: {name}.txt stays as it is", file=sys.stderr, flush=True)
         return False
     header = f"command: {command}\nversion: {VERSION}\nmachine: {describe_machine()}\ndate: {began:%Y-%m-%d}\n"

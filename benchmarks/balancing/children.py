@@ -26,12 +26,12 @@ class ChildError(Exception):
 class Child(AbstractContextManager["Child"]):
     """One such process. It ends with its standard input, so also when the benchmark itself is killed."""
 
-    def __init__(self, module: str, **environment: str) -> None:
+    def __init__(self, module: str, python: str | Path = sys.executable, /, **environment: str) -> None:
         """Start a module of this package, with additional environment variables."""
         self._module = module
         # A session of its own: Ctrl+C reaches the benchmark alone, which then ends everything in order.
         self._process = subprocess.Popen(
-            [sys.executable, "-m", f"balancing.{module}"],
+            [python, "-m", f"balancing.{module}"],
             cwd=_FOLDER,
             env={**os.environ, **environment},
             stdin=subprocess.PIPE,

@@ -18,6 +18,24 @@ _LINE_WIDTH: Final = 120
 _SUPERVISORS: Final = (OURS, "runit", "s6", "daemontools", "supervisord", "circus")
 _BALANCERS: Final = {"ours": OURS, "Envoy": "Envoy", "HAProxy": "HAProxy"}
 _QUEUES: Final = {"ours, queue": OURS, "HAProxy maxconn": "HAProxy"}
+_PEERS: Final = {
+    "gateway": OURS,
+    "slot": "quaestor with `slot`",
+    "haproxy": "HAProxy",
+    "litserve": "LitServe",
+    "mosec": "mosec",
+    "ray-queue": "Ray Serve, central queue",
+    "ray": "Ray Serve, default",
+}
+_PEER_FIGURES: Final = {
+    "mean time of a call, ideal = 1": ".2f",
+    "p99, ideal = 1": ".2f",
+    "a worker's idle time between two calls, ms": ".1f",
+    "CPU time for a call, ms": ".1f",
+    "memory, MB": ",.0f",
+    "failed calls": ".0f",
+}
+"""The columns of the peers' rows, with their formats."""
 _LONG, _SHORT = "SDK servers, one call at a time, 500", "SDK servers, one call at a time, 100"
 _RESTART: Final = "SIGKILL to replacement forked, median ms"
 _UNEQUAL, _SLOW, _SDK = "stock servers, speeds", "stock servers, one is ten", "SDK servers, equal"
@@ -57,14 +75,17 @@ def write_page(results: Results) -> str:
     blocks = [
         "# Figures",
         _wrap(
-            f"All figures come from quaestor {version}, {dates}. On shared CPUs, times differ up to "
-            "twofold between runs, so compare the figures within one table. This was the machine:"
+            f"This page has the measured speed and cost of quaestor {version}, beside other tools. The figures were "
+            f"taken {dates}. On shared CPUs, times differ up to twofold between runs, so compare only the figures "
+            "within one table. This was the machine:"
         ),
         f"`{machine}`",
         _wrap(
-            "Run the commands as root in a checkout. [Benchmarks](../../benchmarks/README.md) has the methods, and "
-            "[results](../../benchmarks/results) the whole output."
+            "Each section names the command that has measured it, which you can run as root in a checkout. "
+            "[Benchmarks](../../benchmarks/README.md) has the methods, and [results](../../benchmarks/results) the "
+            "whole output. *p99* is the time within which 99 % of the calls finish."
         ),
+        *_write_peers(results["peers"]),
         *_write_pool(results["pool"]),
         *_write_sharing(results["sharing"]),
         *_write_queue_costs(results["queues"]),
@@ -78,51 +99,56 @@ def write_page(results: Results) -> str:
 
 
 def write_headlines(results: Results) -> str:
-    """Return the README's tables."""
-    supervisors, pool = results["supervisors"], results["pool"]
-    rows = {
-        "restart after a kill, ms": supervisors.read_row(_RESTART),
-        "start of 300 services, s": results["services"].read_row("300 agents started, s"),
-        "memory for 100 processes, MB": supervisors.read_row("PSS, 100 members, MB"),
-    }
-    columns = [_SUPERVISORS.index(name) for name in (OURS, "supervisord", "runit")]
+    """Return the README's table."""
+    names = [name for name in _PEERS if name != "slot"]
+    mean, _, _, cpu, memory, _ = _read_peers(results["peers"], names).items()
     blocks = [
         (
-            "These come from a machine with two shared CPUs, and lower is better. "
-            "[Figures](docs/reference/figures.md) has the commands, and more peers."
+            "Four HTTP workers take one call of about 100 ms at a time, and are 80 % busy. Lower is better. *Ideal* is "
+            "a simulated queue that costs nothing, and CPU time and memory include workers and clients."
         ),
-        "Eight busy workers take one call at a time, from quaestor's queue or through that of HAProxy:",
-        _write_table(
-            _QUEUES.values(),
-            {
-                "work of 500 ms: mean call, ms": _read_queues(pool, _LONG, _MEAN),
-                "work of 100 ms: mean call, ms": _read_queues(pool, _SHORT, _MEAN),
-                "the same: CPU per call, µs": _read_queues(pool, _SHORT, _CPU),
-            },
-        ),
-        "As a supervisor of idle processes, it compares like this:",
-        _write_table(
-            [_SUPERVISORS[column] for column in columns],
-            {title: [row[column] for column in columns] for title, row in rows.items()},
+        _write_table([_PEERS[name] for name in names], dict([mean, cpu, memory])),
+        (
+            "The figures come from one run on a machine with two shared CPUs. [Figures](docs/reference/figures.md) "
+            "has the method, and also measures gRPC, deploys, lost hosts and other supervisors."
         ),
     ]
     return "\n\n".join(map(_wrap, blocks))
 
 
+def _write_peers(peers: Result) -> list[str]:
+    versions, lost = peers.search(r"^peers: (.+)$"), peers.list_measured("lost to a deploy")[0]
+    return _write_section(
+        "A pool, beside HAProxy, LitServe, mosec and Ray Serve",
+        peers,
+        "Two clients send 500 HTTP requests to four workers. Each worker takes one request at a time, works on it for "
+        "100 ms on average, and is 80 % busy. Each figure is the median of five rounds, and lower is better.",
+        _write_table(_PEERS.values(), _read_peers(peers, _PEERS)),
+        "A call's time includes its wait. *Ideal* is a simulated queue that costs nothing. CPU time and memory are "
+        "those of all processes, including the workers and the clients.",
+        "In the first column, the requests pass quaestor's [gateway](http.md#the-gateway). With "
+        "[`slot`](http.md#slots-in-python), the clients call the workers directly. HAProxy has `maxconn 1`, and "
+        "nothing supervises its workers. Ray Serve's central queue is experimental, and its clients use Ray's own "
+        f"calls instead of HTTP. The versions are {versions}.",
+        f"When quaestor replaces all workers during 1,000 such requests, {lost:.0f} requests are lost.",
+    )
+
+
 def _write_pool(pool: Result) -> list[str]:
     return _write_section(
-        "A pool, beside HAProxy's queue",
+        "A pool of gRPC workers, beside HAProxy",
         pool,
-        "Four clients call eight workers that take one call at a time, and are 85 % busy. Times include the wait. "
-        "*Stock* servers have only gRPC's health check.",
+        "Four clients call eight gRPC workers, through quaestor's queue or through HAProxy with `maxconn 1`. Each "
+        "worker takes one call at a time, and is 85 % busy. A call's time includes its wait. The workers use the SDK, "
+        "except in the last row, where they have only gRPC's health service.",
         _write_table(
             _QUEUES.values(),
             {
-                "work of 500 ms: mean, ms": _read_queues(pool, _LONG, _MEAN),
-                "the same: p99, ms": _read_queues(pool, _LONG, _P99),
-                "work of 100 ms: mean, ms": _read_queues(pool, _SHORT, _MEAN),
-                "the same: CPU per call, µs": _read_queues(pool, _SHORT, _CPU),
-                "100 ms, stock servers: mean, ms": _read_queues(pool, "stock servers, one call", _MEAN),
+                "work of 500 ms: mean time of a call, ms": _read_queues(pool, _LONG, _MEAN),
+                "work of 500 ms: p99, ms": _read_queues(pool, _LONG, _P99),
+                "work of 100 ms: mean time of a call, ms": _read_queues(pool, _SHORT, _MEAN),
+                "work of 100 ms: CPU time for a call, µs": _read_queues(pool, _SHORT, _CPU),
+                "work of 100 ms, without the SDK: mean, ms": _read_queues(pool, "stock servers, one call", _MEAN),
             },
         ),
     )
@@ -131,8 +157,8 @@ def _write_pool(pool: Result) -> list[str]:
 def _write_sharing(sharing: Result) -> list[str]:
     columns = {
         "ours, queue": OURS,
-        "ours, marked": "backlog marked",
-        "oldest first": "oldest first",
+        "ours, marked": "quaestor, backlog as background calls",
+        "oldest first": "a queue in strict order",
         "HAProxy maxconn": "HAProxy",
         "HAProxy classes": "HAProxy with priorities",
     }
@@ -141,16 +167,18 @@ def _write_sharing(sharing: Result) -> list[str]:
     return _write_section(
         "Calls beside a backlog",
         sharing,
-        "One client makes 16 calls of 100 ms a second, while another has 400 of 500 ms waiting for eight workers.",
+        "This measures whether a batch delays other clients. One client has 400 calls of 500 ms waiting for eight "
+        "workers. Meanwhile another client makes 16 short calls a second, of 100 ms each.",
         _write_table(
             columns.values(),
             {
                 "the short calls: mean, ms": [row[_MEAN] for row in beside],
-                "the same: p99, ms": [row[_P99] for row in beside],
+                "the short calls: p99, ms": [row[_P99] for row in beside],
                 "members' busy time, %": [sharing.read_row(f"busy %, {row}")[0] for row in columns],
             },
         ),
-        f"With four equal clients, the mean is {mean:.2f} times that of the oldest call first, and the p99 {p99:.2f}.",
+        f"With four equal clients and no batch, a call's mean time in quaestor's queue is {mean:.2f} times that in a "
+        f"queue in strict order, and the p99 is {p99:.2f} times as long.",
     )
 
 
@@ -158,15 +186,18 @@ def _write_queue_costs(queues: Result) -> list[str]:
     rows = {
         "a member's idle time between two calls, µs": "idle between two calls",
         "empty calls a second, from one thread": "empty calls of 1 thread",
-        "the same from eight threads": "empty calls of 8 threads",
+        "empty calls a second, from eight threads": "empty calls of 8 threads",
         "members' busy time under a backlog, with 200 clients, %": "members' busy time with 200 clients",
-        "the same with a client that blocks, %": "members' busy time with a client that blocks",
+        "members' busy time beside a client that blocks, %": "members' busy time with a client that blocks",
     }
     return _write_section(
         "What the queue costs",
         queues,
-        "Members take one call at a time. All clients run on the same machine as they do.",
-        _write_table(("with the queue", "without"), {title: queues.read_row(row)[:2] for title, row in rows.items()}),
+        "These figures compare gRPC calls through the queue with calls without a queue. Each member takes one call at "
+        "a time, and the clients run on the members' machine.",
+        _write_table(
+            ("with the queue", "without a queue"), {title: queues.read_row(row)[:2] for title, row in rows.items()}
+        ),
     )
 
 
@@ -179,24 +210,26 @@ def _write_supervision(results: Results) -> list[str]:
         *_write_section(
             "Beside other supervisors",
             supervisors,
-            "The processes do nothing, and quaestor runs without health checks. s6 and supervisord delay a restart on "
+            "Each supervisor runs 100 or 1,000 processes that do nothing, and quaestor runs without health checks. "
+            "s6 and supervisord delay a restart on "
             "purpose, and circus polls. runit, s6 and daemontools start each process through a shell. Memory is the "
-            "supervisor's PSS.",
+            "supervisor's own, measured as PSS.",
             "![Bar charts of three rows of the table](plots/supervisors.svg)",
             _write_table(
                 _SUPERVISORS,
                 {
-                    "restart, ms": supervisors.read_row(_RESTART),
-                    "start 1,000, s": supervisors.read_row("1,000 members started, s"),
-                    "memory for 100, MB": supervisors.read_row("PSS, 100 members, MB"),
-                    "memory for 1,000, MB": supervisors.read_row("PSS, 1,000 members, MB"),
-                    "idle with 1,000, % CPU": supervisors.read_row("idle, 1,000 members, % of a core"),
+                    "restart after a kill, ms": supervisors.read_row(_RESTART),
+                    "start of 1,000 processes, s": supervisors.read_row("1,000 members started, s"),
+                    "memory for 100 processes, MB": supervisors.read_row("PSS, 100 members, MB"),
+                    "memory for 1,000 processes, MB": supervisors.read_row("PSS, 1,000 members, MB"),
+                    "idle with 1,000 processes, % CPU": supervisors.read_row("idle, 1,000 members, % of a core"),
                 },
             ),
         ),
         *_write_section(
             "300 different services",
             services,
+            "Each supervisor runs 300 programs that are configured separately, with one process each.",
             _write_table(
                 _SUPERVISORS,
                 {
@@ -205,9 +238,9 @@ def _write_supervision(results: Results) -> list[str]:
                     "memory, MB": services.read_row("PSS, 300 agents, MB"),
                 },
             ),
-            "If 100 of them are gRPC servers with health checks and a balancer, quaestor takes "
+            "If 100 of the 300 are gRPC servers with health checks and a balancer, quaestor takes "
             f"{services.read_row('PSS of the tree, MB')[0]} MB, and {services.read_row('idle, % of a core')[0]} % of a "
-            "CPU at rest.",
+            "CPU while idle.",
         ),
         *_write_section(
             "Commands",
@@ -228,37 +261,42 @@ def _write_balancing(results: Results) -> list[str]:
     }
     return [
         *_write_section(
-            "Beside Envoy and HAProxy",
+            "Balancing without a queue, beside Envoy and HAProxy",
             balance,
             "Four clients send calls of 100 ms to eight servers that are 85 % busy, through the SDK's channel or a "
-            "proxy, without a queue. Differences of a few percent are noise. HAProxy does not see gRPC's errors.",
+            "proxy, without a queue. *Plain* servers do not use the SDK. Differences of a few percent are noise. "
+            "HAProxy does not see gRPC's errors, so it keeps calling a server that fails.",
             "![Bar charts of the 99th percentile of the response time](plots/balancers.svg)",
             _write_table(
                 _BALANCERS.values(),
                 {
                     "equal SDK servers: mean, ms": _read_balancers(balance, _SDK, _MEAN),
-                    "equal stock servers: mean, ms": _read_balancers(balance, "stock servers, equal", _MEAN),
-                    "the same: CPU per call, µs": _read_balancers(balance, "stock servers, equal", _CPU),
-                    "stock, speeds 1:2:3:4: mean, ms": _read_balancers(balance, _UNEQUAL, _MEAN),
-                    "stock, one fails: failed calls": _read_balancers(balance, _FAILING, _FAILED),
+                    "equal plain servers: mean, ms": _read_balancers(balance, "stock servers, equal", _MEAN),
+                    "equal plain servers: CPU time for a call, µs": _read_balancers(
+                        balance, "stock servers, equal", _CPU
+                    ),
+                    "plain servers with speeds 1:2:3:4: mean, ms": _read_balancers(balance, _UNEQUAL, _MEAN),
+                    "one plain server fails: failed calls": _read_balancers(balance, _FAILING, _FAILED),
                 },
             ),
         ),
         *_write_section(
             "The cost of a call",
             clients,
-            "The four clients take turns of half a second. That is the worst case for the SDK's channel, which "
-            "[asks the balancer](clients.md#who-chooses) in the first second of a burst.",
+            "Four kinds of client make empty gRPC calls without a queue, and take turns of half a second. Such short "
+            "turns are the worst case for the SDK's channel, because it can "
+            "[ask the balancer](clients.md#how-a-channel-chooses-a-member) during the first second of a burst.",
             _write_table(ways, {"empty calls a second": [clients.read_row(row)[0] for row in ways.values()]}),
             f"An empty call costs a server with the SDK {min(costs):.2f} to {max(costs):.2f} times the CPU time of a "
-            "plain one.",
+            "server without the SDK.",
         ),
         *_write_section(
             "The balancer",
             discover,
-            "The ratio compares its answers per CPU second with those of an empty gRPC server of the same kind.",
+            "One client asks the balancer for the best location as fast as it can. The ratio compares the balancer's "
+            "responses per CPU second with those of a gRPC server that does nothing.",
             _write_table(
-                ["answers a second", "ratio"],
+                ["responses a second", "ratio"],
                 {
                     size: [
                         discover.read_row("balancer", below=size)[1],
@@ -286,16 +324,17 @@ def _write_failures(results: Results) -> list[str]:
             changes,
             "A client calls four members while they get a new release.",
             _write_table(
-                ["calls lost with retries", "without"],
+                ["calls lost with retries", "calls lost without retries"],
                 {f"the release {title}": changes.read_row(row)[4:6] for title, row in releases.items()},
             ),
         ),
         *_write_section(
             "A lost host",
             hosts,
-            "The leases last 2 s instead of the default 10. Each cell has the median and the maximum, in seconds.",
+            "One of three hosts fails. The leases in etcd last 2 s instead of the default 10 s. Each cell has the "
+            "median and the maximum time after the failure, in seconds.",
             _write_table(
-                ["the others know", "its floating member runs elsewhere"],
+                ["the other hosts know", "its floating member runs elsewhere"],
                 {
                     event: [cell.partition(" (")[0] for cell in hosts.read_row(event)]
                     for event in ("power lost", "cable pulled out")
@@ -305,8 +344,9 @@ def _write_failures(results: Results) -> list[str]:
         *_write_section(
             "Maintenance",
             maintenance,
-            "One machine grows to three. Each is drained and rebooted, one loses power, two are removed, and the "
-            "cookie changes. Writes to a shared state fail while an etcd with one or two members restarts.",
+            "Clients keep calling while a cluster grows from one host to three. Each host is drained and rebooted, one "
+            "loses power, two are removed, and the cookie changes. Writes to a shared state fail while an etcd with "
+            "one or two nodes restarts.",
             _write_table(
                 clients, {"failed": [maintenance.search(rf"^{row}: (\d+ of \d+) failed") for row in clients.values()]}
             ),
@@ -328,15 +368,15 @@ def _write_groups(results: Results) -> list[str]:
         *_write_section(
             "Leaders, beside QCluster",
             leaders,
-            "Three members run on one machine. quaestor's peers daemon sees a killed member at once, but waits for the "
-            "lease of a paused one. QCluster has no daemon, and waits for missing heartbeats.",
+            "Three peers elect a leader on one machine. quaestor's peers daemon sees a killed leader at once, but "
+            "waits for the lease of a paused leader. QCluster has no daemon, and waits for missing heartbeats.",
             _write_table(
                 [OURS, "QCluster"],
                 {
                     "next leader after a kill, ms": leaders.read_row(
                         "SIGKILL of the leader until the next one leads, median ms"
                     ),
-                    "after a pause, ms": leaders.read_row("SIGSTOP, median ms"),
+                    "next leader after a pause, ms": leaders.read_row("SIGSTOP, median ms"),
                     "first leader, s": leaders.read_row("first leader of three members, nothing runs yet, median s"),
                     "two leaders at once, ms in all": leaders.read_row(
                         "two leaders: they lead at the same time, ms in all"
@@ -347,7 +387,7 @@ def _write_groups(results: Results) -> list[str]:
         *_write_section(
             "Groups on three machines",
             machines,
-            f"When the leader's machine is lost, another member leads after {lost[0]} s, or after {lost_with_etcd[0]} "
+            f"When the leader's machine is lost, another peer leads after {lost[0]} s, or after {lost_with_etcd[0]} "
             f"s if that machine also led etcd. A write to a shared state takes {write[0]} ms, and a plain `put` to "
             f"etcd {write[1]} ms.",
         ),
@@ -379,8 +419,8 @@ def _write_size(results: Results) -> list[str]:
             "Large clusters",
             large,
             f"`quaestor status` takes {status[0]:.2f} s on three hosts with 1,000 agents each, and {status[1]:.2f} s "
-            f"on ten hosts with 100. The slowest command takes {max(large.list_measured(': quaestor ')):.1f} s. The "
-            "members have no services.",
+            f"on ten hosts with 100 each. The slowest command takes {max(large.list_measured(': quaestor ')):.1f} s. "
+            "The members have no services.",
         ),
         *_write_section(
             "Many events",
@@ -398,6 +438,14 @@ def _write_size(results: Results) -> list[str]:
 
 def _read_balancers(balance: Result, case: str, column: int) -> list[str]:
     return [balance.read_row(row, below=case)[column] for row in _BALANCERS]
+
+
+def _read_peers(peers: Result, names: Iterable[str]) -> dict[str, list[str]]:
+    rows = [peers.read_row(name, below="medians") for name in names]
+    return {
+        title: [format(float(row[column]), form) for row in rows]
+        for column, (title, form) in enumerate(_PEER_FIGURES.items())
+    }
 
 
 def _read_queues(pool: Result, case: str, column: int) -> list[str]:

@@ -1,6 +1,6 @@
 """The client library for balanced services. It needs gRPC, and none of the project's other dependencies.
 
-`quaestor_actors.client.aio` has the same names for asyncio.
+`quaestor_actors.client.aio` has `Balancers` and `balanced_channel` for asyncio.
 """
 
 from quaestor_actors.client.balanced_channel import balanced_channel

@@ -44,7 +44,7 @@ DRAWN_OVER = re.compile(r"[^\n]*\r|\x1b\[[\d;]*[A-Za-z]")
 """What a terminal does not show in the end: the beginning of a line that was drawn anew, and its orders."""
 
 VARYING = re.compile(
-    r"(?P<time>\d\d:\d\d:\d\d)|(?P<date>[A-Z][a-z]{2} +\d\d?)|(?P<duration>(?:[\d.]+(?:ms|s|m|h))+\b)"
+    r"(?P<time>\d\d:\d\d:\d\d)|(?P<date>[A-Z][a-z]{2} +\d\d?)|(?P<duration>(?:[\d.]+ ?(?:ms|s|m|h))+\b)"
     r"|(?P<number>\b\d{4,}\b)|(?P<space>\s+)|(?P<digest>@[\da-f]{12})"
 )
 """What differs from run to run: times, digests, and numbers of processes and ports."""
@@ -62,7 +62,7 @@ def pattern_of(line: str) -> tuple[re.Pattern[str], list[str]]:
             case "date":
                 pattern += r"\w+ +\d+"
             case "duration":
-                pattern += r"(?:[\d.]+(?:ms|s|m|h))+"
+                pattern += r"(?:[\d.]+ ?(?:ms|s|m|h))+"
             case "digest":
                 pattern += r"@\w+"
             case "number":

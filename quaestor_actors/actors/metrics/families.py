@@ -89,7 +89,7 @@ def build_metric_families(
     yield MetricFamily(
         name="quaestor_probe_duration_seconds",
         type=MetricType.HISTOGRAM,
-        help="Duration of health checks, including those without an answer.",
+        help="Duration of health checks, including checks that got no response.",
         samples=probes,
     )
     yield from _build_balancer(tree, read_counters)
@@ -97,7 +97,7 @@ def build_metric_families(
     yield from _build_cluster(tree, measurements)
     yield counter(
         "quaestor_actor_restarts_total",
-        "Restarts of an actor. For root, restarts of the whole tree.",
+        "Restarts of an actor. For the root actor, these are restarts of the whole tree.",
         [((("actor", actor.name),), actor.restarts) for actor in tree.actors],
     )
 
@@ -116,7 +116,7 @@ def _build_members(tree: TreeView, read_counters: CounterFileReader) -> Iterator
     resting = Counter(member.agent for member in tree.members if member.is_resting)
     yield gauge(
         "quaestor_members_resting",
-        "Stopped members of an agent that start when calls wait.",
+        "Members of an agent that are stopped because they are idle, and that start when calls wait.",
         [((("agent", agent.agent),), resting[agent.agent]) for agent in tree.agents],
     )
     members = sorted(tree.members, key=lambda member: (member.agent, MemberName.parse(member.member).number))
@@ -133,7 +133,7 @@ def _build_members(tree: TreeView, read_counters: CounterFileReader) -> Iterator
     troubled = {each.subject for each in find_problems(members, tree.agents) if not each.is_mild}
     yield gauge(
         "quaestor_member_problem",
-        "Whether a member has failed, or cannot start: 1 or 0. One that was stopped by hand has 0.",
+        "Whether a member has failed, or cannot start: 1 or 0. A member that you have stopped has 0.",
         [(_label_member(member), member.member in troubled) for member in members],
     )
     counters = {agent: read_counters(name_restart_file(agent)) for agent in {member.agent for member in members}}
@@ -172,13 +172,13 @@ def _build_jobs(tree: TreeView) -> Iterator[MetricFamily]:
         ("last_success_timestamp_seconds", "When the last successful run ended, in seconds since the epoch."): [
             (labels, job.succeeded_at) for labels, job in jobs
         ],
-        ("next_run_timestamp_seconds", "The next time of the schedule, in seconds since the epoch."): [
+        ("next_run_timestamp_seconds", "When the next scheduled run is due, in seconds since the epoch."): [
             (labels, job.next_at) for labels, job in jobs
         ],
         ("last_duration_seconds", "Duration of the last run that has ended."): [
             (labels, run.duration_s) for labels, run in ended.items() if run is not None
         ],
-        ("last_exit_code", "Exit code of the last run that has ended; 128 plus the number of a signal."): [
+        ("last_exit_code", "Exit code of the last finished run. A run that signal N has killed has 128 + N."): [
             (labels, run.exit_code) for labels, run in ended.items() if run is not None
         ],
     }
@@ -233,7 +233,7 @@ def _build_queues(measurements: HostMeasurements) -> Iterator[MetricFamily]:
     )
     yield gauge(
         "quaestor_queue_wait_seconds",
-        "How long the oldest of these calls has waited.",
+        "How long the oldest waiting call at this host's balancer has waited.",
         [((("service", name),), wait_s) for name, _, wait_s in measurements.queues],
     )
     pools: list[tuple[Labels, tuple[int, int], Row]] = [
@@ -242,17 +242,17 @@ def _build_queues(measurements: HostMeasurements) -> Iterator[MetricFamily]:
         if each["slots"] is not None
     ]
     yield gauge("quaestor_queue_slots", "Slots of the offered members.", [(at, total) for at, (_, total), _ in pools])
-    yield gauge("quaestor_queue_used_slots", "Those that are in use.", [(at, used) for at, (used, _), _ in pools])
+    yield gauge("quaestor_queue_used_slots", "Slots that are in use.", [(at, used) for at, (used, _), _ in pools])
     yield counter(
         "quaestor_queue_calls_total",
-        "Calls that have ended, each once, by their result.",
+        "Finished calls by their result. A call counts once, even if it was retried.",
         [((*at, ("result", each.value)), row.count_calls(each)) for at, _, row in pools for each in CallResult],
     )
-    for name, place in (("wait", "without a member"), ("work", "at members, if any has got it")):
+    for name, place in (("wait", "waiting for a slot"), ("work", "at members, if it has reached a member")):
         yield MetricFamily(
             name=f"quaestor_queue_call_{name}_seconds",
             type=MetricType.HISTOGRAM,
-            help=f"Time that each of these calls has spent {place}.",
+            help=f"Time that each finished call has spent {place}.",
             samples=[
                 sample for at, _, row in pools for sample in list_samples(at, CALL_DURATION_BUCKETS, getattr(row, name))
             ],
@@ -269,17 +269,17 @@ def _build_calls(members: Mapping[str, Labels], loads: Sequence[LoadView]) -> It
     ]
     yield counter(
         "quaestor_member_calls_total",
-        "Ended calls of a member, as it or its clients have reported them to a balancer.",
+        "Finished calls of a member, as the member or its clients have reported them to a balancer.",
         [(labels, ended) for labels, ended, _ in counted],
     )
     yield counter(
         "quaestor_member_failed_calls_total",
-        "Calls of a member that failed, and not because of their caller.",
+        "Failed calls of a member, not counting errors that the caller has caused.",
         [(labels, failed) for labels, _, failed in counted],
     )
     yield gauge(
         "quaestor_member_ejected",
-        "Whether a member is ejected because its error rate is far above that of its siblings: 1 or 0.",
+        "Whether a member is ejected because it fails far more calls than the other members: 1 or 0.",
         [(labels, each.ejected_at is not None) for labels, each in located],
     )
 
@@ -287,7 +287,7 @@ def _build_calls(members: Mapping[str, Labels], loads: Sequence[LoadView]) -> It
 def _build_cluster(tree: TreeView, measurements: HostMeasurements) -> Iterator[MetricFamily]:
     yield gauge(
         "quaestor_host_joined",
-        "Whether this host reaches another host of the cluster: 1 or 0.",
+        "Whether this host reaches the host that the label names: 1 or 0.",
         [
             ((("host", host.name),), host.state == HostConnectionState.JOINED)
             for host in measurements.hosts
@@ -302,7 +302,7 @@ def _build_cluster(tree: TreeView, measurements: HostMeasurements) -> Iterator[M
     if tree.change is not None:
         yield gauge(
             "quaestor_configuration_result",
-            "How the last configuration has turned out: 1 for its result, 0 for the others.",
+            "Result of the latest configuration: 1 for its actual result, 0 for the other results.",
             [((("result", result.value),), tree.change.result == result) for result in ConfigurationOutcome],
         )
     for at, name, phrase in ((0, "before", "begins to be valid"), (1, "after", "expires")):
@@ -330,14 +330,14 @@ def _build_balancer(tree: TreeView, read_counters: CounterFileReader) -> Iterato
     yield MetricFamily(
         name="quaestor_discover_duration_seconds",
         type=MetricType.HISTOGRAM,
-        help="Duration of the balancer's answers to clients; the count is the number of answers.",
+        help="Time that the balancer takes to respond to a discovery request. The count is the number of responses.",
         samples=[
             sample for labels, counters in parts for sample in list_samples(labels, DISCOVER_LATENCY_BUCKETS, counters)
         ],
     )
     yield counter(
         "quaestor_discover_empty_total",
-        "Answers of the balancer without any location.",
+        "Responses of the balancer to discovery requests that contain no location.",
         [(labels, _get_count(counters, NO_LOCATION_ANSWER_COUNTER_INDEX)) for labels, counters in parts],
     )
 

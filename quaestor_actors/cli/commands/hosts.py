@@ -68,7 +68,7 @@ def _add_maintenance_options(command: Callable[..., Any]) -> Callable[..., Any]:
 )
 @_add_maintenance_options
 def drain(host: str, name: str | None, *, force: bool, timeout_s: float, by: str) -> None:
-    """Empty a host, and wait until it may be switched off.
+    """Move all work off a host, and wait until it may be switched off.
 
     Its members leave discovery, and finish their calls and runs. Its floating members move, and other hosts take over
     its groups and etcd. The host stays drained until `quaestor hosts undrain`, also across a reboot.

@@ -11,7 +11,7 @@ import unicodedata
 from collections.abc import Mapping, Sequence
 from itertools import takewhile
 from pathlib import Path, PurePath
-from typing import Any
+from typing import Any, get_args
 
 import click
 
@@ -34,7 +34,13 @@ from quaestor_actors.core.placeholders import (
 )
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, MAX_MEMBERS, WORKER
 from quaestor_actors.errors import OperationError
-from quaestor_actors.operations.views.starter import InitialConfig, list_starter_warnings, render_initial_config
+from quaestor_actors.operations.views.starter import (
+    GATEWAY_PORT,
+    InitialConfig,
+    PoolProtocol,
+    list_starter_warnings,
+    render_initial_config,
+)
 from quaestor_actors.util.directory_names import find_current_directory
 
 EXAMPLE_COMMAND = f"quaestor init --service Greeter -- python server.py {PORT_PLACEHOLDER}"
@@ -78,11 +84,16 @@ class _CommandWithProgram(click.Command):
 
 @click.command(cls=_CommandWithProgram, context_settings={"allow_interspersed_args": False})
 @click.option(
+    "--pool",
+    type=click.Choice(get_args(PoolProtocol)),
+    help=f"Give each call to the first free member. With http, clients connect to port {GATEWAY_PORT}.",
+)
+@click.option(
     "--service",
     "services",
     multiple=True,
     metavar="NAME",
-    help="A gRPC service of the program to check and balance. Can be repeated.",
+    help="A gRPC service of the program to check and balance. Can be repeated. With --pool, the pool's name.",
 )
 @click.option(
     "--count", type=click.IntRange(1, MAX_MEMBERS), default=1, show_default=True, help="Number of members to run."
@@ -90,17 +101,25 @@ class _CommandWithProgram(click.Command):
 @directory_option
 @force_option
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- COMMAND...")
-def init(command: tuple[str, ...], *, services: tuple[str, ...], count: int, directory: Path, force: bool) -> None:
+def init(
+    command: tuple[str, ...],
+    *,
+    pool: PoolProtocol | None,
+    services: tuple[str, ...],
+    count: int,
+    directory: Path,
+    force: bool,
+) -> None:
     """Write a configuration that runs COMMAND, with comments on the keys that most services need.
 
     {Port} in COMMAND stands for the port of each member, and {MemberNumber} for its number. If the program reads its
     port from a variable, write: -- PORT={Port} node server.js. With --service, clients find the program through the
-    balancer.
+    balancer. With --pool, their calls also wait in a queue, and each member gets one call at a time.
 
-    The health check is gRPC's with --service, `tcp` without it, and `none` if COMMAND has no {Port}. For well-known
-    programs, the command adds the keys that they need, such as `neverRunTwice`, the stop signal or `probe: notify`.
+    The health check is `tcp`. It is gRPC's with --service and without --pool, and `none` if COMMAND has no {Port}. For
+    well-known programs, the command adds the keys that they need, such as `neverRunTwice` or the stop signal.
 
-    Example: quaestor init --service Greeter --count 3 -- python server.py {Port}
+    Example: quaestor init --pool http --count 3 -- uvicorn app:app --port {Port}
     """
     # Only this command needs the package of the configuration, and only when it runs.
     from quaestor_actors.config import LOAD_BALANCER_FILE
@@ -113,6 +132,7 @@ def init(command: tuple[str, ...], *, services: tuple[str, ...], count: int, dir
         command,
         services=services,
         count=count,
+        pool=pool,
         directory=absolute_directory,
         environ=os.environ,
         balancer_file=balancer_files[0].name if balancer_files else "",
@@ -137,6 +157,7 @@ def build_initial_config(
     count: int,
     directory: Path,
     environ: Mapping[str, str],
+    pool: PoolProtocol | None = None,
     balancer_file: str = "",
 ) -> InitialConfig:
     """Return the initial configuration that runs the given command as an agent.
@@ -157,15 +178,17 @@ def build_initial_config(
     words = command[len(assignments) :]
     if not words:
         raise click.UsageError(f"name the command that runs your service, as in: {EXAMPLE_COMMAND}")
+    agent = _name_agent(words, services)
     starter = InitialConfig(
         cluster=_name_cluster(directory),
-        agent=_name_agent(words, services),
+        agent=agent,
         program=_resolve_program(words[0], directory=directory, here=here, environ=environ),
         arguments=words[1:],
         variables=tuple((found[1], found[2]) for found in assignments),
         working_directory=_make_relative(directory, here, here=here),
-        services=tuple(dict.fromkeys(services)),
+        services=tuple(dict.fromkeys(services or ([agent] if pool else []))),
         count=count,
+        pool=pool,
         balancer_file=balancer_file,
         stateful_program=detect_single_instance_program(words),
         needs=detect_program_needs(words),
@@ -210,6 +233,13 @@ def _validate(starter: InitialConfig) -> None:
             f"as in `python server.py {PORT_PLACEHOLDER}` or "
             f"`PORT={PORT_PLACEHOLDER} node server.js`: without it the cluster does not know where "
             f"{starter.services[0]} is"
+        )
+    if starter.pool and len(starter.services) > 1:
+        raise click.UsageError("a pool has one name, which covers all methods of its server; pass --service only once")
+    if starter.pool and starter.balancer_file:
+        raise click.UsageError(
+            f"--pool sets up the balancer, as {starter.balancer_file} does already; move that file away, "
+            "or choose another directory with -c"
         )
 
 

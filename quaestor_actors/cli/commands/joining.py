@@ -154,7 +154,7 @@ def join(*, text: str, directory: Path, no_start: bool, timeout_s: float) -> Non
 @_timeout_option
 @cluster_option
 def remove(*, host: str, force: bool, timeout_s: float, name: str | None) -> None:
-    """Remove another host, whether it runs or not.
+    """Remove another host from the cluster, even if it is down.
 
     A running host is drained, and then stops with all its members. The host leaves etcd, and each other host removes
     it from its configuration. The command changes nothing if etcd would lose its majority.

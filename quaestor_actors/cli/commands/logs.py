@@ -97,8 +97,8 @@ def logs(  # noqa: PLR0913 - one for each option
     SELECTOR is a member (Worker/2) or an agent (Worker, Worker/*). It covers all hosts unless you name one
     (Worker/2@a3). Without SELECTOR, the command shows the last lines of all members.
 
-    Lines of several members are sorted by time, and start with the member's name. Members write their log files
-    directly, and quaestor checks the files every second. So a line gets the time of the last write in the same second.
+    Lines of several members are sorted by time, and start with the member's name. The log files have no times,
+    so quaestor checks the files every second. A line gets the time of the last write in the same second.
 
     Example: quaestor logs Worker --since 03:15 --grep 'timeout|refused'
     """

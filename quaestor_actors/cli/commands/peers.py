@@ -17,7 +17,7 @@ from quaestor_actors.operations.views.peers import PeerRow
 from quaestor_actors.operations.views.problems import wrap_text
 
 
-@click.command("hand-over", short_help="Make another member the leader.")
+@click.command("hand-over", short_help="Make another peer the leader of a group.")
 @click.argument("group", shell_complete=complete_group_names)
 @click.argument("member", required=False, shell_complete=complete_peer_names)
 def hand_over(group: str, member: str | None) -> None:

@@ -183,7 +183,7 @@ async def _watch_stores(
     raise AssertionError("only an error ends a watch")
 
 
-@registry.command("remove", short_help="Remove one entry.")
+@registry.command("remove", short_help="Remove one location from the registry.")
 @click.argument("what", nargs=-1, required=True, metavar="SERVICE HOST:PORT | KEY")
 @click.option("--scope", metavar="NAME", help="Scope of the entry. Default: none.")
 @click.option(

@@ -38,14 +38,14 @@ from quaestor_actors.core.spec import (
     XdsSpec,
 )
 
-_LISTEN_ADDRESS_DESCRIPTION: Final = "the address on which the [balancer](balancing.md) listens"
+_LISTEN_ADDRESS_DESCRIPTION: Final = "the address and the port on which the [balancer](balancing.md) listens"
 
 
 class XdsKeys(SectionKeys):
     """The keys of `xds` in `loadBalancerConfig`."""
 
     port: ConfigKey[Port | None] = ConfigKey(
-        None, "the port for xDS clients", default_text="required", fills={XdsSpec: "port"}
+        None, "the port on which the balancer serves xDS clients", default_text="required", fills={XdsSpec: "port"}
     )
 
 
@@ -53,28 +53,36 @@ class DnsKeys(SectionKeys):
     """The keys of `dns` in `loadBalancerConfig`."""
 
     port: ConfigKey[Port | None] = ConfigKey(
-        None, "the port for DNS queries", default_text="required", fills={DnsSpec: "port"}
+        None, "the port on which the balancer answers DNS queries", default_text="required", fills={DnsSpec: "port"}
     )
-    host: ConfigKey[HostName] = ConfigKey("127.0.0.1", "the address to listen on", fills={DnsSpec: "host"})
-    domain: ConfigKey[DnsDomain] = ConfigKey("quaestor", "the domain of the services", fills={DnsSpec: "domain"})
+    host: ConfigKey[HostName] = ConfigKey(
+        "127.0.0.1", "the address on which the balancer listens for DNS queries", fills={DnsSpec: "host"}
+    )
+    domain: ConfigKey[DnsDomain] = ConfigKey(
+        "quaestor",
+        "the DNS domain of the services. With the default, the service `web` has the name `web.quaestor`",
+        fills={DnsSpec: "domain"},
+    )
 
 
 class GatewayKeys(SectionKeys):
     """The keys of `gateway` in one of the `services`."""
 
     port: ConfigKey[Port | None] = ConfigKey(
-        None, "the port for HTTP callers", default_text="required", fills={GatewaySpec: "port"}
+        None, "the port on which the gateway serves HTTP clients", default_text="required", fills={GatewaySpec: "port"}
     )
-    host: ConfigKey[HostName] = ConfigKey("127.0.0.1", "the gateway's address", fills={GatewaySpec: "host"})
+    host: ConfigKey[HostName] = ConfigKey(
+        "127.0.0.1", "the address on which the gateway listens", fills={GatewaySpec: "host"}
+    )
     max_wait_seconds: ConfigKey[PositiveSeconds] = ConfigKey(
         300.0,
-        "a request that has waited so long for a member gets 504",
-        details="The agent's `maxCallSeconds` limits its time at the member",
+        "how long a request may wait for a free member. After that time, the gateway responds with status 504",
+        details="The agent's `maxCallSeconds` limits the request's time at the member",
         fills={GatewaySpec: "max_wait_s"},
     )
     max_body_megabytes: ConfigKey[Megabytes] = ConfigKey(
         2_000,
-        "a request with a larger body gets 413. 0: no limit",
+        "the largest request body that the gateway accepts. A larger request gets status 413. 0 means no limit",
         fills={GatewaySpec: "max_body_bytes"},
         unit=BYTES_PER_MEGABYTE,
         is_zero_unset=True,
@@ -86,47 +94,51 @@ class BalancingKeys(SectionKeys):
 
     queue: ConfigKey[bool] = ConfigKey(
         False,
-        "calls wait in [one queue](balancing.md#the-queue) until a member has a free slot",
+        "if true, the service's calls wait in [one queue](balancing.md#the-queue) until a member has a free slot",
         details="It cannot be combined with `affinityKey`, `sameHostFirst` or several `frontends`",
         fills={ServiceSpec: "has_queue"},
     )
     max_waiting_calls: ConfigKey[CallCount] = ConfigKey(
         1_000,
-        "how many calls of one client [may wait](balancing.md#who-is-next) in the queue, and how many clients",
-        details="From 1 to 100,000. Further calls fail at once. Background calls do not count",
+        "how many calls of one client [may wait](balancing.md#limiting-the-number-of-waiting-calls) in the queue, and "
+        "also how many clients may have waiting calls. Further calls fail at once",
+        details="It is from 1 to 100,000. Background calls do not count",
         fills={ServiceSpec: "max_waiting_calls"},
     )
     gateway: ConfigKey[Subsection | None] = ConfigKey(
         None,
-        "a [gateway](http.md#the-gateway) by which HTTP callers use the queue: `{port: 8000}`",
+        "turns on a [gateway](http.md#the-gateway), a proxy through which HTTP clients use the service's queue: "
+        "`{port: 8000}`",
         section=GatewayKeys,
     )
     affinity_key: ConfigKey[MetadataKey | None] = ConfigKey(
         None,
-        "a metadata key. Calls with the same value go to the same member",
-        details="It must not begin with `grpc-` or end with `-bin`",
+        "a key of the calls' gRPC metadata, such as `session-id`. Calls with the same value for this key go to the "
+        "same member",
+        details="The key must not begin with `grpc-` or end with `-bin`",
         fills={ServiceSpec: "affinity_key"},
     )
     same_host_first: ConfigKey[bool] = ConfigKey(
         False,
-        "calls go to members on the client's host until those are full",
+        "if true, calls go to the members on the client's own host, until those members are full",
         details="It cannot be combined with `affinityKey`",
         fills={ServiceSpec: "same_host_first"},
     )
     slow_start_seconds: ConfigKey[Seconds] = ConfigKey(
         0.0,
-        "the time in which a new member reaches its full share of the calls",
+        "the time over which a new member's share of the calls grows to a full share. 0 gives it a full share at once",
         fills={ServiceSpec: "slow_start_s"},
     )
     request_capacity: ConfigKey[Capacity | None] = ConfigKey(
         None,
-        "the capacity of each member that reports none",
-        details="With it, `DiscoverTopServices` offers such members",
+        "the number of calls that a member can work on at once, for members that do not report their capacity. "
+        "Without this key, quaestor assumes 4",
+        details="`DiscoverTopServices` offers members without load reports only if this key is set",
         fills={ServiceSpec: "request_capacity"},
     )
     xds_retries: ConfigKey[XdsRetries] = ConfigKey(
         4,
-        "how often an xDS client repeats a call at most, from 0 to 4",
+        "the largest number of retries that an xDS client makes for one call, from 0 to 4",
         fills={ServiceSpec: "xds_retries"},
     )
 
@@ -140,63 +152,75 @@ class LoadBalancerKeys(SectionKeys):
     port: ConfigKey[Port] = ConfigKey(5150, _LISTEN_ADDRESS_DESCRIPTION, fills={BalancerSpec: "port"})
     frontends: ConfigKey[FrontendCount] = ConfigKey(
         1,
-        "the number of [balancer processes](balancing.md#several-frontends), or `auto` for one per CPU",
-        details="They share the port",
+        "the number of [balancer processes](balancing.md#several-balancer-processes), or `auto` for one process per "
+        "CPU",
+        details="The processes share the port",
         fills={BalancerSpec: "frontends"},
     )
     certificate: ConfigKey[FileName | None] = ConfigKey(
-        None, "PEM files for [TLS](security.md#tls) from clients", fills={BalancerSpec: "certificate"}
+        None,
+        "the PEM files with the certificate and the private key that turn on [TLS](security.md#tls) between clients "
+        "and the balancer",
+        fills={BalancerSpec: "certificate"},
     )
     private_key_file: ConfigKey[FileName | None] = ConfigKey(
         None, certificate.meaning, fills={BalancerSpec: "private_key_file"}
     )
     enforce_mutual_tls: ConfigKey[bool] = ConfigKey(
         False,
-        "clients must present a certificate from a CA in `caCertificateFile`",
+        "if true, the balancer accepts only clients that present a certificate from a CA in `caCertificateFile`",
         fills={BalancerSpec: "enforce_mutual_tls"},
     )
     ca_certificate_file: ConfigKey[FileName | None] = ConfigKey(
         None,
-        "the CA certificates for clients and services, as PEM",
+        "a PEM file with the CA certificates by which the balancer verifies clients and servers",
         default_text="the system's CAs",
         fills={BalancerSpec: "ca_certificate_file"},
     )
     service_response_timeout_seconds: ConfigKey[PositiveSeconds] = ConfigKey(
         2.0,
-        "the balancer leaves out a location that takes longer to answer",
-        details="It keeps a busy one if there is no other",
+        "how long a server has to respond to the balancer. The balancer stops offering a server that takes longer",
+        details="The balancer keeps offering a busy server if the service has no other",
         fills={BalancerSpec: "response_timeout_s"},
     )
     recently_used_timeout_seconds: ConfigKey[Seconds] = ConfigKey(
         5.0,
-        "how long a location ranks lower after a client has got it",
-        details="It ranks after others with the same load, and with `ranking: original` after all others",
+        "how long a location ranks lower after the balancer has given it to a client",
+        details="The location ranks after other locations with the same load. With `ranking: original`, it ranks "
+        "after all other locations",
         fills={BalancerSpec: "recently_used_timeout_s"},
     )
     ranking: ConfigKey[RankingName] = ConfigKey(
         "least_loaded",
-        "the [order of locations](balancing.md#ranking): `least_loaded`, `original`, or a plug-in",
+        "how the balancer [orders the locations](balancing.md#ranking) that it returns: `least_loaded`, `original`, "
+        "or a plug-in",
         details="A plug-in is the name of an entry point, or `package.module:Class`",
         fills={BalancerSpec: "ranking"},
     )
     load_report_max_age_seconds: ConfigKey[PositiveSeconds] = ConfigKey(
-        60.0, "a location's load is unknown if its last report is older", fills={BalancerSpec: "load_report_max_age_s"}
+        60.0,
+        "how long a load report stays valid. If a location's last report is older, its load counts as unknown",
+        fills={BalancerSpec: "load_report_max_age_s"},
     )
     metrics: ConfigKey[Subsection | None] = ConfigKey(
-        None, "as in [`clusterConfig`](#clusterconfig), for a balancer that runs alone", section=MetricsKeys
+        None,
+        "turns on the metrics of a balancer that runs without a cluster. It has the same keys as `metrics` in "
+        "[`clusterConfig`](#clusterconfig)",
+        section=MetricsKeys,
     )
     xds: ConfigKey[Subsection | None] = ConfigKey(
         None,
-        "the control plane for [xDS clients](xds.md): `{port: 18000}`",
+        "turns on the control plane for [xDS clients](xds.md): `{port: 18000}`",
         fills={BalancerSpec: "xds"},
         section=XdsKeys,
     )
     dns: ConfigKey[Subsection | None] = ConfigKey(
-        None, "the [DNS server](dns.md): `{port: 5353}`", fills={BalancerSpec: "dns"}, section=DnsKeys
+        None, "turns on the [DNS server](dns.md): `{port: 5353}`", fills={BalancerSpec: "dns"}, section=DnsKeys
     )
     services: ConfigKey[Mapping[ScopedServiceName, Subsection]] = ConfigKey(
         {},
-        "[how single services are balanced](balancing.md), by `NAME` or `SCOPE/NAME`",
+        "the [balancing settings](balancing.md) of individual services. Each key is a service's name, as `NAME` or "
+        "`SCOPE/NAME`",
         details="An example is `{Greeter: {slowStartSeconds: 30}}`. `check` warns of a name that no agent offers. "
         "With etcd, other clusters may offer it, so `check` warns only if the name resembles one of an "
         "agent's services",

@@ -59,7 +59,7 @@ class ActorKeys(SectionKeys):
 
     class_name: ConfigKey[ClassName | None] = ConfigKey(
         None,
-        "the actor's class, as `package.module:Class`",
+        "the actor's Python class, as `package.module:Class`",
         details="It is a subclass of `quaestor_actors.actor.Actor`. quaestor finds it in its own environment, in "
         "PYTHONPATH, or in the configuration's directory",
         name="class",
@@ -69,39 +69,40 @@ class ActorKeys(SectionKeys):
     )
     settings: ConfigKey[Mapping[str, object]] = ConfigKey(
         {},
-        "the keyword arguments of the class",
+        "the keyword arguments with which quaestor creates an instance of the actor's class",
         fills={ActorSpec: "settings"},
         effect=ChangeEffect.REPLACE,
         display=ValueDisplayStyle.SECRET_BY_NAME,
     )
     hosts: ConfigKey[tuple[HostName, ...]] = ConfigKey(
         (),
-        "the hosts that run the actor, one on each",
+        "the hosts that run the actor. Each of these hosts runs one instance",
         details="It needs `hosts` in `clusterConfig`",
-        default_text="all with the required capabilities",
+        default_text="all hosts with the required capabilities",
         fills={ActorSpec: "hosts"},
     )
     requires: ConfigKey[tuple[Capability, ...]] = ConfigKey(
         (),
-        "the capabilities that a host needs, such as `[camera]`",
-        details="The class may require further ones. It needs `hosts` in `clusterConfig`",
+        "the `capabilities` that a host must have to run the actor, such as `[camera]`",
+        details="The class may require further capabilities. The key needs `hosts` in `clusterConfig`",
         fills={ActorSpec: "requires"},
     )
     restart: ConfigKey[RestartType] = ConfigKey(
         RestartType.PERMANENT,
-        "`permanent` always restarts, `transient` except after `finish()`, `temporary` never",
+        "when quaestor restarts an actor that has stopped: `permanent` always, `transient` unless the actor has "
+        "called `finish()`, and `temporary` never",
         fills={ActorSpec: "restart"},
     )
     intensity: ConfigKey[RestartCount | None] = ConfigKey(
         None,
-        "the actor is given up after more than this many restarts within the period",
+        "the restart limit: the actor is given up if it needs more than `intensity` restarts within `periodSeconds`",
         default_text="no limit",
         fills={Intensity: "limit"},
     )
     period_seconds: ConfigKey[PositiveSeconds] = ConfigKey(60.0, intensity.meaning, fills={Intensity: "period_s"})
     essential: ConfigKey[bool] = ConfigKey(
         False,
-        "the cluster stops on this host with exit code 1 if the actor is given up",
+        "if true, the cluster stops on a host, with exit code 1, when the actor is given up there",
         fills={ActorSpec: "essential"},
     )
 
@@ -111,21 +112,21 @@ class HostKeys(SectionKeys):
 
     address: ConfigKey[HostAddress | None] = ConfigKey(
         None,
-        "the IPv4 address at which the other hosts reach it",
+        "the IPv4 address at which the other hosts reach the host",
         default_text="required",
         fills={HostSpec: "address"},
         effect=ChangeEffect.REFUSE,
     )
     admin_port: ConfigKey[Port] = ConfigKey(
         ADMIN_PORT,
-        "the [port](hosts.md#ports) of the host's actors",
-        details="Its peers daemon has that port plus 100",
+        "the [port](hosts.md#ports) on which the host's actors accept connections from other hosts and from commands",
+        details="The host's peers daemon has that port plus 100",
         fills={HostSpec: "admin_port"},
         effect=ChangeEffect.REFUSE,
     )
     capabilities: ConfigKey[tuple[Capability, ...]] = ConfigKey(
         (),
-        "labels that [actors](#actors) may require, such as `[camera, gpu]`",
+        "labels of the host, such as `[camera, gpu]`. An [actor](#actors) can name them in `requires`",
         fills={HostSpec: "capabilities"},
     )
 
@@ -135,33 +136,39 @@ class EtcdKeys(SectionKeys):
 
     hosts: ConfigKey[tuple[HostName, ...]] = ConfigKey(
         (),
-        "the hosts that run etcd",
-        details="The others only use it",
+        "the hosts that run an etcd node. With more than five hosts, you must choose some",
+        details="The other hosts only use etcd",
         default_text="all hosts, if there are at most five",
     )
-    port: ConfigKey[Port] = ConfigKey(2379, "the port for clients", effect=ChangeEffect.REPLACE)
+    port: ConfigKey[Port] = ConfigKey(2379, "the port on which etcd serves its clients", effect=ChangeEffect.REPLACE)
     peer_port: ConfigKey[Port | None] = ConfigKey(
         None,
-        "the port between etcd's members",
+        "the port on which the etcd nodes connect to each other",
         default_text="`port` plus 1",
         effect=ChangeEffect.REPLACE,
     )
     data_directory: ConfigKey[FileName | None] = ConfigKey(
         None,
-        "etcd's [data directory](etcd.md#data)",
+        "the directory in which etcd [keeps its data](etcd.md#data)",
         details="It also holds this host's certificate",
         default_text="`/var/lib/quaestor/CLUSTER/etcd-PORT` for root",
         effect=ChangeEffect.REPLACE,
     )
     lease_ttl_seconds: ConfigKey[LeaseSeconds] = ConfigKey(
-        10.0, "the time after which a lost host's entries vanish", details="It is from 2 to 3600"
+        10.0,
+        "the time after which a lost host's lease in etcd expires. The host's locations then leave the registry, and "
+        "its floating members move",
+        details="It is from 2 to 3600",
     )
     executable_path: ConfigKey[FileName | None] = ConfigKey(
-        None, "the program", default_text="the [machine's etcd](etcd.md#versions)", effect=ChangeEffect.REPLACE
+        None,
+        "the etcd program that the cluster runs",
+        default_text="the [machine's etcd](etcd.md#versions)",
+        effect=ChangeEffect.REPLACE,
     )
     command_line_arguments: ConfigKey[Arguments] = ConfigKey(
         "",
-        "further arguments, which override quaestor's own",
+        "further arguments for etcd, which override the arguments that quaestor passes",
         details="An example is `--quota-backend-bytes=8000000000`",
         effect=ChangeEffect.REPLACE,
     )
@@ -170,10 +177,12 @@ class EtcdKeys(SectionKeys):
 class MetricsKeys(SectionKeys):
     """The keys of `metrics` in `clusterConfig` or `loadBalancerConfig`."""
 
-    port: ConfigKey[Port | None] = ConfigKey(None, "the port", default_text="required", fills={MetricsSpec: "port"})
+    port: ConfigKey[Port | None] = ConfigKey(
+        None, "the port on which the metrics are served", default_text="required", fills={MetricsSpec: "port"}
+    )
     host: ConfigKey[HostName] = ConfigKey(
         "127.0.0.1",
-        "the address to listen on. The endpoint has no authentication",
+        "the address on which the metrics are served. The endpoint has no authentication",
         fills={MetricsSpec: "host"},
     )
 
@@ -181,33 +190,39 @@ class MetricsKeys(SectionKeys):
 class ApiKeys(SectionKeys):
     """The keys of `api` in `clusterConfig`."""
 
-    port: ConfigKey[Port | None] = ConfigKey(None, "the port", default_text="required", fills={ApiSpec: "port"})
+    port: ConfigKey[Port | None] = ConfigKey(
+        None, "the port of the HTTP API and the web page", default_text="required", fills={ApiSpec: "port"}
+    )
     host: ConfigKey[HostName] = ConfigKey(
         "127.0.0.1",
-        "the address to listen on. Set a certificate before you open it to a network",
+        "the address on which the API listens. Set `certificate` before you open the API to a network",
         fills={ApiSpec: "host"},
     )
     host_names: ConfigKey[tuple[HostName, ...]] = ConfigKey(
         (),
-        "further host names that the API accepts in requests",
+        "further host names by which clients may address the API in their requests",
         fills={ApiSpec: "host_names"},
     )
     url: ConfigKey[PageAddress | None] = ConfigKey(
         None,
-        "the address at which people open the page, for links in alerts",
+        "the URL at which people open the web page. Alerts use it for their links",
         details="An example is `https://ops.example.org/quaestor/` behind a proxy. `quaestor api --page` also links "
         "to it, and its host counts as one of `hostNames`",
         default_text="the API's own address",
         fills={ApiSpec: "public_url"},
     )
     certificate: ConfigKey[FileName | None] = ConfigKey(
-        None, "PEM files for [TLS](security.md#tls)", fills={ApiSpec: "certificate"}
+        None,
+        "the PEM files with the certificate and the private key that turn on [TLS](security.md#tls) for the API",
+        fills={ApiSpec: "certificate"},
     )
     private_key_file: ConfigKey[FileName | None] = ConfigKey(
         None, certificate.meaning, fills={ApiSpec: "private_key_file"}
     )
     tokens_file: ConfigKey[FileName | None] = ConfigKey(
-        None, "a private file with the [tokens of clients](api.md#tokens)", fills={ApiSpec: "tokens_file"}
+        None,
+        "a private file with the [tokens](api.md#tokens) by which clients of the API authenticate",
+        fills={ApiSpec: "tokens_file"},
     )
 
 
@@ -216,55 +231,66 @@ class ClusterKeys(SectionKeys):
 
     name: ConfigKey[Name | None] = ConfigKey(
         None,
-        "the cluster's name in commands and paths",
+        "the cluster's name. You pass it to `--cluster`, and it is part of the paths of the cluster's directories",
         default_text="required",
         fills={ClusterSpec: "name"},
         effect=ChangeEffect.REFUSE,
     )
     heart_beat_interval_seconds: ConfigKey[PositiveSeconds] = ConfigKey(
         30.0,
-        "the time between two health checks",
-        details="gRPC servers also push each change at once",
+        "the time between two health checks of a member, for agents without `probeIntervalSeconds`",
+        details="A gRPC server can also report each change of its health at once",
         fills={ClusterSpec: "heartbeat_interval_s"},
     )
     member_response_time_out_seconds: ConfigKey[PositiveSeconds] = ConfigKey(
-        5.0, "the deadline of one health check", fills={ClusterSpec: "response_timeout_s"}
+        5.0,
+        "how long a member has to answer a health check, for agents without `probeTimeoutSeconds`",
+        fills={ClusterSpec: "response_timeout_s"},
     )
     member_max_shutdown_time_seconds: ConfigKey[Seconds] = ConfigKey(
-        45.0, "the time from the stop signal to SIGKILL; 0 kills at once", fills={ClusterSpec: "shutdown_deadline_s"}
+        45.0,
+        "how long a member has to exit after the stop signal, before it gets SIGKILL, for agents without "
+        "`maxShutdownTimeSeconds`. 0 kills it at once",
+        fills={ClusterSpec: "shutdown_deadline_s"},
     )
     member_max_startup_retries: ConfigKey[RetryCount] = ConfigKey(
         25,
-        "a member is given up after this many failed starts in a row, or `never`",
+        "the number of failed starts in a row after which quaestor [gives up](supervision.md#giving-up) a member, or "
+        "`never`",
         fills={ClusterSpec: "startup_retries"},
         display=ValueDisplayStyle.LIMIT_OF_FAILURES,
     )
     member_ports: ConfigKey[PortRange | None] = ConfigKey(
         None,
-        "the [range](hosts.md#ports) for members without `ports`, such as `20000-20999`",
+        "the [range of ports](hosts.md#ports) from which members without fixed `ports` get their port, such as "
+        "`20000-20999`",
         default_text="any free port",
         fills={ClusterSpec: "member_ports"},
     )
     strategy: ConfigKey[Strategy] = ConfigKey(
         Strategy.ONE_FOR_ONE,
-        "the agents that [restart with one that gave up](supervision.md#strategies)",
-        details="`one_for_one` restarts no other, `one_for_all` all others, and `rest_for_one` those after it",
+        "which [other agents restart](supervision.md#strategies) when the cluster restarts an agent that was given "
+        "up: no others (`one_for_one`), all others (`one_for_all`), or the later agents (`rest_for_one`)",
         fills={ClusterSpec: "strategy"},
     )
     intensity: ConfigKey[RestartCount] = ConfigKey(
         0,
-        "how many times within the period the cluster restarts agents that gave up",
+        "the cluster restarts agents that were [given up](supervision.md#giving-up), at most `intensity` times within "
+        "`periodSeconds`. With an `intensity` of 0, it does not restart them",
         fills={Intensity: "limit"},
     )
     period_seconds: ConfigKey[PositiveSeconds] = ConfigKey(60.0, intensity.meaning, fills={Intensity: "period_s"})
     auto_shutdown: ConfigKey[AutoShutdown] = ConfigKey(
         AutoShutdown.NEVER,
-        "stops the cluster when `any_significant` or `all_significant` agents have done their work",
+        "stops the cluster when any agent (`any_significant`) or every agent (`all_significant`) with "
+        "`significant: true` has finished its work",
         details="The exit code is then 0",
         fills={ClusterSpec: "auto_shutdown"},
     )
     ca_certificate_file: ConfigKey[FileName | None] = ConfigKey(
-        None, "the [CA certificates](security.md#tls) for members, as PEM", default_text="the system's CAs"
+        None,
+        "a PEM file with the [CA certificates](security.md#tls) by which quaestor verifies members that use TLS",
+        default_text="the system's CAs",
     )
     log_level: ConfigKey[LogLevel] = ConfigKey(
         LogLevel.INFO,
@@ -273,14 +299,15 @@ class ClusterKeys(SectionKeys):
     )
     apply_changes: ConfigKey[ApplyChanges] = ConfigKey(
         ApplyChanges.AUTOMATIC,
-        "`automatic` applies a [changed file](changes.md) when you save it, `manual` at `quaestor apply`",
-        details="SIGHUP also applies it",
+        "when quaestor applies a [changed configuration file](changes.md): as soon as you save it (`automatic`), or "
+        "only when you run `quaestor apply` (`manual`)",
+        details="SIGHUP to the launcher also applies the file",
         fills={ClusterSpec: "apply_changes"},
     )
     failed_change: ConfigKey[FailedChange] = ConfigKey(
         FailedChange.ROLL_BACK,
-        "what follows a [failed change](changes.md#when-a-change-fails): `roll_back` or `pause`",
-        details="`roll_back` restores the last good configuration, and `pause` leaves all members as they are",
+        "what quaestor does when a [change fails](changes.md#when-a-change-fails): `roll_back` restores the last good "
+        "configuration, and `pause` leaves all members as they are",
         fills={ClusterSpec: "failed_change"},
     )
     hosts: ConfigKey[Mapping[HostLabel, Subsection]] = ConfigKey(
@@ -293,32 +320,35 @@ class ClusterKeys(SectionKeys):
     )
     allowed_networks: ConfigKey[tuple[Network, ...]] = ConfigKey(
         (),
-        "further networks that may connect to the actors, such as `10.0.0.0/24`",
+        "further networks from which the actors accept connections, such as `10.0.0.0/24`",
         details="Single addresses are allowed too",
-        default_text="the hosts alone",
+        default_text="only the hosts' addresses",
         fills={ClusterSpec: "allowed_networks"},
     )
     cookie_file: ConfigKey[FileName | None] = ConfigKey(
         None,
-        "the file with the secret that all hosts share",
-        default_text="`QUAESTOR_COOKIE`",
+        "the file with the [cookie](security.md#the-cookie), the secret that all hosts share",
+        default_text="the cookie in `QUAESTOR_COOKIE`",
         fills={ClusterSpec: "cookie_file"},
         effect=ChangeEffect.REFUSE,
     )
     etcd: ConfigKey[SubsectionOrBoolean] = ConfigKey(
         None,
-        "`true`, or [further keys](#etcd), for the cluster's [own etcd](etcd.md)",
-        details="It uses mutual TLS",
+        "makes the cluster run [its own etcd](etcd.md). The value is `true`, or a mapping with [further keys](#etcd)",
+        details="This etcd uses mutual TLS",
         section=EtcdKeys,
     )
     metrics: ConfigKey[Subsection | None] = ConfigKey(
         None,
-        "the endpoint for [Prometheus](metrics.md): `{port: 9150}`",
+        "turns on the endpoint with [metrics for Prometheus](metrics.md): `{port: 9150}`",
         fills={ClusterSpec: "metrics"},
         section=MetricsKeys,
     )
     api: ConfigKey[Subsection | None] = ConfigKey(
-        None, "the [HTTP API](#api): `{port: 5180}`", fills={ClusterSpec: "api"}, section=ApiKeys
+        None,
+        "turns on the [HTTP API](#api) and the web page: `{port: 5180}`",
+        fills={ClusterSpec: "api"},
+        section=ApiKeys,
     )
     notify: ConfigKey[Mapping[ReceiverName, Subsection]] = ConfigKey(
         {},

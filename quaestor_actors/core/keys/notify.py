@@ -34,21 +34,21 @@ class WebhookKeys(SectionKeys):
 
     url: ConfigKey[WebAddress | None] = ConfigKey(
         None,
-        "the URL, which may be a secret",
+        "the URL to which the webhook sends its requests. It may contain `{secret:NAME}`",
         default_text="required",
         fills={WebhookSpec: "url"},
         display=ValueDisplayStyle.SECRET,
     )
     headers: ConfigKey[Mapping[HeaderName, HeaderValue]] = ConfigKey(
         {},
-        'further headers, such as `{Authorization: "Bearer {secret:token}"}`',
+        'further HTTP headers of the requests, such as `{Authorization: "Bearer {secret:token}"}`',
         fills={WebhookSpec: "headers"},
         display=ValueDisplayStyle.SECRET_BY_NAME,
     )
     body: ConfigKey[object] = ConfigKey(
         None,
-        "the JSON document to send. It may contain placeholders such as `{Summary}`",
-        default_text="[the message](alerts.md#the-message)",
+        "the JSON document that the webhook sends. It may contain placeholders such as `{Summary}`",
+        default_text="[the standard message](alerts.md#the-message)",
         fills={WebhookSpec: "body"},
         display=ValueDisplayStyle.SECRET,
     )
@@ -58,25 +58,29 @@ class MailKeys(SectionKeys):
     """The keys of a receiver's `mail`."""
 
     host: ConfigKey[HostName | None] = ConfigKey(
-        None, "the SMTP server", default_text="required", fills={MailSpec: "host"}
+        None, "the host name or address of the SMTP server", default_text="required", fills={MailSpec: "host"}
     )
     port: ConfigKey[Port] = ConfigKey(
-        587, "the server's port. 465 uses TLS from the start, and others use STARTTLS", fills={MailSpec: "port"}
+        587,
+        "the port of the SMTP server. On port 465, quaestor uses TLS from the start, and on other ports STARTTLS",
+        fills={MailSpec: "port"},
     )
     sender: ConfigKey[MailAddress | None] = ConfigKey(
-        None, "the sender's address", name="from", default_text="required", fills={MailSpec: "sender"}
+        None, "the mail address of the sender", name="from", default_text="required", fills={MailSpec: "sender"}
     )
     to: ConfigKey[tuple[MailAddress, ...]] = ConfigKey(
-        (), "the recipients", default_text="required", fills={MailSpec: "to"}
+        (), "the mail addresses of the recipients", default_text="required", fills={MailSpec: "to"}
     )
     user: ConfigKey[UserName | None] = ConfigKey(
-        None, "the credentials. Write the password as `{secret:NAME}`", fills={MailSpec: "user"}
+        None,
+        "the user name and the password for the SMTP server. Write the password as `{secret:NAME}`",
+        fills={MailSpec: "user"},
     )
     password: ConfigKey[Password] = ConfigKey("", user.meaning, fills={MailSpec: "password"})
     use_tls: ConfigKey[bool] = ConfigKey(
         True,  # noqa: FBT003 - the default
-        "`false` sends in plain text",
-        details="Use that for a relay that has no TLS",
+        "if false, quaestor sends the mail without encryption",
+        details="Use `false` for a relay that has no TLS",
         name="useTLS",
         fills={MailSpec: "use_tls"},
     )
@@ -87,51 +91,52 @@ class NotifyKeys(SectionKeys):
 
     program: ConfigKey[CommandText] = ConfigKey(
         "",
-        "a command that gets each message as JSON on its standard input",
+        "a command that quaestor runs for each alert. It gets the alert as JSON on its standard input",
         details="It runs as the cluster's user",
         fills={ReceiverSpec: "program"},
         display=ValueDisplayStyle.COMMAND_LINE,
     )
     webhook: ConfigKey[Subsection | None] = ConfigKey(
         None,
-        "sends an HTTP request for each message",
+        "makes quaestor send an HTTP request for each alert",
         fills={ReceiverSpec: "webhook"},
         section=WebhookKeys,
     )
     mail: ConfigKey[Subsection | None] = ConfigKey(
         None,
-        "sends a mail for each message",
+        "makes quaestor send a mail for each alert",
         fills={ReceiverSpec: "mail"},
         section=MailKeys,
     )
     secrets_file: ConfigKey[FileName | None] = ConfigKey(
         None,
-        "a private file with a line `NAME SECRET` for each `{secret:NAME}`",
-        details="Such a secret may stand in `webhook` and `mail`",
+        "a private file with the receiver's secrets. A line `NAME SECRET` gives the value of `{secret:NAME}` in "
+        "`webhook` and `mail`",
         fills={ReceiverSpec: "secrets_file"},
     )
     incidents: ConfigKey[tuple[IncidentKind, ...]] = ConfigKey(
         (),
-        "the [kinds of incidents](alerts.md) to report",
+        "the [kinds of incidents](alerts.md#incidents) about which the receiver gets alerts",
         details="They are `given_up`, `unhealthy`, `host_lost`, `etcd_away`, `etcd_space`, `deploy_failed`, "
         "`certificate` and `job_failed`",
-        default_text="all",
+        default_text="all kinds",
         fills={ReceiverSpec: "incidents"},
     )
     agents: ConfigKey[tuple[Name, ...]] = ConfigKey(
         (),
-        "the agents and actors whose incidents are reported",
+        "limits the receiver's alerts to the incidents of these agents and actors. The receiver then gets no alerts "
+        "about hosts, disks, etcd or failed changes",
         default_text="all incidents",
         fills={ReceiverSpec: "agents"},
     )
     unhealthy_seconds: ConfigKey[Seconds] = ConfigKey(
         60.0,
-        "how long a member, a host or etcd must be down before that is an incident",
+        "how long a member, a host or etcd must be down before the receiver gets an alert",
         fills={ReceiverSpec: "unhealthy_s"},
     )
     repeat_seconds: ConfigKey[PositiveSeconds | None] = ConfigKey(
         None,
-        "the time after which the alert about an open incident is [repeated](alerts.md#repeats)",
-        default_text="no repeats",
+        "the interval at which quaestor [sends the alert again](alerts.md#repeats) while an incident is still open",
+        default_text="no repeated alerts",
         fills={ReceiverSpec: "repeat_s"},
     )

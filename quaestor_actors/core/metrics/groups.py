@@ -19,9 +19,9 @@ _OWN_ETCD = "own"
 """The label of the etcd that the peers daemon itself runs for groups on one machine."""
 
 _COUNTERS: dict[Literal["messages", "messages_failed", "state_changes"], str] = {
-    "messages": "Messages of members of this host to their group that have arrived.",
-    "messages_failed": "Messages of members of this host to their group that have not arrived, or got no answer.",
-    "state_changes": "Changes of a group's shared states by members of this host.",
+    "messages": "Messages that peers on this host have sent to their group, and that have arrived.",
+    "messages_failed": "Messages that peers on this host have sent, and that did not arrive or got no response.",
+    "state_changes": "Changes of a group's shared states that peers on this host have made.",
 }
 
 
@@ -32,7 +32,7 @@ def build_group_metric_families(snapshot: DaemonSnapshot) -> Iterator[MetricFami
     groups = [group for store in stores for group in store["groups"] if any(peer["is_here"] for peer in group["peers"])]
     yield gauge(
         "quaestor_peer_leads",
-        "Whether a member of this host leads its group: 1 or 0.",
+        "Whether a peer on this host leads its group: 1 or 0.",
         [
             ((("group", group["group"]), ("member", peer["identifier"])), peer["role"] == PeerRole.LEADS)
             for group in groups
@@ -43,7 +43,7 @@ def build_group_metric_families(snapshot: DaemonSnapshot) -> Iterator[MetricFami
     )
     yield gauge(
         "quaestor_peer_members",
-        "Members of a group, on all hosts.",
+        "Peers of a group, on all hosts.",
         [((("group", group["group"]),), len(group["peers"])) for group in groups],
     )
     yield counter(
@@ -65,13 +65,13 @@ def build_group_metric_families(snapshot: DaemonSnapshot) -> Iterator[MetricFami
     )
     yield gauge(
         "quaestor_peer_etcd_answers",
-        "Whether an etcd of groups answers: 1 or 0.",
+        "Whether an etcd that groups use responds: 1 or 0.",
         [(_label_store(store), store["trouble"] is None) for store in stores],
     )
     yield from _build_space(stores)
     yield gauge(
         "quaestor_peer_host_answers",
-        "Whether another host that keeps an etcd together with this one answers: 1 or 0.",
+        "Whether another host of the groups' built-in etcd responds: 1 or 0.",
         [
             ((("host", host["address"]),), host["state"] != EtcdHostState.LOST)
             for store in stores

@@ -6,6 +6,7 @@ import json
 import re
 import shlex
 from collections.abc import Sequence
+from typing import Literal
 
 from quaestor_actors.core.agent.known_programs import ProgramNeeds
 from quaestor_actors.core.placeholders import MEMBER_NUMBER_PLACEHOLDER, PORT_PLACEHOLDER
@@ -13,21 +14,30 @@ from quaestor_actors.util.data_classes import dataclass
 
 BALANCER_PORT = 5150
 FIRST_MEMBER_PORT = 5161
+GATEWAY_PORT = 8000
+
+PoolProtocol = Literal["grpc", "http"]
 
 _YAML_KEYWORDS = frozenset({"true", "false", "yes", "no", "on", "off", "null", "y", "n"})
 
 _NOTIFY_PROBE = "    probe: notify  # the program itself reports when it is ready"
 _STARTUP_WAIT = "    startupWaitSeconds: 30  # a new member must serve within this time, also on a busy machine"
 _CHECK_TIMING = (
-    _STARTUP_WAIT,
     "    probeIntervalSeconds: 5",
     "    failureThreshold: 3  # a member is replaced after this many failed checks in a row",
+)
+_POOL_LIMITS = (
+    "    startupWaitSeconds: 300  # a new member must serve within this time, including the loading of a model",
+    "    maxCallSeconds: 120  # a call that runs longer counts as stuck: it fails, and its process is replaced",
+    "    settleSeconds: 30  # how long a deploy watches the first new member; leave time for 20 calls",
+    "    # minProcessCount: 0  # only so many members run all the time, and the others while calls wait",
+    "    # recyclingMemoryMegabytes: 4000  # a member that grows beyond this is replaced, between two calls",
 )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InitialConfig:
-    """A first configuration, which runs one program, and a balancer if that has gRPC services."""
+    """A first configuration, which runs one program, and a balancer if the program has services."""
 
     cluster: str
     agent: str
@@ -37,6 +47,8 @@ class InitialConfig:
     working_directory: str = "."
     services: tuple[str, ...] = ()
     count: int = 1
+    pool: PoolProtocol | None = None
+    """What the program speaks, if its only service gets a queue."""
     balancer_file: str = ""
     """An existing file that configures the balancer, if any."""
     stateful_program: str | None = None
@@ -93,20 +105,20 @@ def render_initial_config(starter: InitialConfig) -> str:
         *_render_variables(starter.variables),
         f"    workingDirectory: {_format_scalar(starter.working_directory)}  # relative to this file",
         f"    processCount: {starter.count}",
-        *_render_probe(starter),
+        *(_render_probe(starter) if starter.pool is None else _render_pool_agent(starter)),
         *_render_surge(starter),
         *([] if starter.needs is None else _render_stop(starter.needs)),
         "    # clusterShutdownAction: None  # members keep serving while quaestor is down; Kill stops them with it",
         *([] if starter.variables else ["    # environmentVariables: {LOG_LEVEL: debug}"]),
         *(
             ["    drainSeconds: 10  # time for open calls before the stop signal; keep it above your longest call"]
-            if starter.services
+            if starter.services and starter.pool is None
             else []
         ),
         "    # maxShutdownTimeSeconds: 45  # time for running work after the stop signal; then SIGKILL follows",
         "    # restart: permanent  # transient: only after a failure; temporary: never",
         "",
-        *_render_balancer(starter),
+        *(_render_balancer(starter) if starter.pool is None else _render_pool_balancer(starter)),
     ]
     return "\n".join(lines) + "\n"
 
@@ -144,14 +156,27 @@ def _render_probe(starter: InitialConfig) -> list[str]:
         return [
             f"    serviceNames: [{names}]  # gRPC services: their health is checked, and clients find them",
             "    # probe: tcp  # if the program does not answer gRPC's health checks",
+            _STARTUP_WAIT,
             *_CHECK_TIMING,
             fixed,
         ]
     return [
         "    probe: tcp  # healthy if it accepts connections; or http with probePath, exec with probeCommand",
         "    # serviceNames: [Greeter]  # gRPC services, in place of `probe`; then the balancer below can name them",
+        _STARTUP_WAIT,
         *_CHECK_TIMING,
         fixed,
+    ]
+
+
+def _render_pool_agent(starter: InitialConfig) -> list[str]:
+    """Check only the port, because an existing server may have no health check, or one under any name."""
+    better = "http with probePath" if starter.pool == "http" else "grpc"
+    return [
+        f"    serviceNames: [{_format_scalar(starter.services[0])}]  # the pool's name",
+        f"    probe: tcp  # ready when its port is open; write {better} if it listens before it can take calls",
+        *_CHECK_TIMING,
+        *_POOL_LIMITS,
     ]
 
 
@@ -189,6 +214,22 @@ def _render_balancer(starter: InitialConfig) -> list[str]:
         "loadBalancerConfig:",
         "  hostName: 127.0.0.1  # before you open it to a network, give it a `certificate` and its `privateKeyFile`",
         f"  port: {BALANCER_PORT}",
+    ]
+
+
+def _render_pool_balancer(starter: InitialConfig) -> list[str]:
+    gateway = f"      gateway: {{port: {GATEWAY_PORT}}}  # for HTTP clients; add `host: 0.0.0.0` for other machines"
+    return [
+        "  - agentType: LoadBalancer  # holds the queue",
+        "",
+        "loadBalancerConfig:",
+        f"  port: {BALANCER_PORT}  # on localhost, until the cluster has several hosts",
+        "  services:",
+        f"    {_format_scalar(starter.services[0])}:",
+        "      queue: true  # each call waits for the first free member",
+        "      requestCapacity: 1  # how many calls one member gets at once",
+        "      # maxWaitingCalls: 1000  # further calls of one client are refused",
+        *([gateway] if starter.pool == "http" else []),
     ]
 
 

@@ -61,7 +61,7 @@ _HOST = ApiParameter(name="host", description="The host's name.", parse=_parse_h
 _FORCE = define_flag("force", "Drain it even if etcd or a service needs it, or a moved member fails.")
 
 OPERATIONS = (
-    _define("drain", "Empty a host, until it may be switched off.", _HOST, _FORCE),
+    _define("drain", "Move the work off a host, and wait until the host may be switched off.", _HOST, _FORCE),
     _define("undrain", "Put a drained host back into use.", _HOST),
     _define("rebalance", "Spread the floating members over the hosts again."),
 )

@@ -120,7 +120,7 @@ OPERATIONS = (
     ApiOperation(
         method="GET",
         path="/v1/explain",
-        summary="Why a member, agent, actor, service or group is in its state, and the next step. Without `select`, "
+        summary="Why a member, agent, actor, service or group is in its state, and what to do. Without `select`, "
         "it explains the member with the most serious failure.",
         handler=coalesce_requests(_explain),
         accepts_selectors=True,
@@ -166,7 +166,7 @@ OPERATIONS = (
     ApiOperation(
         method="GET",
         path="/v1/peers",
-        summary="The groups that local services have joined: the members on all hosts, the leader, and the metadata.",
+        summary="The groups that local services have joined: the peers on all hosts, the leader, and the metadata.",
         handler=coalesce_requests(_get_peers),
         parameters=(ApiParameter(name="group", description="Only this group."),),
         schema_name="peers",

@@ -45,7 +45,7 @@ def is_runnable(document: Document) -> bool:
     return "name" in cluster and "agents" in document and not cluster.keys() & {"notify", "actors"}
 
 
-GUIDES_WITH_PROGRAMS = {"model-servers", "troubleshooting", "worker-pool"}
+GUIDES_WITH_PROGRAMS = {"running-a-pool", "troubleshooting"}
 """Their configurations need the programs in their other blocks, so only the tests of the guides run them."""
 
 RUNNABLE = [
@@ -163,7 +163,7 @@ def is_up(host: Cluster) -> bool:
 def test__search__finds_the_examples_and_the_manual() -> None:
     assert WEB_STACK in EXAMPLES
     assert len(EXAMPLES) >= 7
-    assert {page.stem for page, _, _ in RUNNABLE} >= {*GUIDES_WITH_PROGRAMS, "README", "configuration", "etcd", "jobs"}
+    assert {page.stem for page, _, _ in RUNNABLE} >= {*GUIDES_WITH_PROGRAMS, "configuration", "etcd", "jobs"}
 
 
 @pytest.mark.parametrize("example", [each for each in EXAMPLES if each != WEB_STACK], ids=lambda each: each.name)

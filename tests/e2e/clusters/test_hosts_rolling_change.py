@@ -32,9 +32,10 @@ def run_by(host: HostCluster, folder: Path) -> None:
     host.prefix = ("env", f"PYTHONPATH={folder}{os.pathsep}{os.environ.get('PYTHONPATH', '')}")
 
 
-def test__host_of_the_previous_release__works_with_the_others(tmp_path: Path, two: list[HostCluster]) -> None:
+@pytest.mark.parametrize("version", ["0.3.0", "0.4.0"])
+def test__host_of_an_earlier_release__works_with_the_others(tmp_path, two, version):
     first, second = two
-    run_by(second, unpack_release("0.3.0", tmp_path / "released"))
+    run_by(second, unpack_release(version, tmp_path / "released"))
     start_hosts(two)
     for host, member in ((first, "Sleeper/1@a2"), (second, "Sleeper/1@a1")):
         answer = host.run("restart", member)
@@ -50,7 +51,7 @@ def test__host_of_the_previous_release__works_with_the_others(tmp_path: Path, tw
     )
 
 
-def test__host_of_the_previous_release__gets_a_release_once_its_link_is_moved(tmp_path, request):
+def test__host_of_0_3_0__gets_a_release_once_its_link_is_moved(tmp_path, request):
     agents = "- {agentType: Web, executablePath: sleep, commandLineArguments: '1000', workingDirectory: ., probe: none}"
     first, second = hosts = make_hosts(
         tmp_path, addresses=("127.0.0.1", "127.0.0.2"), agents=agents, cluster_extra="applyChanges: manual"

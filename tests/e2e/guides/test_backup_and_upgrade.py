@@ -133,7 +133,7 @@ def test__backup_and_restore__bring_the_data_back_after_a_total_loss(
     assert await_leader(groups, VERSION) > token
 
 
-@pytest.mark.parametrize("version", ["0.2.0", "0.3.0"])
+@pytest.mark.parametrize("version", ["0.2.0", "0.4.0"])
 def test__upgrade_and_downgrade__keep_members_leader_and_data(
     version: str, groups: Groups, reader: Shell, tmp_path: Path
 ) -> None:

@@ -1,4 +1,4 @@
-"""Follows "Going to production" and the recipes under a real systemd, through an upgrade, a reboot and a power cut."""
+"""Follows "Going to production" under a real systemd: with the pool, and with the web stack and its recipes."""
 
 import json
 import re
@@ -8,16 +8,17 @@ from pathlib import Path
 
 import pytest
 from e2e.clusters.http_load import require_programs
+from e2e.guides.speech import GUIDES, REQUEST, write_app
 from e2e.guides.systemd_machine import boot
 from e2e.guides.web_stack import POSTPONED_JOBS, install_example
-from support.followed_page import INSTALLED, follow, repeating, split_into_steps, type_in
+from support.followed_page import INSTALLED, follow, read_sections, repeating, split_into_steps, type_in
 from support.other_user import needs_root
 from testbed.cluster import ROOT
 from testbed.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900), needs_root]
 
-GUIDES = ROOT / "docs" / "guides"
+PRODUCTION, RECIPES = GUIDES / "production.md", GUIDES / "recipes.md"
 CADDY = ROOT / ".venv" / "caddy" / "bin" / "caddy"
 POSTGRES = max(Path("/usr/lib/postgresql").glob("*/bin/postgres"), default=Path("/usr/lib/postgresql/N/bin/postgres"))
 USER = re.compile(r"As \*\*(\w+)\*\*")
@@ -27,6 +28,7 @@ GIVEN = {
     **{f"/opt/quaestor-{each}/bin/pip install": "true" for each in "12"},
     "/usr/lib/postgresql/15/bin": str(POSTGRES.parent),
     "$(date +%u)": "1",
+    "APP": "/opt/app",
     "WEBHOOK": "http://127.0.0.1:8099/",
     "python3 prune.py": f"{sys.executable} prune.py",
     **INSTALLED,
@@ -54,13 +56,13 @@ def machine(tmp_path):
         yield booted
 
 
-def follow_on(machine, text):
-    """Follow a part of a guide. Return the output of all its commands."""
-    user, outputs = "shop", []
-    for step in split_into_steps(text):
+def follow_on(machine, text, name="shop"):
+    """Follow a part of a guide, for the cluster and the user of this name. Return the output of all its commands."""
+    user, outputs = name, []
+    for step in split_into_steps(text.replace("speech", name)):
         user = [user, *USER.findall(step)][-1]
         with machine.log_in(user) as reader:
-            outputs += (output for _, output in follow(step, reader, folder=machine.root / "srv/shop", given=GIVEN))
+            outputs += (output for _, output in follow(step, reader, folder=machine.root / "srv" / name, given=GIVEN))
     return "".join(outputs)
 
 
@@ -80,13 +82,38 @@ def requesting_from_both_proxies(machine):
         yield
 
 
+def test__pool__keeps_its_processes_and_requests_through_an_upgrade__and_returns_after_a_reboot(machine):
+    write_app(machine.root / "opt")
+    setup, upgrade, rehearsal = re.split(r"## (?:Upgrade|Rehearse)", PRODUCTION.read_text())
+    assert "arrived" in follow_on(machine, setup, "speech")
+    with machine.log_in("speech") as reader, repeating(reader, REQUEST):
+        launcher, members = read_pids(reader)
+        follow_on(machine, upgrade, "speech")
+        new_launcher, adopted = read_pids(reader)
+        assert new_launcher != launcher
+        # Members on demand come and go.
+        assert [name for name in ("Front/1", "Front-gateway/1") if adopted[name] != members[name]] == []
+        type_in(reader, re.findall(r"`(quaestor restart .*?)`", upgrade)[0])
+
+    machine.reboot()
+
+    follow_on(machine, rehearsal, "speech")
+    with machine.log_in("speech") as reader:
+        assert "hello world" in type_in(reader, REQUEST)
+
+
 def test__production__upgrade_fails_no_request__and_reboot_cuts_no_task(machine):
-    setup, upgrade, rehearsal = re.split(r"## (?:Upgrade|Rehearse)", (GUIDES / "production.md").read_text())
-    assert "arrived" in follow_on(machine, setup)
+    _, upgrade, rehearsal = re.split(r"## (?:Upgrade|Rehearse)", PRODUCTION.read_text())
+    user = read_sections(PRODUCTION, "Install quaestor, and make a user")
+    follow_on(machine, user + read_sections(RECIPES, "The web stack") + read_sections(PRODUCTION, "Start at boot"))
+    with machine.log_in("shop") as shop:
+        type_in(shop, f"{ORDER} --retry 5")
+    alerts, pruning = (read_sections(PRODUCTION, heading) for heading in ("Send alerts", "Prune old releases"))
+    assert "arrived" in follow_on(machine, alerts + read_sections(RECIPES, "Backups") + pruning)
     home = machine.root / "srv/shop"
     assert {each.name for each in (home / "releases").iterdir()} == {"1", "alerts", "backup"}, "the launcher is in 1"
     assert {each.suffix for each in (home / "shared/backups").iterdir()} == {".rdb", ".backup"}
-    assert "(head)" in follow_on(machine, (GUIDES / "recipes.md").read_text())
+    assert "(head)" in follow_on(machine, read_sections(RECIPES, "PostgreSQL", "alembic", "Caddy"))
 
     with machine.log_in("shop") as shop:
         launcher, members = read_pids(shop)

@@ -1,56 +1,105 @@
-"""Follows the guide to a pool of workers, with its real model."""
+"""What a new user does: installs the project in each way from an empty folder, and follows the first guide."""
 
+from __future__ import annotations
+
+import os
 import re
-from collections import Counter
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from e2e.clusters.http_load import require_programs
-from support.followed_page import INSTALLED, follow, repeating, type_in
+from support.followed_page import Shell, follow, read_sections, replaced, shell, type_in
+from support.project_files import make_checkout
+from support.sample_ports import sample_ports
 from testbed.cluster import ROOT
 from testbed.ports import free_port
 
+GUIDE = ROOT / "docs" / "guides" / "worker-pool.md"
+INSTALL = (ROOT / "docs" / "reference" / "install.md").read_text()
 
-def count_answers(output):
-    return Counter({answer: int(count) for count, answer in re.findall(r"(?m)^ *(\d+) (.+)$", output)})
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
 
-@pytest.mark.long
-@pytest.mark.timeout(600)
-def test__pool__survives_overload__and_loses_no_call_to_a_deploy(reader, tmp_path):
-    require_programs("flite", "npm")
-    pytest.importorskip("pocketsphinx", reason="`make test-long` installs the model")
-    given = INSTALLED | {"speech/releases": "speech/releases speech/shared", "pip install": "true"}
-    given["5150"] = str(free_port())
-    installed = "shared/venv/share/quaestor-actors/examples/node/{pool.js,service_discovery.proto}"
-    given[installed] = f"{ROOT}/examples/node/pool.js {ROOT}/protos/service_discovery.proto"
-    # The same overload for longer, because on a busy machine a single call can take five seconds.
-    given["client.py 100 5"] = "client.py 300 15"
-    done = dict(follow(ROOT / "docs/guides/worker-pool.md", reader, folder=tmp_path / "speech", given=given))
+@pytest.fixture(scope="module")
+def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a clone of the project with the present files, also with those that are not committed yet."""
+    return make_checkout(tmp_path_factory.mktemp("clone") / "quaestor")
 
-    for client in ("python app/client.py 4 60", "node client.js"):
-        processes = re.findall(r"process (\d+) of release \d: hello world", done[client])
-        assert (len(processes), len(set(processes))) == (4, 2)
-    overloaded = count_answers(done["python app/client.py 300 15 | sort | uniq -c"])
-    assert overloaded.pop("DEADLINE_EXCEEDED") > 150
-    assert overloaded.keys() == set(done["python app/client.py 4 60"].splitlines()), "the same two processes answer"
-    assert "Speech/3: serving" in done["quaestor scale Speech 3"]
-    deployed = count_answers(done["wait && sort answers | uniq -c"])
-    assert deployed.total() == 60
-    assert [answer for answer in overloaded + deployed if not answer.endswith(": hello world")] == []
-    assert any("release 2" in answer for answer in deployed)
 
-    # Each call of this release is stuck, and its limit is lower.
-    stuck = 's/model.process_raw.*/__import__("time").sleep(600)/; s/maxCallSeconds: 60/maxCallSeconds: 10/'
-    files = "releases/3/worker.py releases/3/quaestor.cluster.config.yml"
-    type_in(reader, f"cp -r app releases/3 && sed -i '{stuck}' {files} && ln -sfn releases/3 current")
-    with repeating(reader, "python app/client.py 3 60"):
-        code, output = reader.run("quaestor apply --yes")
-    assert (code, "a call of /Speech/Transcribe has run for longer than maxCallSeconds" in output) == (1, True)
-    assert type_in(reader, "grep -v 'release 2: hello world' answers") == "DEADLINE_EXCEEDED\n"
-    type_in(reader, "ln -sfn releases/2 current")
-    assert "in Transcribe" in type_in(reader, "quaestor logs Speech -n 500")
+@pytest.fixture
+def empty(tmp_path: Path) -> Iterator[Shell]:
+    """Yield a shell in an empty folder, without the environment of these tests."""
+    folder = tmp_path / "empty"
+    folder.mkdir()
+    own = {"VIRTUAL_ENV", "PYTHONPATH", "PYTHONDONTWRITEBYTECODE"}
+    environment = {name: value for name, value in os.environ.items() if name not in own}
+    path = [each for each in environment["PATH"].split(os.pathsep) if each != str(ROOT / ".venv" / "bin")]
+    environment |= {
+        "PATH": os.pathsep.join(path),
+        # Compiling every installed module takes a quarter of an installation; Python compiles those that it needs.
+        "PIP_COMPILE": "false",
+    }
+    with shell(folder, environment, state=tmp_path) as opened:
+        yield opened
 
-    # A header without samples, and then no file of that kind.
-    for size in (44, 3):
-        assert type_in(reader, f"truncate -s {size} sample.wav; python app/client.py 1 60") == "INVALID_ARGUMENT\n"
-    type_in(reader, "quaestor doctor")
+
+def test__guide__makes_a_pool_of_a_plain_server__for_http_and_for_grpc(empty, checkout, tmp_path):
+    require_programs("flite", "curl")
+    ports, start = {port: str(free_port()) for port in ("5150", "8000", "8001")}, "quaestor cluster --detach"
+    # Other clusters of this machine may have the ports that `init` writes.
+    on_ports = f"sed -i 's/5150/{ports['5150']}/; s/8000/{ports['8000']}/; s/settleSeconds: 30/settleSeconds: 1/' *.yml"
+    given = {"git+URL": f"git+file://localhost{checkout}", "sudo apt-get install": "true", **ports}
+    given |= {"ocr:app": "web:app", ".venv/bin/": "", "settleSeconds: 30": "settleSeconds: 1"}
+    given |= {start: f"{on_ports} && {start}"}
+
+    def follow_sections(*headings):
+        follow(read_sections(GUIDE, *headings), empty, folder=tmp_path / "empty" / "speech" / "app", given=given)
+
+    (install,) = re.findall(r"(?m)^pip .*", read_sections(GUIDE, "Install"))
+    assert install in read_sections(GUIDE, "An example with a real model")
+    follow_sections(
+        "An example with a real model",
+        "An HTTP server",
+        "Watch it, and kill a member",
+        "Load new code",
+        "Add a second model",
+    )
+    for port in (ports["8000"], ports["8001"]):
+        request = f"curl -fsS -w '\\n' --data-binary @sample.wav http://localhost:{port}/transcribe"
+        answers = type_in(
+            empty, f"quaestor wait > /dev/null 2>&1; ({request} & {request} & wait) > answers; cat answers"
+        )
+        assert len(set(re.findall(r'"hello world","worker":"process (\d+)', answers))) == 2
+
+    given |= {"init --pool grpc": "init --force --pool grpc", start: f"{on_ports} && quaestor apply --yes"}
+    follow_sections("A gRPC server")
+    # The server has one thread, and no health service.
+    answers = type_in(empty, f"quaestor wait && BALANCERS=localhost:{ports['5150']} python client.py 6 60")
+    assert (answers.count("hello world"), len(set(re.findall(r"process (\d+)", answers)))) == (6, 2)
+    type_in(empty, "quaestor doctor")
+    follow_sections("Stop it")
+    install_from_the_other_sources(empty, checkout)
+
+
+def install_from_the_other_sources(reader: Shell, checkout: Path) -> None:
+    """Replace the package in each way, while its dependencies stay, and run the sample."""
+    from_git, *others = re.findall(r"(?m)^\| [a-z ]+ \| `(pip .*)` \|$", INSTALL)
+    assert (from_git, len(others)) == ("pip install git+URL", 2)
+    type_in(reader, "mkdir ../sample && cd ../sample")
+    for way in others:
+        type_in(reader, "pip uninstall -qy quaestor-actors")
+        type_in(reader, replaced(way, {"CHECKOUT": str(checkout)}))
+        assert str(checkout) not in type_in(reader, "python -c 'import quaestor_actors as q; print(q.__file__)'")
+    with sample_ports():
+        outputs = [type_in(reader, f"quaestor {each}") for each in ("cluster --detach", "status", "down")]
+    assert "cluster hello-world: 4/4 members serving" in "".join(outputs)
+    # A whole minute of faults proves no more about the installation.
+    (chaos,) = re.findall(r"`(quaestor chaos --minutes) 1`", INSTALL)
+    type_in(reader, f"{chaos} 0.1")
+
+
+def test__install__lists_every_extra() -> None:
+    extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    assert set(re.findall(r"(?m)^\| `(\w+)` \|", INSTALL)) == set(extras)

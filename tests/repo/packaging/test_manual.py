@@ -19,8 +19,8 @@ from quaestor_actors.core.keys.sections import KEY_SECTIONS
 
 PAGES = {str(page.relative_to(ROOT)): page.read_text() for page in [ROOT / "README.md", *ROOT.glob("docs/**/*.md")]}
 SECTIONS = {"clusterConfig", "agents", "agentDefaults", "include", "loadBalancerConfig"}
-NO_KEYS = {"keyUsage", "digitalSignature", "schemaVersion"}
-"""Words in camel case from certificates and from JSON output."""
+NO_KEYS = {"keyUsage", "digitalSignature", "schemaVersion", "balancerCredentials"}
+"""Words in camel case from certificates, JSON output and pool.js."""
 
 
 def spans(text: str) -> list[str]:

@@ -137,7 +137,7 @@ def test__not_healthy__is_3_only_for_verbs_that_check_health(server: TinyServer)
     assert quaestor("health", f"127.0.0.1:{server.port}", "Worker").code == ExitCode.NOT_HEALTHY
     sources = (ROOT / "quaestor_actors").rglob("*.py")
     assert {each.stem for each in sources if "ExitCode.NOT_HEALTHY" in each.read_text("utf-8")} == {"health", "doctor"}
-    assert "| 3 | not healthy; only from `health` and `doctor` |" in PAGE
+    assert "| 3 | Something is not healthy. Only `health` and `doctor` use this code |" in PAGE
 
 
 def test__no_answer__is_1() -> None:

@@ -67,7 +67,7 @@ def test__documentation__shows_valid_commands() -> None:
     assert len(shown) > 10
     for line in shown:
         # The guide's user does not exist here.
-        parse(shlex.split(line.partition(" | ")[0].replace("--run-as shop", "--run-as root")))
+        parse(shlex.split(line.partition(" | ")[0].replace("--run-as speech", "--run-as root")))
     assert [word for word in ALIASES if f"`{word}`" not in page] == []
 
 

@@ -132,10 +132,12 @@ def test__member_number__is_kept_and_names_no_agent() -> None:
     assert refused("--force", "GPU={MemberValue}", "server").startswith("{MemberValue} needs the list memberValues")
 
 
-@pytest.mark.parametrize("options", [(), ("--service", "Greeter")])
+@pytest.mark.parametrize("options", [(), ("--service", "Greeter"), ("--pool", "http")])
 def test__values__are_those_of_the_guide_to_production(folder: Path, options: tuple[str, ...]) -> None:
     written(quaestor("init", *options, "server", "{Port}"))
-    lines = {line.partition("#")[0].strip() for line in (folder / CLUSTER_FILE).read_text().splitlines()}
+    # A model may take longer to load than the guide's least time.
+    text = (folder / CLUSTER_FILE).read_text().replace("startupWaitSeconds: 300", "startupWaitSeconds: 30")
+    lines = {line.partition("#")[0].strip() for line in text.splitlines()}
     section = read_sections(ROOT / "docs" / "guides" / "production.md", "Change the defaults")
     *safe, unsafe = re.findall(r"`(\w+: \w+)`", section)
     assert (len(safe), set(safe) - lines, unsafe in lines) == (5, set(), False)
@@ -154,6 +156,31 @@ def test__service__is_balanced_on_free_ports(folder: Path) -> None:
     # A server without load reports is drained only if the key is set.
     assert "\n    drainSeconds: 10" in (folder / CLUSTER_FILE).read_text()
     assert agent.working_directory == str(folder)
+
+
+@pytest.mark.parametrize(
+    ("options", "name"), [("--pool http", "Ocr"), ("--pool grpc --service a.v1.Read", "a.v1.Read")]
+)
+def test__pool__has_a_queue_and_the_limits_that_its_guide_names(options: str, name: str) -> None:
+    spec = written(quaestor("init", *options.split(), "--count", "2", "--", "python", "ocr.py", "{Port}"))
+    assert spec.balancer is not None
+    assert (spec.agents[0].service_names, spec.balancer.find_service(name).has_queue) == ((name,), True)
+    assert any(each.agent_type == f"{name}-gateway" for each in spec.agents) == ("http" in options)
+    text = Path(CLUSTER_FILE).read_text()
+    limits = re.findall(r"(?m)^\| `(\w+)` \| (\w+) \|", (ROOT / "docs" / "guides" / "worker-pool.md").read_text())
+    assert (len(limits), [key for key, value in limits if f"  {key}: {value} " not in text]) == (4, [])
+    # Its default follows maxCallSeconds, so a deploy cuts no call.
+    assert "drainSeconds" not in text
+
+    Path(CLUSTER_FILE).write_text(re.sub(r"(?m)^( +)# (\w+: )", r"\1\2", text))
+    assert load_cluster(Path.cwd(), environ=os.environ).warnings == ()
+
+
+def test__pool__that_would_not_work__is_refused() -> None:
+    assert refused("--pool", "http", "server").startswith("write {Port} where the program takes its port")
+    assert refused("--pool", "grpc", "--service", "A", "--service", "B", "server", "{Port}").endswith("only once")
+    Path(LOAD_BALANCER_FILE).write_text("loadBalancerConfig: {port: 5199}\n")
+    assert f"as {LOAD_BALANCER_FILE} does already" in refused("--pool", "grpc", "server", "{Port}")
 
 
 @pytest.mark.parametrize(

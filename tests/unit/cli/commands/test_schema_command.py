@@ -59,8 +59,10 @@ def test__every_key__has_a_description() -> None:
 
 def test__description__is_a_sentence_with_the_default_and_without_links() -> None:
     rules = build_configuration_schema(ConfigFile.CLUSTER)["definitions"]["api"]["properties"]
-    assert rules["port"]["description"] == "The port."
-    assert rules["certificate"]["description"] == "PEM files for TLS."
+    assert rules["port"]["description"] == "The port of the HTTP API and the web page."
+    assert rules["certificate"]["description"] == (
+        "The PEM files with the certificate and the private key that turn on TLS for the API."
+    )
     assert rules["host"]["description"].endswith("to a network. Default: 127.0.0.1.")
 
 
