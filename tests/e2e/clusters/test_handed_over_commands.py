@@ -79,6 +79,8 @@ def test__client_and_command__stop_and_end_together(cluster: Cluster) -> None:
     cluster.launch()
     client, command = begun(cluster, *DRAIN)
     client.send_signal(signal.SIGTSTP)
+    # The client stops last, and a shell resumes only a job that has stopped.
+    wait_until(lambda: psutil.Process(client.pid).status() == psutil.STATUS_STOPPED, what="the client to stop")
     wait_until(lambda: command.status() == psutil.STATUS_STOPPED, what="the command to stop")
     client.send_signal(signal.SIGCONT)
     wait_until(lambda: command.status() != psutil.STATUS_STOPPED, what="the command to go on")
