@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import json
 import os
 import pty
 import re
@@ -16,9 +17,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
+from testbed.cluster import ROOT
 from testbed.waiting import PATIENCE_S, wait_until
 
+GUIDES = ROOT / "docs" / "guides"
 LINES, COLUMNS = 50, 160
 
 COMMAND_S = 600.0
@@ -225,6 +229,11 @@ def type_in(in_shell: Shell, command: str) -> str:
     print(f"$ {command}\n{output}")  # noqa: T201 - pytest shows the session if the test fails
     assert code == 0, f"{command} ended with {code}: {output}"
     return output
+
+
+def read_status(in_shell: Shell) -> dict[str, Any]:
+    """Return the status, also of a cluster that has problems."""
+    return json.loads(type_in(in_shell, "quaestor status -o json 2> /dev/null | cat"))
 
 
 @contextmanager

@@ -7,10 +7,9 @@ import sys
 
 import pytest
 from e2e.clusters.http_load import require_programs
-from support.followed_page import BLOCK, follow, read_sections
+from support.followed_page import BLOCK, GUIDES, follow, read_sections
 from testbed.cluster import ROOT
 
-GUIDES = ROOT / "docs" / "guides"
 QUICKER = {"settleSeconds: 30": "settleSeconds: 1"}
 REQUEST = "curl -fsS -m 120 -w '\\n' --data-binary @app/sample.wav http://localhost:8000/transcribe"
 

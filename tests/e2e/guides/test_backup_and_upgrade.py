@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shutil
 import sys
@@ -12,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.followed_page import Shell, follow, read_sections, type_in
+from support.followed_page import Shell, follow, read_sections, read_status, type_in
 from support.programs import one_daemon
 from support.project_files import unpack_release
 from testbed.cluster import ROOT
@@ -60,7 +59,7 @@ def groups(tmp_path: Path) -> Iterator[Groups]:
 
 
 def members(reader: Shell) -> dict[str, Any]:
-    status = json.loads(type_in(reader, "quaestor status -o json 2> /dev/null | cat"))
+    status = read_status(reader)
     return {member["member"]: member for member in status["members"]}
 
 

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 import psutil
 import pytest
-from support.followed_page import Shell, follow, read_sections, type_in
+from support.followed_page import Shell, follow, read_sections, read_status
 from testbed.cluster import ROOT
 
 pytestmark = pytest.mark.long
@@ -18,6 +17,6 @@ GUIDE = ROOT / "docs" / "guides" / "moving.md"
 @pytest.mark.parametrize("tool", ["supervisord", "pm2", "systemd"])
 def test__moving__ends_with_a_running_cluster(reader: Shell, tmp_path: Path, tool: str) -> None:
     follow(read_sections(GUIDE, f"From {tool}", "Read the notes", "Switch over"), reader, folder=tmp_path, given={})
-    (member,) = json.loads(type_in(reader, "quaestor status -o json 2> /dev/null | cat"))["members"]
+    (member,) = read_status(reader)["members"]
     assert member["member"] == "queue/1"
     assert psutil.Process(member["pid"]).cmdline()[1:] == ["3600"]

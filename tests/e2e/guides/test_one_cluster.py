@@ -7,13 +7,11 @@ import pytest
 from e2e.clusters.http_load import require_programs
 from e2e.guides.machines import run_machines
 from e2e.guides.web_stack import install_example
-from support.followed_page import read_sections, repeating, replaced, type_in
-from testbed.cluster import ROOT
+from support.followed_page import GUIDES, read_sections, repeating, replaced, type_in
 from testbed.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
-GUIDES = ROOT / "docs" / "guides"
 REQUEST = "curl -fsS -m 30 -d tea http://127.0.0.1:8080/"
 SERVER = """
 import sys

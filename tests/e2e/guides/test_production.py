@@ -8,10 +8,19 @@ from pathlib import Path
 
 import pytest
 from e2e.clusters.http_load import require_programs
-from e2e.guides.speech import GUIDES, REQUEST, write_app
+from e2e.guides.speech import REQUEST, write_app
 from e2e.guides.systemd_machine import boot
 from e2e.guides.web_stack import POSTPONED_JOBS, install_example
-from support.followed_page import INSTALLED, follow, read_sections, repeating, split_into_steps, type_in
+from support.followed_page import (
+    GUIDES,
+    INSTALLED,
+    follow,
+    read_sections,
+    read_status,
+    repeating,
+    split_into_steps,
+    type_in,
+)
 from support.other_user import needs_root
 from testbed.cluster import ROOT
 from testbed.waiting import wait_until
@@ -68,7 +77,7 @@ def follow_on(machine, text, name="shop"):
 
 def read_pids(shop):
     """Return the pids of the launcher, and of the members."""
-    status = json.loads(type_in(shop, "quaestor status -o json 2> /dev/null | cat"))
+    status = read_status(shop)
     return status["launcher_pid"], {each["member"]: each["pid"] for each in status["members"]}
 
 

@@ -1,6 +1,5 @@
 """Follows "Running a pool" and "Calling a pool", with their real model."""
 
-import json
 import re
 import sys
 from collections import Counter
@@ -8,8 +7,8 @@ from collections import Counter
 import psutil
 import pytest
 from e2e.clusters.http_load import require_programs
-from e2e.guides.speech import GUIDES, QUICKER, REQUEST, copy_example, list_processes
-from support.followed_page import follow, repeating, replaced, type_in
+from e2e.guides.speech import QUICKER, REQUEST, copy_example, list_processes
+from support.followed_page import GUIDES, follow, read_status, repeating, replaced, type_in
 from testbed.cluster import ROOT
 from testbed.ports import free_port
 from testbed.waiting import wait_until
@@ -27,6 +26,8 @@ def given(reader, tmp_path):
     given[installed] = f"{ROOT}/examples/node/pool.js {ROOT}/protos/service_discovery.proto"
     # The same overload for longer, because on a busy machine a single call can take five seconds.
     given["client.py 100 5"] = "client.py 400 15"
+    # Like a GPU's, this call lets other threads run. The example's model does not, so its batches have any size.
+    given["flush=True)"] = 'flush=True); __import__("time").sleep(1)'
     given["idleSeconds: 60"] = "idleSeconds: 5"
     type_in(reader, f"mkdir shared && ln -s {sys.prefix} shared/venv && export BALANCERS=localhost:{given['5150']}")
     return given
@@ -34,10 +35,6 @@ def given(reader, tmp_path):
 
 def count_answers(output):
     return Counter({answer: int(count) for count, answer in re.findall(r"(?m)^ *(\d+) (.+)$", output)})
-
-
-def read_status(reader):
-    return json.loads(type_in(reader, "quaestor status -o json 2> /dev/null | cat"))
 
 
 def list_running(reader, agent):

@@ -1,13 +1,12 @@
 """Follows "Several machines" with a pool that has every option of the guides before it."""
 
-import json
 import sys
 
 import pytest
 from e2e.clusters.http_load import require_programs
 from e2e.guides.machines import run_machines
-from e2e.guides.speech import GUIDES, REQUEST, list_processes, write_app
-from support.followed_page import repeating, type_in
+from e2e.guides.speech import REQUEST, list_processes, write_app
+from support.followed_page import GUIDES, read_status, repeating, type_in
 from testbed.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
@@ -23,7 +22,7 @@ def machines(tmp_path):
 
 
 def list_members(reader):
-    members = json.loads(type_in(reader, "quaestor status -o json 2> /dev/null | cat"))["members"]
+    members = read_status(reader)["members"]
     return {"{member}@{cluster_host}".format(**each): each for each in members if each["member"].startswith("Speech/")}
 
 
