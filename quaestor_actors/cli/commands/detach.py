@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TextIO
+from typing import TYPE_CHECKING, TextIO
 
 import click
 
@@ -29,6 +29,9 @@ from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.transport.running_clusters import format_command
 from quaestor_actors.util import mounts, system_calls
 from quaestor_actors.util.bounded import UnresponsiveError
+
+if TYPE_CHECKING:
+    from quaestor_actors.actors.messages.view import HostView
 
 LOG_NAME = "launcher.log"
 MAX_LOG_BYTES = 10_000_000
@@ -162,7 +165,7 @@ def _read_log(path: Path, begins_at: int | None, descriptor: int) -> str:
     return written.decode(errors="replace")
 
 
-def _wait_with_progress(descriptors: list[int], cluster: str, timeout_s: float) -> list[int]:
+def _wait_with_progress(descriptors: list[int], cluster: str, timeout_s: float, *, warned: set[str]) -> list[int]:
     """Wait for descriptors to become readable, while showing what the cluster's start is waiting for.
 
     Return the readable descriptors, or an empty list at the timeout.
@@ -177,14 +180,15 @@ def _wait_with_progress(descriptors: list[int], cluster: str, timeout_s: float) 
     from quaestor_actors.operations.waiting.goals import WaitBlocker, WantedState, format_blockers
 
     progress = create_stderr_progress()
-    running = RunningCluster(directory := runtime_directory.find_runtime_base_directory(os.environ) / cluster)
-    # The old configuration may be the reason for the wait.
-    _warn_of_waiting_files(directory)
+    running = RunningCluster(runtime_directory.find_runtime_base_directory(os.environ) / cluster)
     try:
         while not ready and (left_s := deadline - time.monotonic()) > 0:
             store = ""
             try:
                 (host,) = running.fetch_hosts(only_here=True).values()
+                # The old configuration may be the reason for the wait.
+                progress.clear()
+                _warn_of_waiting_files(host, warned)
                 blockers = find_wait_blockers([host], (), WantedState.SERVING, now=time.time()).blockers
                 if host.tree is not None and (registry := host.tree.registry) is not None and registry.reason:
                     store = f"; {registry.store} cannot be used yet"
@@ -200,26 +204,23 @@ def _wait_with_progress(descriptors: list[int], cluster: str, timeout_s: float) 
     return ready
 
 
-def _warn_of_waiting_files(directory: Path) -> None:
+def _warn_of_waiting_files(host: HostView, warned: set[str]) -> None:
     """With `applyChanges: manual`, a start keeps the configuration in force, whatever the files say."""
     # Imported late for the same reason as in `_wait_with_progress`.
-    from quaestor_actors.operations.queries.hosts import RunningCluster
     from quaestor_actors.operations.views.changes import mention_waiting_files
 
-    try:
-        (host,) = RunningCluster(directory).fetch_hosts(only_here=True).values()
-    except (NotRunningError, OperationError):
-        # The lines about its start say that.
-        return
     for line in mention_waiting_files(None if host.tree is None else host.tree.change):
-        click.echo(f"warning: {line}", err=True)
+        if line not in warned:
+            warned.add(line)
+            click.echo(f"warning: {line}", err=True)
 
 
 def _await_start(spec: ClusterSpec, pid: int, *, status_pipe: int, log: Path, read_log: Callable[[], str]) -> int:
     launcher_pidfd = system_calls.pidfd_open(pid)
     timeout_s = readiness.compute_max_startup_s(spec) + STARTUP_MARGIN_S
+    warned: set[str] = set()
     try:
-        ready = _wait_with_progress([status_pipe, launcher_pidfd], spec.name, timeout_s)
+        ready = _wait_with_progress([status_pipe, launcher_pidfd], spec.name, timeout_s, warned=warned)
     except KeyboardInterrupt:
         click.echo(f"quaestor: {spec.name} keeps running in the background (pid {pid}); its log is {log}", err=True)
         return ExitCode.INTERRUPTED
@@ -232,7 +233,12 @@ def _await_start(spec: ClusterSpec, pid: int, *, status_pipe: int, log: Path, re
             f"`{format_command('down', base, spec.name)}` stops it",
             err=True,
         )
-        _warn_of_waiting_files(base / spec.name)
+        from quaestor_actors.operations.queries.hosts import RunningCluster
+
+        # If the cluster has stopped since, the next command says so.
+        with contextlib.suppress(NotRunningError, OperationError):
+            (host,) = RunningCluster(base / spec.name).fetch_hosts(only_here=True).values()
+            _warn_of_waiting_files(host, warned)
         return ExitCode.OK
     if not ready:
         raise OperationError(

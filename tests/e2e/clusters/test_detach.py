@@ -14,7 +14,7 @@ from support.directories import take_away
 from testbed.cluster import Cluster
 from testbed.waiting import wait_until
 
-from quaestor_actors.cli.commands.detach import MAX_LOG_BYTES
+from quaestor_actors.cli.commands.detach import MAX_LOG_BYTES, PROGRESS_DELAY_S
 
 TIMEOUT_S = 60.0
 
@@ -102,13 +102,21 @@ def test__detach__says_what_it_waits_for__and_returns_when_a_dependency_is_given
 
 
 @pytest.mark.long
-def test__detach__with_files_that_wait_for_apply__says_so(detached: Cluster) -> None:
-    agents = '- {agentType: Web, executablePath: /bin/sleep, commandLineArguments: "1000", probe: none}'
+def test__detach__with_files_that_wait_for_apply__says_so_once(detached: Cluster) -> None:
+    (probe := detached.directory / "probe.sh").write_text("true")
+    agents = f"""
+      - {{agentType: Web, executablePath: /bin/sleep, commandLineArguments: "1000", startupWaitSeconds: 60,
+         probe: exec, probeCommand: sh {probe}, probeTimeoutSeconds: 30}}
+    """
     detached.write(agents, cluster_extra="applyChanges: manual")
     assert "warning" not in detach(detached)[1]
-    assert detached.run("down", "--members").returncode == 0
     detached.write(agents.replace("Web", "Shop"), cluster_extra="applyChanges: manual")
-    assert "warning: the files have changed, and no process gets that before `quaestor apply`" in detach(detached)[1]
+    for start_s in (0, PROGRESS_DELAY_S + 2):
+        assert detached.run("down", "--members").returncode == 0
+        probe.write_text(f"sleep {start_s}")
+        told = detach(detached)[1]
+        assert told.count("warning: the files have changed, and no process gets that before `quaestor apply`") == 1
+    assert told.index("warning:") < told.index("runs in the background")
 
 
 @pytest.mark.long
