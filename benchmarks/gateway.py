@@ -27,6 +27,7 @@ from balancing import isolation
 from balancing.children import Child, ChildError
 from balancing.goals import Goal, is_broken
 from balancing.proxies import haproxy_version, web_haproxy
+from balancing.statistic import quantile
 from balancing.whole_run import BROKEN_GOAL, NOTHING_MEASURED, conditions, run, say
 from measure import processes
 from peers.packages import cache_directory, python_program
@@ -217,10 +218,6 @@ def _read_clocks() -> dict[int, int]:
     return clocks
 
 
-def _p99(times: Sequence[float]) -> float:
-    return statistics.quantiles(times, n=100, method="inclusive")[-1]
-
-
 def _race(name: str, directory: Path, calls: Sequence[_Call]) -> _Figures:
     directory.mkdir()
     port, is_ours = free_port(), name in {"gateway", "slot"}
@@ -236,7 +233,7 @@ def _race(name: str, directory: Path, calls: Sequence[_Call]) -> _Figures:
     pairs = [(a, b) for a, b in pairwise(good) if a["pid"] == b["pid"] and b["due"] < a["ended"] - 0.02]
     idle_ms = 1000 * statistics.median(b["began"] - a["ended"] for a, b in pairs)
     times, ideal = [each["took_s"] for each in results], simulate(calls)
-    mean, p99 = sum(times) / sum(ideal), _p99(times) / _p99(ideal)
+    mean, p99 = sum(times) / sum(ideal), quantile(times, 0.99) / quantile(ideal, 0.99)
     return _Figures(mean, p99, idle_ms, cpu_ms, memory_mb, len(results) - len(good))
 
 

@@ -17,6 +17,7 @@ import re
 import shlex
 import shutil
 import signal
+import ssl
 import subprocess
 import time
 import zlib
@@ -249,20 +250,24 @@ async def check_tcp_connect(
 ) -> CheckResult:
     """With `tls`, the server must also show a certificate that is valid for `host_name`."""
     try:
-        context = None if tls is None else load_client_context(**asdict(tls))
-    except OperationError as error:
-        return CheckResult(health=Health.UNREACHABLE, detail=to_printable_line(str(error)))
-    try:
+        context = _load_context(tls)
         async with AwakeTimeout(timeout_s), open_tcp_connection(host_name, port, tls=context):
             return CheckResult(health=Health.SERVING, detail="accepts connections")
-    except TimeoutError:
-        return _timed_out(timeout_s)
-    except OSError as error:
-        return _unreachable(host_name, port, describe_connection_error(error))
+    except (OSError, OperationError) as error:
+        return _judge_error(error, host_name, port, timeout_s)
 
 
-def _timed_out(timeout_s: float) -> CheckResult:
-    return CheckResult(health=Health.TIMEOUT, detail=f"no answer within {timeout_s:g} s")
+def _load_context(tls: ClientTls | None) -> ssl.SSLContext | None:
+    """Each check calls this, because the files may change."""
+    return None if tls is None else load_client_context(**asdict(tls))
+
+
+def _judge_error(error: OSError | OperationError, host_name: str, port: int, timeout_s: float) -> CheckResult:
+    if isinstance(error, OperationError):
+        return CheckResult(health=Health.UNREACHABLE, detail=to_printable_line(str(error)))
+    if isinstance(error, TimeoutError):
+        return CheckResult(health=Health.TIMEOUT, detail=f"no answer within {timeout_s:g} s")
+    return _unreachable(host_name, port, describe_connection_error(error))
 
 
 def _unreachable(host_name: str, port: int, cause: str) -> CheckResult:
@@ -272,21 +277,15 @@ def _unreachable(host_name: str, port: int, cause: str) -> CheckResult:
 async def _check_http(target: PlainTarget, port: int) -> CheckResult:
     host_name, path, timeout_s = target.host_name, target.probe_spec.path, target.timeout_s
     try:
-        # Read each time, because the files may change.
-        tls = load_client_context(**asdict(target.tls)) if target.use_tls else None
-    except OperationError as error:
-        return CheckResult(health=Health.UNREACHABLE, detail=to_printable_line(str(error)))
-    try:
+        tls = _load_context(target.tls if target.use_tls else None)
         async with AwakeTimeout(timeout_s) as limit, open_tcp_connection(host_name, port, tls=tls) as (reader, writer):
             writer.write(_build_request(host_name, port, path))
             line = await _read_status_line(reader)
             limit.cancel()
             if line.endswith(b"\n"):
                 await _discard_rest(reader)
-    except TimeoutError:
-        return _timed_out(timeout_s)
-    except OSError as error:
-        return _unreachable(host_name, port, describe_connection_error(error))
+    except (OSError, OperationError) as error:
+        return _judge_error(error, host_name, port, timeout_s)
     if line:
         return _judge_status_line(path, line)
     detail = f"{join_address(host_name, port)} closed the connection without an answer"
