@@ -192,6 +192,7 @@ def test__member_with_the_certificate_of_another_host__is_not_offered(make_pool,
     assert "mismatch" in pool.running.expect_withheld(one)
 
 
+@pytest.mark.long
 def test__member_with_mutual_tls__gets_requests(make_pool, tmp_path):
     authority = Authority(tmp_path, is_strict=True)
     certificate, key = authority.issue("localhost")
