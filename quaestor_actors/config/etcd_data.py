@@ -121,7 +121,7 @@ def _find_state_directory(environ: Mapping[str, str]) -> Path | None:
     if state := environ.get("XDG_STATE_HOME"):
         return Path(state)
     try:
-        return Path.home() / ".local" / "state"
+        return Path(environ.get("HOME") or Path.home()) / ".local" / "state"
     except RuntimeError:
         return None
 

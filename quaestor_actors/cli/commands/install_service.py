@@ -10,13 +10,15 @@ import shlex
 import stat
 import sys
 import sysconfig
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
+from functools import partial
 from pathlib import Path
 
 import click
 
 from quaestor_actors.adapters.members.limit_rights import detect_rights
 from quaestor_actors.adapters.records.runtime_directory import (
+    find_default_log_directory,
     find_home_directory,
     find_runtime_base_directory,
     make_directories,
@@ -31,11 +33,13 @@ from quaestor_actors.core.diagnosis.limit_rights import (
 )
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError, ConflictError, OperationError
+from quaestor_actors.operations.queries.configuration import load_from_disk
 from quaestor_actors.operations.views.systemd_unit import (
     SERVICE_SEARCH_PATH,
     SystemdService,
     format_systemctl,
     list_other_users,
+    name_directories,
     render_unit_file,
 )
 from quaestor_actors.util.atomic_file import write_atomically
@@ -68,24 +72,38 @@ def _find_own_program() -> Path:
     )
 
 
+def _name_service(cluster: str) -> str:
+    return "quaestor-" + re.sub(r"[^A-Za-z0-9:_.-]", "-", cluster)[:100]
+
+
 def _load_configuration(
-    directory: Path | None, environ: Mapping[str, str], run_as: str | None
+    directory: Path | None, environ: Mapping[str, str], *, name: str | None, run_as: str | None
 ) -> tuple[str, Path, LoadedClusterConfig]:
     """Return the subcommand, the directory and the loaded configuration, as the service will find them."""
     found, leading = find_main_config_file(directory, cwd=find_current_directory())
     is_cluster = leading == CLUSTER_FILE
-    load: Callable[..., LoadedClusterConfig] = load_cluster if is_cluster else load_standalone_balancer
     found = _require_printable(Path(os.path.abspath(found)))  # noqa: PTH100 - resolve() would follow links
+
+    def find_logs(cluster: str) -> Path:
+        if run_as is None:
+            return find_default_log_directory(environ, cluster)
+        return Path("/var/log", name_directories(name or _name_service(cluster)), cluster)
+
+    def load() -> LoadedClusterConfig:
+        if is_cluster:
+            return load_from_disk(partial(load_cluster, found, environ=environ), find_logs)
+        return load_standalone_balancer(found, environ=environ)
+
     # The service runs in this directory, and executables may be relative to it.
     with contextlib.chdir(found):
         try:
-            loaded = load(found, environ=environ)
+            loaded = load()
         except ConfigError:
             if run_as is None or os.geteuid() != 0:
                 raise
             # Secret files must belong to their reader. Root tries first, because the user may get the files later.
             with _acting_as(pwd.getpwnam(run_as)):
-                loaded = load(found, environ=environ)
+                loaded = load()
     return "cluster" if is_cluster else "load-balancer", found, loaded
 
 
@@ -104,7 +122,7 @@ def _acting_as(user: pwd.struct_passwd) -> Iterator[None]:
 
 def _warn_of_variables(service: SystemdService, loaded: LoadedClusterConfig) -> str:
     used = [name for name, value in loaded.configuration.secrets.items() if value and name in os.environ]
-    if not (names := [name for name in used if name != "PATH"]):
+    if not (names := [name for name in used if name not in {"PATH", "HOME"}]):
         return ""
     return (
         f"the configuration uses {', '.join(names)} of this shell, and the service does not inherit variables; "
@@ -237,10 +255,11 @@ def install_service(
         raise click.UsageError("--run-as is for system services; with --user the service runs as you")
     # A system service has another home and other settings. `{env:NAME}` needs the other variables, and gets a remark.
     others = {name: value for name, value in os.environ.items() if not name.startswith(("QUAESTOR_", "XDG_", "HOME"))}
-    environ = os.environ if per_user else {**others, "PATH": SERVICE_SEARCH_PATH}
-    subcommand, directory, loaded = _load_configuration(config_directory, environ, run_as)
+    home = {} if run_as is None else {"HOME": pwd.getpwnam(run_as).pw_dir}
+    environ = os.environ if per_user else {**others, **home, "PATH": SERVICE_SEARCH_PATH}
+    subcommand, directory, loaded = _load_configuration(config_directory, environ, name=name, run_as=run_as)
     service = SystemdService(
-        name=name or "quaestor-" + re.sub(r"[^A-Za-z0-9:_.-]", "-", loaded.spec.name)[:100],
+        name=name or _name_service(loaded.spec.name),
         spec=loaded.spec,
         program=_find_own_program(),
         subcommand=subcommand,

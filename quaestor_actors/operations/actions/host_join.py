@@ -62,8 +62,8 @@ def join_cluster(token: JoinToken, directory: Path, run: CommandRun, *, should_s
             spec = _prepare(token, directory, record, run)
             arguments = ["-c", str(directory), "--host", spec.host]
             if not should_start:
-                words = shlex.join(arguments)
-                run.report(f"start {spec.host} with `quaestor cluster {words}` or `quaestor install-service {words}`")
+                start = shlex.join(["quaestor", "cluster", *arguments])
+                run.report(f"start {spec.host} with `{start}`, or as a service: see `quaestor install-service --help`")
                 return
             _start_cluster(arguments, run)
             runtime = find_live_cluster(os.environ, spec.name)

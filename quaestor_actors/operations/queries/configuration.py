@@ -349,7 +349,7 @@ def read_cluster_config(
         find_in_force=_find_in_force,
         find_running_host=find_running_host,
     )
-    loaded = load(previous=previous) if previous and previous.files else _load_from_disk(load, previous)
+    loaded = load(previous=previous) if previous and previous.files else load_from_disk(load, _find_logs, previous)
     return ConfigurationReadResult(
         spec=loaded.spec,
         watched_files=list_files_to_watch(loaded.files, CLUSTER_FILE, LOAD_BALANCER_FILE),
@@ -359,16 +359,21 @@ def read_cluster_config(
     )
 
 
-def _load_from_disk(load: Callable[..., LoadedClusterConfig], links: Configuration | None) -> LoadedClusterConfig:
-    """Load the files on the disk. Those of a release get the hosts that commands have added and removed."""
+def load_from_disk(
+    load: Callable[..., LoadedClusterConfig], find_logs: Callable[[str], Path], links: Configuration | None = None
+) -> LoadedClusterConfig:
+    """Load the files on the disk. Those of a release get the hosts that commands have added and removed.
+
+    `find_logs` returns the log directory of a cluster, which has the record of these commands.
+    """
     try:
         loaded = load(previous=links)
     except ConfigError as error:
         # The release may not even list this host.
-        if not error.cluster or (edited := _edit_host_list(error.read, error.cluster)) is None:
+        if not error.cluster or (edited := _edit_host_list(error.read, error.cluster, find_logs)) is None:
             raise
     else:
-        if (edited := _edit_host_list(loaded.configuration, loaded.spec.name)) is None:
+        if (edited := _edit_host_list(loaded.configuration, loaded.spec.name, find_logs)) is None:
             return loaded
     loaded = load(previous=replace(edited, digest=""))
     hosts = ", ".join(each.name for each in loaded.spec.hosts)
@@ -376,19 +381,21 @@ def _load_from_disk(load: Callable[..., LoadedClusterConfig], links: Configurati
     return replace(loaded, warnings=(*loaded.warnings, warning))
 
 
-def _edit_host_list(read: Configuration, cluster: str) -> Configuration | None:
+def _find_logs(cluster: str) -> Path:
+    from quaestor_actors.adapters.records.runtime_directory import find_log_directory, find_runtime_base_directory
+
+    return find_log_directory(os.environ, find_runtime_base_directory(os.environ) / cluster)
+
+
+def _edit_host_list(read: Configuration, cluster: str, find_logs: Callable[[str], Path]) -> Configuration | None:
     if not read.release_link:
         return None
-    from quaestor_actors.adapters.records import runtime_directory
     from quaestor_actors.adapters.records.host_versions_file import HOST_VERSIONS_FILE_NAME, load_host_versions
     from quaestor_actors.config.host_edits import keep_host_list
     from quaestor_actors.core.hosts.list_versions import collect_commands
 
-    runtime = runtime_directory.find_runtime_base_directory(os.environ) / cluster
     try:
-        versions = load_host_versions(
-            runtime_directory.find_log_directory(os.environ, runtime) / HOST_VERSIONS_FILE_NAME
-        )
+        versions = load_host_versions(find_logs(cluster) / HOST_VERSIONS_FILE_NAME)
     except (OSError, ValueError):
         # The launcher reports that, and takes the list from the other hosts.
         return None

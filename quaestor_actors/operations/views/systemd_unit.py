@@ -62,11 +62,15 @@ class SystemdService:
 
     @property
     def directory_name(self) -> str:
-        """The name of the service's directories in /run and /var/log.
+        return name_directories(self.name)
 
-        It has no colons, because systemd reads what follows a colon as the name of a link.
-        """
-        return self.name.replace(":", "-")
+
+def name_directories(service: str) -> str:
+    """Return the name of a service's directories in /run and /var/log.
+
+    It has no colons, because systemd reads what follows a colon as the name of a link.
+    """
+    return service.replace(":", "-")
 
 
 def render_unit_file(service: SystemdService) -> str:

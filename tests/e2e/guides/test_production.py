@@ -28,6 +28,7 @@ from testbed.waiting import wait_until
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900), needs_root]
 
 PRODUCTION, RECIPES = GUIDES / "production.md", GUIDES / "recipes.md"
+SETUP, UPGRADE, REHEARSAL, _ = re.split(r"## (?:Upgrade|Rehearse|Several)", PRODUCTION.read_text())
 CADDY = ROOT / ".venv" / "caddy" / "bin" / "caddy"
 POSTGRES = max(Path("/usr/lib/postgresql").glob("*/bin/postgres"), default=Path("/usr/lib/postgresql/N/bin/postgres"))
 USER = re.compile(r"As \*\*(\w+)\*\*")
@@ -93,26 +94,25 @@ def requesting_from_both_proxies(machine):
 
 def test__pool__keeps_its_processes_and_requests_through_an_upgrade__and_returns_after_a_reboot(machine):
     write_app(machine.root / "opt")
-    setup, upgrade, rehearsal = re.split(r"## (?:Upgrade|Rehearse)", PRODUCTION.read_text())
-    assert "arrived" in follow_on(machine, setup, "speech")
+    assert "arrived" in follow_on(machine, SETUP, "speech")
     with machine.log_in("speech") as reader, repeating(reader, REQUEST):
         launcher, members = read_pids(reader)
-        follow_on(machine, upgrade, "speech")
+        follow_on(machine, UPGRADE, "speech")
         new_launcher, adopted = read_pids(reader)
         assert new_launcher != launcher
         # Members on demand come and go.
         assert [name for name in ("Front/1", "Front-gateway/1") if adopted[name] != members[name]] == []
-        type_in(reader, re.findall(r"`(quaestor restart .*?)`", upgrade)[0])
+        # Both installations are one here, so the gateway's program has no new path.
+        type_in(reader, "quaestor restart Front-gateway --rolling")
 
     machine.reboot()
 
-    follow_on(machine, rehearsal, "speech")
+    follow_on(machine, REHEARSAL, "speech")
     with machine.log_in("speech") as reader:
         assert "hello world" in type_in(reader, REQUEST)
 
 
 def test__production__upgrade_fails_no_request__and_reboot_cuts_no_task(machine):
-    _, upgrade, rehearsal = re.split(r"## (?:Upgrade|Rehearse)", PRODUCTION.read_text())
     user = read_sections(PRODUCTION, "Install quaestor, and make a user")
     follow_on(machine, user + read_sections(RECIPES, "The web stack") + read_sections(PRODUCTION, "Start at boot"))
     with machine.log_in("shop") as shop:
@@ -127,7 +127,7 @@ def test__production__upgrade_fails_no_request__and_reboot_cuts_no_task(machine)
     with machine.log_in("shop") as shop:
         launcher, members = read_pids(shop)
         with requesting_from_both_proxies(machine):
-            follow_on(machine, upgrade)
+            follow_on(machine, UPGRADE)
             new_launcher, adopted = read_pids(shop)
             assert (new_launcher != launcher, adopted) == (True, members)
             # After this rollback, alembic does not know the database's revision.
@@ -137,7 +137,7 @@ def test__production__upgrade_fails_no_request__and_reboot_cuts_no_task(machine)
 
     machine.reboot()
 
-    follow_on(machine, rehearsal)
+    follow_on(machine, REHEARSAL)
     with machine.log_in("shop") as shop:
         report = type_in(shop, "quaestor run-now Report && quaestor logs Report")
         assert "release caddy: 3 orders, 3 receipts" in report
@@ -149,7 +149,7 @@ def test__production__upgrade_fails_no_request__and_reboot_cuts_no_task(machine)
 
     machine.reboot("--force", "--force")
 
-    follow_on(machine, rehearsal)
+    follow_on(machine, REHEARSAL)
     with machine.log_in("shop") as shop:
         type_in(shop, ORDER.replace("8080", "8081"))
         # Caddy lacks its file, so the service is still starting at the next reboot, which mends that.

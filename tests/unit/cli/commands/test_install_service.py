@@ -14,9 +14,13 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from support.other_user import needs_root
 from testbed.cluster import QUAESTOR, Cluster, make_cluster
 
+from quaestor_actors.adapters.records.host_versions_file import HOST_VERSIONS_FILE_NAME, save_host_versions
 from quaestor_actors.cli.commands.install_service import list_next_steps
+from quaestor_actors.core.hosts.list_edit import ListedHost
+from quaestor_actors.core.hosts.list_versions import HostVersion
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, StopSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.views.systemd_unit import (
@@ -217,6 +221,38 @@ def test__run_as__folders_survive_a_stop(quaestor: Cluster) -> None:
         "QUAESTOR_LOG_DIR=/var/log/mine",
         f"QUAESTOR_SECRETS_DIR=/var/lib/{unit['StateDirectory']}",
     ]
+
+
+@needs_root
+def test__run_as__checks_with_the_home_and_the_admitted_hosts_of_the_service(open_directory):
+    home, uid = open_directory / "home", 54321
+    (release := home / "releases" / "1").mkdir(parents=True)
+    (home / "current").symlink_to("releases/1")
+    (release / "quaestor.cluster.config.yml").write_text(
+        "clusterConfig:\n  name: shop\n  cookieFile: ../cookie\n  etcd: true\n"
+        "  hosts: {a1: {address: 10.0.0.7}}\nagents: []\n"
+    )
+    (home / "cookie").write_bytes(os.urandom(32))
+    (home / "cookie").chmod(0o600)
+    for each in (home, home / "cookie"):
+        os.chown(each, uid, uid)
+    (open_directory / "passwd").write_text(f"root:x:0:0::/root:/bin/sh\nshop:x:{uid}:{uid}::{home}:/bin/sh\n")
+    (logs := open_directory / "log" / "quaestor-shop" / "shop").mkdir(parents=True)
+    machine = """
+        mount --bind passwd /etc/passwd; mount --bind log /var/log
+        ip link set lo up; ip link add eth0 up type veth; ip address add 10.0.0.8/24 dev eth0
+        exec "$@"
+    """
+    command = ["unshare", "--mount", "--net", "sh", "-ec", machine, "-", QUAESTOR, VERB, "-c", home / "current"]
+    command += ["--run-as", "shop", "--output", "-"]
+
+    refused = subprocess.run(command, cwd=open_directory, capture_output=True, text=True, check=False)
+    assert (refused.returncode, "none of these hosts is this machine" in refused.stderr) == (2, True)
+    a2 = HostVersion(name="a2", host=ListedHost(name="a2", address="10.0.0.8"), number=1, is_for_all_hosts=True)
+    save_host_versions(logs / HOST_VERSIONS_FILE_NAME, {"a2": a2})
+    os.chown(logs / HOST_VERSIONS_FILE_NAME, uid, uid)
+    done = subprocess.run(command, cwd=open_directory, capture_output=True, text=True, check=False)
+    assert (done.returncode, settings(done.stdout).get("User")) == (0, "shop"), done.stderr
 
 
 def test__user_service__goes_to_the_folder_of_the_user_manager(quaestor: Cluster) -> None:
