@@ -80,6 +80,8 @@ class ProgramNeeds:
     exit_code_after_stop: int = 0
     notifies: bool = False
     """By systemd's protocol, in every usual build."""
+    listens_early: bool = False
+    """It accepts connections before its application has loaded, so an open port does not show that it serves."""
     foreground_remedy: str = ""
     """How to keep it in the foreground, if its command may send it to the background."""
     needs_own_address: bool = False
@@ -92,7 +94,7 @@ _NEEDS_BY_PROGRAM: Final = {
     "huey_consumer": ProgramNeeds(
         name="Huey", stop_signal=("SIGINT", "SIGTERM would cut off running tasks"), ends_own_workers=True
     ),
-    "gunicorn": ProgramNeeds(name="gunicorn", ends_own_workers=True, notifies=True),
+    "gunicorn": ProgramNeeds(name="gunicorn", ends_own_workers=True, notifies=True, listens_early=True),
     "nginx": ProgramNeeds(
         name="nginx",
         needs_own_address=True,

@@ -412,4 +412,7 @@ def suggest_withheld_remedy(reason: str) -> str:
         return "have its gRPC health service say SERVING for each of its serviceNames"
     if "WRONG_VERSION_NUMBER" in reason:
         return "it speaks plain text; turn on TLS in the program, or remove `useTLS` of its agent"
-    return "let the balancers of all hosts reach its port: check the firewall, its hostName and its TLS files"
+    reach = "let the balancers of all hosts reach its port: check the firewall, its hostName and its TLS files"
+    if "no answer within" in reason:
+        return f"if its process hangs, which `probe: tcp` does not notice, restart it; otherwise {reach}"
+    return reach

@@ -30,6 +30,7 @@ _POOL_LIMITS = (
     "    startupWaitSeconds: 300  # a new member must serve within this time, including the loading of a model",
     "    maxCallSeconds: 120  # a call that runs longer counts as stuck: it fails, and its process is replaced",
     "    settleSeconds: 30  # how long a deploy watches the first new member; leave time for 20 calls",
+    "    backoffMaxSeconds: 2  # inputs that crash members again and again do not keep the pool down for longer",
     "    # minProcessCount: 0  # only so many members run all the time, and the others while calls wait",
     "    # recyclingMemoryMegabytes: 4000  # a member that grows beyond this is replaced, between two calls",
 )
@@ -61,6 +62,10 @@ class InitialConfig:
         return self.needs is not None and self.needs.notifies and not self.services
 
     @property
+    def has_http_probe(self) -> bool:
+        return self.needs is not None and self.needs.listens_early and self.pool == "http"
+
+    @property
     def takes_port(self) -> bool:
         return self.uses(PORT_PLACEHOLDER)
 
@@ -75,6 +80,11 @@ def list_starter_warnings(starter: InitialConfig) -> list[str]:
     warnings = []
     if needs.foreground_remedy:
         warnings.append(f"{needs.name} has to stay in the foreground, or it counts as ended; {needs.foreground_remedy}")
+    if starter.has_http_probe:
+        warnings.append(
+            f"{needs.name} listens before your application has loaded, so the health check requests the path /; "
+            "if that does not return 200, write another path into probePath"
+        )
     members_differ = starter.takes_port or starter.uses(MEMBER_NUMBER_PLACEHOLDER)
     if needs.needs_own_address and starter.count > 1 and not members_differ:
         warnings.append(
@@ -170,11 +180,13 @@ def _render_probe(starter: InitialConfig) -> list[str]:
 
 
 def _render_pool_agent(starter: InitialConfig) -> list[str]:
-    """Check only the port, because an existing server may have no health check, or one under any name."""
+    """Check only the port if that is enough, because a server may have no health check, or one under any name."""
     better = "http with probePath" if starter.pool == "http" else "grpc"
+    by_port = [f"    probe: tcp  # ready when its port is open; write {better} if it listens before it can take calls"]
+    by_http = ["    probe: http", "    probePath: /  # any path that returns 200 when the application has loaded"]
     return [
         f"    serviceNames: [{_format_scalar(starter.services[0])}]  # the pool's name",
-        f"    probe: tcp  # ready when its port is open; write {better} if it listens before it can take calls",
+        *(by_http if starter.has_http_probe else by_port),
         *_CHECK_TIMING,
         *_POOL_LIMITS,
     ]

@@ -61,6 +61,7 @@ def test__pool__loses_no_call_to_a_deploy__and_its_options_combine(reader, tmp_p
     for size in (44, 3):
         assert type_in(reader, f"truncate -s {size} app/sample.wav; python app/client.py 1 60") == "INVALID_ARGUMENT\n"
     assert "error: 400" in reader.run(replaced(REQUEST, given))[1]
+    assert "error: 413" in reader.run(f"truncate -s 5M app/sample.wav; {replaced(REQUEST, given)}")[1]
     type_in(reader, "quaestor doctor")
 
 

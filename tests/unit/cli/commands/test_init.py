@@ -169,11 +169,18 @@ def test__pool__has_a_queue_and_the_limits_that_its_guide_names(options: str, na
     text = Path(CLUSTER_FILE).read_text()
     limits = re.findall(r"(?m)^\| `(\w+)` \| (\w+) \|", (ROOT / "docs" / "guides" / "worker-pool.md").read_text())
     assert (len(limits), [key for key, value in limits if f"  {key}: {value} " not in text]) == (4, [])
+    assert spec.agents[0].restart.backoff.cap_s == 2
     # Its default follows maxCallSeconds, so a deploy cuts no call.
     assert "drainSeconds" not in text
 
     Path(CLUSTER_FILE).write_text(re.sub(r"(?m)^( +)# (\w+: )", r"\1\2", text))
     assert load_cluster(Path.cwd(), environ=os.environ).warnings == ()
+
+
+def test__pool_of_gunicorn__is_checked_by_a_request__because_its_port_opens_early():
+    answer = quaestor("init", "--pool", "http", "--", "gunicorn", "-b", "{HostName}:{Port}", "app:app")
+    assert written(answer).agents[0].probe.kind is ProbeKind.HTTP
+    assert "write another path into probePath" in answer.err
 
 
 def test__pool__that_would_not_work__is_refused() -> None:

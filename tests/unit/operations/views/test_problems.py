@@ -9,7 +9,7 @@ import pytest
 from support.listings import NOW, ON_HOSTS, SHOWN, TROUBLED, member
 
 from quaestor_actors.actors.messages.view import AgentView
-from quaestor_actors.core.diagnosis.remedies import suggest_remedy, suggest_start_remedy
+from quaestor_actors.core.diagnosis.remedies import suggest_remedy, suggest_start_remedy, suggest_withheld_remedy
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.operations.views.events import format_event_reason
 from quaestor_actors.operations.views.folding import count_repeated_tail
@@ -40,6 +40,11 @@ def shown(*members: Any, agent: AgentView = WORKER, width: int | None = 80) -> l
 def test__starting_member__is_awaited__unless_it_answers_its_check_wrongly() -> None:
     assert suggest_start_remedy("starting: Connection refused", "Shop").startswith("wait for its start")
     assert "set its `probe` to tcp" in suggest_start_remedy('starting: service "Shop" is unknown to the server', "Shop")
+
+
+def test__withheld_member__may_hang__unless_its_connection_is_refused():
+    assert suggest_withheld_remedy("no answer within 2 s").startswith("if its process hangs")
+    assert suggest_withheld_remedy("Connection refused").startswith("let the balancers")
 
 
 def test__member_that_fails__has_a_block_with_the_next_command() -> None:
