@@ -37,9 +37,9 @@ from quaestor_actors.operations.queries.configuration import load_from_disk
 from quaestor_actors.operations.views.systemd_unit import (
     SERVICE_SEARCH_PATH,
     SystemdService,
+    find_log_base,
     format_systemctl,
     list_other_users,
-    name_directories,
     render_unit_file,
 )
 from quaestor_actors.util.atomic_file import write_atomically
@@ -87,7 +87,7 @@ def _load_configuration(
     def find_logs(cluster: str) -> Path:
         if run_as is None:
             return find_default_log_directory(environ, cluster)
-        return Path("/var/log", name_directories(name or _name_service(cluster)), cluster)
+        return find_log_base(name or _name_service(cluster)) / cluster
 
     def load() -> LoadedClusterConfig:
         if is_cluster:

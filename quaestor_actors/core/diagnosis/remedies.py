@@ -364,14 +364,20 @@ def suggest_remedy(reason: str, agent: str) -> str:
     # A process that the cluster has stopped for a failed check has an end, too.
     is_program_error = ending is not None and _FAILED_CHECK.search(reason, 0, ending.end()) is None
     cause = reason[: ending.start()] if ending is not None and is_program_error else reason.partition("; ")[0]
-    for pattern, text in _select_remedies(reason, cause, is_program_error=is_program_error):
-        if found := re.search(pattern, cause, re.IGNORECASE):
-            return text.format(agent=agent, **found.groupdict())
+    if remedy := _find_remedy(_select_remedies(reason, cause, is_program_error=is_program_error), cause, agent):
+        return remedy
     if is_program_error:
         return f"correct the program or the settings of {agent}: its output has the whole error"
     if found := _JOB_PREFIX.match(reason):
         return suggest_remedy(reason[found.end() :], agent)
     return f"look for the cause in the events and the output of {agent}"
+
+
+def _find_remedy(remedies: tuple[tuple[str, str], ...], cause: str, agent: str) -> str | None:
+    for pattern, text in remedies:
+        if found := re.search(pattern, cause, re.IGNORECASE):
+            return text.format(agent=agent, **found.groupdict())
+    return None
 
 
 def _select_remedies(reason: str, cause: str, *, is_program_error: bool) -> tuple[tuple[str, str], ...]:
@@ -396,9 +402,8 @@ def suggest_etcd_remedy(reason: str) -> str:
 
 def suggest_start_remedy(reason: str, agent: str) -> str:
     """Return the advice for a member that is still starting. Waiting seldom helps if it answers its check wrongly."""
-    for pattern, text in _ANSWER_REMEDIES:
-        if found := re.search(pattern, reason.removeprefix("starting: "), re.IGNORECASE):
-            return f"unless it is still loading: {text.format(agent=agent, **found.groupdict())}"
+    if remedy := _find_remedy(_ANSWER_REMEDIES, reason.removeprefix("starting: "), agent):
+        return f"unless it is still loading: {remedy}"
     return f"wait for its start; the output of {agent} may say what it waits for"
 
 

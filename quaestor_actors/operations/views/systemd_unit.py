@@ -62,15 +62,20 @@ class SystemdService:
 
     @property
     def directory_name(self) -> str:
-        return name_directories(self.name)
+        return _name_directories(self.name)
 
 
-def name_directories(service: str) -> str:
+def _name_directories(service: str) -> str:
     """Return the name of a service's directories in /run and /var/log.
 
     It has no colons, because systemd reads what follows a colon as the name of a link.
     """
     return service.replace(":", "-")
+
+
+def find_log_base(service: str) -> Path:
+    """Return QUAESTOR_LOG_DIR of a system service that has a user of its own."""
+    return Path("/var/log", _name_directories(service))
 
 
 def render_unit_file(service: SystemdService) -> str:
@@ -152,7 +157,7 @@ def _render_user(service: SystemdService) -> UnitLines:
         "StateDirectoryMode=0700",
         (
             f"Environment=QUAESTOR_RUNTIME_DIR=/run/{service.directory_name} "
-            f"QUAESTOR_LOG_DIR=/var/log/{service.directory_name} "
+            f"QUAESTOR_LOG_DIR={find_log_base(service.name)} "
             f"QUAESTOR_SECRETS_DIR=/var/lib/quaestor-secrets/{service.directory_name}"
         ),
     ]
