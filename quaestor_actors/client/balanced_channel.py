@@ -1,7 +1,7 @@
 """Provides `balanced_channel`, a gRPC channel that sends each call to the best location of a service.
 
 routing.py chooses the location for each try of a call. This module does the blocking parts for it: asking a balancer,
-waiting, and making the call. A plain call takes the path `_UnaryMethod.with_call`, `_Caller.route`.
+waiting, and making the call. A plain call takes the path `_UnaryMethod.with_call`, `_Caller.route`, `_Call.send`.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable
-from contextlib import nullcontext
-from operator import methodcaller
-from typing import Any, Self
+from contextlib import nullcontext, suppress
+from functools import partial, partialmethod
+from typing import Any, ClassVar, Self
 
 import grpc
 
@@ -21,7 +21,8 @@ from quaestor_actors.client.balancers import Balancers
 from quaestor_actors.client.calls import BalancedCall, CallRunner
 from quaestor_actors.client.choice import UsualDuration
 from quaestor_actors.client.connections import ChannelPool, open_channel
-from quaestor_actors.client.errors import ClientError
+from quaestor_actors.client.errors import ClientError, CodecError
+from quaestor_actors.client.messages import Codec, convert, read_first, serialize_stream
 from quaestor_actors.client.retries import CallTries
 from quaestor_actors.client.routing import AskBalancer, Attempt, MustQueueError, Router
 from quaestor_actors.client.service_location import ServiceLocation
@@ -76,48 +77,234 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
             into its metadata.
 
     Raises:
+        TypeError: `balancers` is no `Balancers` object.
         ValueError: `max_tries` is below 1.
     """
+    connect = partial(open_channel, grpc, credentials=credentials, compression=compression)
+    router = make_router(
+        service, balancers, connect, options, max_tries, idle_s, stick_s=stick_s, xds=xds, background=background
+    )
+    return _BalancedChannel(_Caller(router, balancers, max_tries=max_tries))
+
+
+def make_router(  # noqa: PLR0913 - those of `balanced_channel`
+    service: str,
+    balancers: object,
+    connect: Callable[..., Any],
+    options: GrpcChannelOptions,
+    max_tries: int,
+    idle_s: float,
+    *,
+    stick_s: float,
+    xds: bool,
+    background: bool,
+) -> Router[Any]:
+    """Check the arguments of either kind of channel, and return its router."""
+    if not hasattr(balancers, "watches"):
+        raise TypeError(f"balancers must be a Balancers object, as from Balancers(['host:port']), got {balancers!r}")
     if max_tries < 1:
         raise ValueError(f"max_tries must be at least 1, got {max_tries!r}")
     options = tuple(options)
-    connections = ChannelPool[ServiceLocation, grpc.Channel](
-        lambda location: open_channel(grpc, location.address, credentials, options, compression), idle_s=idle_s
-    )
-    router = Router(
+    connections = ChannelPool[ServiceLocation, Any](lambda at: connect(at.address, options=options), idle_s=idle_s)
+    return Router(
         service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds, is_background=background
     )
-    return _BalancedChannel(_Caller(router, balancers), max_tries=max_tries)
+
+
+class _Caller:
+    """Performs the router's steps by blocking."""
+
+    def __init__(self, router: Router[grpc.Channel], balancers: Balancers, *, max_tries: int) -> None:
+        self.router, self._balancers, self.max_tries = router, balancers, max_tries
+        # By method, because a program may make a stub for each call.
+        self.durations: defaultdict[str, UsualDuration] = defaultdict(UsualDuration)
+
+    def route(self, tries: CallTries, *, may_queue: bool = True) -> Attempt[grpc.Channel]:
+        """Raise a `ClientError` if there is no location."""
+        self._sweep()
+        steps = self.router.route(tries, may_queue=may_queue)
+        try:
+            step = next(steps)
+            while True:
+                if isinstance(step, Wait):
+                    block(step)
+                    step = next(steps)
+                    continue
+                try:
+                    found = self._ask(step)
+                except ClientError as error:
+                    step = steps.throw(error)
+                else:
+                    step = steps.send(found)
+        except StopIteration as stop:
+            attempt: Attempt[grpc.Channel] = stop.value
+            return attempt
+        finally:
+            steps.close()
+
+    def start_call(self, call: _Call, way: str) -> BalancedCall:
+        runner = CallRunner(self.router, call.tries, ask=self._ask, send=partial(call.send, way))
+        if call.method.kind.endswith("stream"):
+            call.deserializer = runner.watch_responses(call.deserializer)
+        started = BalancedCall(runner)
+        if call.tries.wait_for_ready:
+            self._sweep()
+        else:
+            with suppress(MustQueueError):
+                runner.send(self.route(call.tries, may_queue=False))
+                return started
+        if call.method.streams_requests:
+            call.request = read_first(call.request)
+        runner.route_later()
+        return started
+
+    def _ask(self, step: AskBalancer) -> ServiceLocation:
+        return self._balancers.pick(self.router.service, avoid=step.avoid, timeout_s=step.timeout_s)
+
+    def _sweep(self) -> None:
+        for channel in self.router.connections.sweep(time.monotonic()):
+            channel.close()
+
+
+class _Method:
+    """Stands in for one of gRPC's multi-callables."""
+
+    kind: ClassVar[str]
+
+    def __init__(
+        self,
+        caller: _Caller,
+        method: str,
+        request_serializer: Codec = None,
+        response_deserializer: Codec = None,
+        _registered_method: bool = False,  # noqa: FBT001, FBT002 - gRPC's signature
+    ) -> None:
+        self.caller, self.name = caller, method
+        self.serializer, self.deserializer = request_serializer, response_deserializer
+        self.streams_requests = self.kind.startswith("stream")
+
+
+class _UnaryMethod(_Method):
+    """A method with a single response."""
+
+    def __call__(self, *arguments: Any, **named: Any) -> Any:
+        return self.with_call(*arguments, **named)[0]
+
+    def with_call(self, *arguments: Any, **named: Any) -> Any:
+        """Make the call with retries, and return the response and the gRPC call that succeeded."""
+        call = _Call(self, self.caller.max_tries, *arguments, **named)
+        while True:
+            attempt, status, is_repeated = self.caller.route(call.tries), CANCELLED, False
+            try:
+                result = call.send("with_call", attempt)
+            except grpc.RpcError as error:
+                status = attempt.read_status(error)
+                if overrun := attempt.find_overrun():
+                    raise overrun from None
+                if not (is_repeated := call.tries.should_retry(status, attempt.connection.location)):
+                    raise
+            else:
+                status = SUCCEEDED
+                return result
+            finally:
+                self.caller.router.end(attempt, status, is_repeated=is_repeated)
+
+    def future(self, *arguments: Any, **named: Any) -> Any:
+        """Start a call that is not retried once it has reached a server, and return its future."""
+        return self.caller.start_call(_Call(self, 1, *arguments, **named), "future")
+
+
+class _StreamMethod(_Method):
+    """A method with a stream of responses."""
+
+    def __call__(self, *arguments: Any, **named: Any) -> Any:
+        return self.caller.start_call(_Call(self, self.caller.max_tries, *arguments, **named), "__call__")
+
+
+class _UnaryUnary(_UnaryMethod, grpc.UnaryUnaryMultiCallable):  # type: ignore[type-arg] # generic only in the stubs
+    kind = "unary_unary"
+
+
+class _UnaryStream(_StreamMethod, grpc.UnaryStreamMultiCallable):  # type: ignore[type-arg] # as above
+    kind = "unary_stream"
+
+
+class _StreamUnary(_UnaryMethod, grpc.StreamUnaryMultiCallable):  # type: ignore[type-arg] # as above
+    kind = "stream_unary"
+
+
+class _StreamStream(_StreamMethod, grpc.StreamStreamMultiCallable):  # type: ignore[type-arg] # as above
+    kind = "stream_stream"
+
+
+class _Call:
+    """The arguments of a call, as they were when it was made."""
+
+    def __init__(  # noqa: PLR0913 - gRPC's signature
+        self,
+        method: _Method,
+        max_tries: int,
+        /,
+        request: Any = None,
+        timeout: float | None = None,
+        metadata: Any = None,
+        credentials: grpc.CallCredentials | None = None,
+        wait_for_ready: bool | None = None,  # noqa: FBT001
+        compression: grpc.Compression | None = None,
+        *,
+        request_iterator: Any = None,
+    ) -> None:
+        self.method, self.request, self.deserializer = method, request, method.deserializer
+        self._serializer: Codec = None
+        # With `wait_for_ready`, gRPC would wait for one location while others are ready.
+        self._options = {"credentials": credentials, "compression": compression}
+        if method.streams_requests:
+            self.request = serialize_stream(
+                request if request_iterator is None else request_iterator, method.serializer
+            )
+        elif (data := convert(request, method.serializer)) is None:
+            raise CodecError("Exception serializing request!")
+        else:
+            # gRPC still gets the request itself, which the hooks of OpenTelemetry want to see.
+            self._serializer = lambda _: data
+        self._is_untraced = method.kind == "unary_stream"
+        if self._is_untraced:
+            metadata = add_trace_metadata(metadata)
+        self.tries = CallTries(
+            method.caller.router.budget,
+            max_tries=1 if method.streams_requests else max_tries,
+            timeout_s=timeout,
+            method=method.name,
+            metadata=None if metadata is None else tuple(metadata),
+            wait_for_ready=wait_for_ready,
+            usual_duration=method.caller.durations[method.name] if method.kind == "unary_unary" else None,
+            can_repeat=not method.streams_requests,
+        )
+
+    def send(self, way: str, attempt: Attempt[grpc.Channel]) -> Any:
+        """Make gRPC's own call by a method of its multi-callable, such as `future`."""
+        bind = getattr(attempt.connection.channel, self.method.kind)
+        send = getattr(bind(self.method.name, self._serializer, self.deserializer), way)
+        timeout_s, metadata = self.tries.remaining_s(time.monotonic()), attempt.mark(self.tries.metadata)
+        with bypass_interceptors() if self._is_untraced else nullcontext():
+            return send(self.request, timeout=timeout_s, metadata=metadata, **self._options)
 
 
 class _BalancedChannel(grpc.Channel):
-    def __init__(self, caller: _Caller, *, max_tries: int) -> None:
+    def __init__(self, caller: _Caller) -> None:
         self._caller = caller
         self._router = caller.router
-        self._max_tries = max_tries
-        # By method, because a program may make a stub for each call.
-        self._durations: defaultdict[str, UsualDuration] = defaultdict(UsualDuration)
         self._subscribers: dict[ConnectivityCallback, grpc.ChannelConnectivity | None] = {}
         """Each with the state that it was last given."""
         self._notify_lock = threading.RLock()
 
-    def unary_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
-        bind = methodcaller("unary_unary", method, *serializers, **named)
-        return _UnaryMethod(
-            self._caller, method, bind, max_tries=self._max_tries, usual_duration=self._durations[method]
-        )
+    def _bind(self, method_class: type[_Method], /, *arguments: Any, **named: Any) -> _Method:
+        return method_class(self._caller, *arguments, **named)
 
-    def unary_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
-        bind = methodcaller("unary_stream", method, *serializers, **named)
-        return _StreamMethod(self._caller, method, bind, max_tries=self._max_tries)
-
-    def stream_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
-        bind = methodcaller("stream_unary", method, *serializers, **named)
-        return _UnaryMethod(self._caller, method, bind, max_tries=None)
-
-    def stream_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
-        bind = methodcaller("stream_stream", method, *serializers, **named)
-        return _StreamMethod(self._caller, method, bind, max_tries=None)
+    unary_unary: Any = partialmethod(_bind, _UnaryUnary)
+    unary_stream: Any = partialmethod(_bind, _UnaryStream)
+    stream_unary: Any = partialmethod(_bind, _StreamUnary)
+    stream_stream: Any = partialmethod(_bind, _StreamStream)
 
     def subscribe(self, callback: ConnectivityCallback, try_to_connect: bool = False) -> None:  # noqa: FBT001, FBT002 - gRPC's
         watch = self._router.watch
@@ -159,161 +346,3 @@ class _BalancedChannel(grpc.Channel):
                         log.exception("a subscriber of a channel has failed")
             if not self._subscribers:
                 self._router.watch.remove_listener(self._notify_subscribers)
-
-
-class _Caller:
-    """Performs the router's steps by blocking."""
-
-    def __init__(self, router: Router[grpc.Channel], balancers: Balancers) -> None:
-        self.router = router
-        self._balancers = balancers
-
-    def route(self, tries: CallTries, *, may_queue: bool = True) -> Attempt[grpc.Channel]:
-        """Raise a `ClientError` if there is no location."""
-        self._sweep()
-        steps = self.router.route(tries, may_queue=may_queue)
-        try:
-            step = next(steps)
-            while True:
-                if isinstance(step, Wait):
-                    block(step)
-                    step = next(steps)
-                    continue
-                try:
-                    found = self._ask(step)
-                except ClientError as error:
-                    step = steps.throw(error)
-                else:
-                    step = steps.send(found)
-        except StopIteration as stop:
-            attempt: Attempt[grpc.Channel] = stop.value
-            return attempt
-        finally:
-            steps.close()
-
-    def start_call(self, tries: CallTries, start: Callable[[Attempt[grpc.Channel], float | None], Any]) -> BalancedCall:
-        runner = CallRunner(self.router, tries, ask=self._ask, start=start)
-        if tries.wait_for_ready:
-            self._sweep()
-            runner.route_later()
-            return BalancedCall(runner)
-        try:
-            runner.send(self.route(tries, may_queue=False))
-        except MustQueueError:
-            runner.route_later()
-        return BalancedCall(runner)
-
-    def _ask(self, step: AskBalancer) -> ServiceLocation:
-        return self._balancers.pick(self.router.service, avoid=step.avoid, timeout_s=step.timeout_s)
-
-    def _sweep(self) -> None:
-        for channel in self.router.connections.sweep(time.monotonic()):
-            channel.close()
-
-
-class _Method:
-    """Stands in for one of gRPC's multi-callables."""
-
-    def __init__(
-        self,
-        caller: _Caller,
-        name: str,
-        bind: Callable[[grpc.Channel], Any],
-        *,
-        max_tries: int | None,
-        usual_duration: UsualDuration | None = None,
-    ) -> None:
-        self._caller = caller
-        self._name = name
-        self._bind = bind
-        """Returns gRPC's own multi-callable on a location's channel."""
-        self._max_tries = max_tries
-        """None for a stream of requests, which one try uses up."""
-        self._usual_duration = usual_duration
-
-    def _prepare(
-        self,
-        max_tries: int | None,
-        request: Any = None,
-        timeout: float | None = None,
-        metadata: Any = None,
-        credentials: grpc.CallCredentials | None = None,
-        wait_for_ready: bool | None = None,  # noqa: FBT001 - gRPC's signature
-        compression: grpc.Compression | None = None,
-        *,
-        request_iterator: Any = None,
-    ) -> tuple[CallTries, Any, dict[str, Any]]:
-        """Split the arguments of a gRPC call into its tries, the request and the options of each try.
-
-        `wait_for_ready` is not among the options, or gRPC would wait for one location while others are ready.
-        """
-        # An iterator would be used up by the first one that reads it.
-        metadata = None if metadata is None else tuple(metadata)
-        tries = CallTries(
-            self._caller.router.budget,
-            max_tries=max_tries or 1,
-            timeout_s=timeout,
-            method=self._name,
-            metadata=metadata,
-            wait_for_ready=wait_for_ready,
-            usual_duration=self._usual_duration,
-            can_repeat=self._max_tries is not None,
-        )
-        options = {"credentials": credentials, "compression": compression}
-        return tries, request if request_iterator is None else request_iterator, options
-
-
-class _UnaryMethod(_Method):
-    """A method with a single response."""
-
-    def __call__(self, *arguments: Any, **named: Any) -> Any:
-        return self.with_call(*arguments, **named)[0]
-
-    def with_call(self, *arguments: Any, **named: Any) -> Any:
-        """Make the call with retries, and return the response and the gRPC call that succeeded."""
-        tries, request, options = self._prepare(self._max_tries, *arguments, **named)
-        while True:
-            attempt, status, is_repeated = self._caller.route(tries), CANCELLED, False
-            try:
-                method = self._bind(attempt.connection.channel)
-                timeout_s, metadata = tries.remaining_s(time.monotonic()), attempt.mark(tries.metadata)
-                result = method.with_call(request, timeout=timeout_s, metadata=metadata, **options)
-            except grpc.RpcError as error:
-                status = attempt.read_status(error)
-                if overrun := attempt.find_overrun():
-                    raise overrun from None
-                if not (is_repeated := tries.should_retry(status, attempt.connection.location)):
-                    raise
-            else:
-                status = SUCCEEDED
-                return result
-            finally:
-                self._caller.router.end(attempt, status, is_repeated=is_repeated)
-
-    def future(self, *arguments: Any, **named: Any) -> BalancedCall:
-        """Start a call that is not retried once it has reached a server, and return its future."""
-        tries, request, options = self._prepare(1, *arguments, **named)
-
-        def start(attempt: Attempt[grpc.Channel], timeout_s: float | None) -> Any:
-            return self._bind(attempt.connection.channel).future(
-                request, timeout=timeout_s, metadata=attempt.mark(tries.metadata), **options
-            )
-
-        return self._caller.start_call(tries, start)
-
-
-class _StreamMethod(_Method):
-    """A method with a stream of responses."""
-
-    def __call__(self, *arguments: Any, **named: Any) -> BalancedCall:
-        tries, request, options = self._prepare(self._max_tries, *arguments, **named)
-        has_one_request = self._max_tries is not None
-        metadata = add_trace_metadata(tries.metadata) if has_one_request else tries.metadata
-
-        def start(attempt: Attempt[grpc.Channel], timeout_s: float | None) -> Any:
-            with bypass_interceptors() if has_one_request else nullcontext():
-                return self._bind(attempt.connection.channel)(
-                    request, timeout=timeout_s, metadata=attempt.mark(metadata), **options
-                )
-
-        return self._caller.start_call(tries, start)

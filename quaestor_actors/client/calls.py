@@ -5,24 +5,24 @@ Each wraps gRPC's own call of the current attempt, and has the same interface.
 
 from __future__ import annotations
 
-import asyncio
 import contextvars
 import logging
 import threading
 import time
+import weakref
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future
 from functools import partial
 from typing import Any
 
 import grpc
 
-from quaestor_actors.client.errors import CallCancelledError, ChannelClosedError, ClientError
-from quaestor_actors.client.retries import CallTries
-from quaestor_actors.client.routing import AskBalancer, Attempt, Router, route_on_loop
+from quaestor_actors.client.errors import CallCancelledError, ClientError, CodecError, to_client_error
+from quaestor_actors.client.messages import Codec, convert
+from quaestor_actors.client.retries import STATUS_LAG_S, CallTries
+from quaestor_actors.client.routing import AskBalancer, Attempt, Router, Steps
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.client.status import CANCELLED
-from quaestor_actors.client.waiting import OWN_THREAD_NAME, get_own_loop
+from quaestor_actors.client.waiting import Wait, get_timers
 
 log = logging.getLogger(__name__)
 
@@ -36,48 +36,55 @@ class CallRunner:
         tries: CallTries,
         *,
         ask: Callable[[AskBalancer], ServiceLocation],
-        start: Callable[[Attempt[grpc.Channel], float | None], Any],
+        send: Callable[[Attempt[grpc.Channel]], Any],
     ) -> None:
-        """`ask` blocks, and `start` starts gRPC's own call with a timeout. `send` or `route_later` must follow."""
+        """`ask` blocks, and `send` starts gRPC's own call. The method `send` or `route_later` must follow."""
         self.tries = tries
         self._router = router
         self._ask = ask
-        self._start = start
+        self._send = send
         self._context = contextvars.copy_context()
         self._changed = threading.Condition()
         self._call: Any = None
         """The gRPC call or `ClientError` of the current try, or None while a location is being chosen."""
-        self._is_final = False
-        """No try follows: this is the last one, or the caller has seen its output or has cancelled it."""
         self._has_ended = False
         self._callbacks: list[Callable[[], None]] = []
-        self._routing: Future[None] | None = None
+        self._steps: Steps[Attempt[grpc.Channel]] | None = None
+        """Those of the router, while the call waits in the background. Only the timers' thread takes them."""
+        self._cancel_timer: Callable[[], object] | None = None
+        """Set while they wait for a time."""
 
     def __repr__(self) -> str:
         return "<call that waits for a location>" if self._call is None else repr(self._call)
 
     @property
     def has_ended(self) -> bool:
-        return self._has_ended or (self._is_final and self._call is not None and bool(self._call.done()))
+        return self._has_ended
 
-    def read(self, read: Callable[[Any], Any]) -> Any:
-        """Get a message or the initial metadata from gRPC's call. Once a server has sent any, the try is final."""
+    def watch_responses(self, deserializer: Codec) -> Codec:
+        """Return the deserializer for a stream. gRPC calls it before it tells of the stream's end."""
+        # gRPC's call keeps the function, and a cycle would keep the request until a garbage collection.
+        return partial(CallRunner._receive, weakref.proxy(self), deserializer)
+
+    def read_response(self) -> Any:
         while True:
-            with self._changed:
-                self._changed.wait_for(lambda: self._call is not None)
-                call = self._call
+            call = self._await_call()
             try:
-                found = read(call)
-            except grpc.RpcError:
+                return next(call)
+            except (grpc.RpcError, StopIteration):
                 if self._proves_final(call):
                     raise
-                continue
+
+    def read_metadata(self) -> Any:
+        """Return the initial metadata. Once the caller has seen any, the try is final."""
+        while True:
+            metadata = (call := self._await_call()).initial_metadata()
+            if not metadata and self.tries.can_repeat:
+                self._proves_final(call, STATUS_LAG_S)
             with self._changed:
-                if self._call is call and (found or self._is_final or not call.done()):
-                    self._is_final = True
-                    return found
-            if self._proves_final(call):
-                return found
+                if self._call is call:
+                    self.tries.can_repeat &= not metadata
+                    return metadata
 
     def wait(self, timeout_s: float | None = None) -> Any:
         """Wait until the final try has ended, and return its gRPC call."""
@@ -89,13 +96,13 @@ class CallRunner:
     def cancel(self) -> bool:
         """Return False if the call has already ended."""
         with self._changed:
-            call, self._is_final = self._call, True
-            if call is None:
+            self.tries.can_repeat = False
+            if (call := self._call) is None:
                 self._call = CallCancelledError("Locally cancelled by application!")
-        if call is not None:
-            return bool(call.cancel())
-        if self._routing is not None:
-            self._routing.cancel()
+        if call is not None and not call.cancel():
+            return False
+        if self._steps is not None:
+            get_timers().call_soon_threadsafe(self._stop_routing)
         self._finish()
         return True
 
@@ -106,78 +113,124 @@ class CallRunner:
                 self._callbacks.append(callback)
             return not self._has_ended
 
-    def _proves_final(self, call: Any) -> bool:
-        """Wait until it is decided whether another try follows one that has ended."""
-        with self._changed:
-            self._changed.wait_for(lambda: self._has_ended or self._call is not call)
-            return self._call is call
-
     def send(self, attempt: Attempt[grpc.Channel]) -> None:
         try:
-            call = self._start(attempt, self.tries.remaining_s(time.monotonic()))
+            call = self._send(attempt)
         except BaseException:
             self._router.end(attempt, CANCELLED)
             raise
         with self._changed:
-            is_cancelled = self._is_final
+            is_cancelled = self._call is not None
             if not is_cancelled:
                 self._call = call
                 self._changed.notify_all()
         if is_cancelled:
             call.cancel()
-        call.add_done_callback(lambda _: self._on_done(attempt, call))
+        call.add_done_callback(partial(self._on_done, attempt, threading.get_ident()))
 
     def route_later(self) -> None:
         """Begin the next try without blocking the caller, or gRPC's own thread."""
-        self._routing = self._context.copy().run(asyncio.run_coroutine_threadsafe, self._route(), get_own_loop())
-        if self._is_final:
-            self._routing.cancel()
+        self._steps = steps = self._router.route(self.tries)
+        get_timers().call_soon_threadsafe(self._context.run, self._advance, steps.__next__)
 
-    async def _route(self) -> None:
+    # On the timers' thread
+
+    def _advance(self, resume: Callable[[], AskBalancer | Wait]) -> None:
+        if self._call is not None:
+            self._stop_routing()
+            return
         try:
-            steps = self._router.route(self.tries)
-            self.send(await route_on_loop(steps, lambda step: asyncio.to_thread(self._ask, step)))
-        except ClientError as error:
-            self._fail(error)
-        except Exception as error:  # noqa: BLE001 - the caller gets it as the call's result
-            is_closed = isinstance(error, ValueError) and "closed" in str(error)
-            failure = ChannelClosedError() if is_closed else _to_client_error(error)
-            failure.__cause__ = error
-            self._fail(failure)
-
-    def _fail(self, error: ClientError) -> None:
-        with self._changed:
-            if self._call is not None:
+            try:
+                step = resume()
+            except StopIteration as stop:
+                self._steps = None
+                self.send(stop.value)
                 return
-            self._call = error
-        self._finish()
+        except Exception as error:  # noqa: BLE001 - the caller gets it as the call's result
+            self._fail(to_client_error(error), replacing=None)
+            return
+        if isinstance(step, AskBalancer):
+            # It must not wait for other requests, which may each take their whole timeout.
+            threading.Thread(target=self._ask_balancer, args=(self._steps, step), name="ask", daemon=True).start()
+            return
+        timers, turn = get_timers(), [self._steps]
+        self._cancel_timer = timers.call_later(step.seconds, self._end_wait, turn)
+        if step.until is not None:
+            step.until(partial(timers.call_soon_threadsafe, self._end_wait, turn))
 
-    def _on_done(self, attempt: Attempt[grpc.Channel], call: Any) -> None:
+    def _end_wait(self, turn: list[Any]) -> None:
+        """A wait can be ended more than once, so the first time uses its `turn` up."""
+        if turn and self._cancel_timer is not None:
+            self._cancel_timer()
+            self._context.run(self._advance, turn.pop().__next__)
+
+    def _stop_routing(self) -> None:
+        if self._cancel_timer is not None:
+            self._cancel_timer()
+        if self._steps is not None:
+            self._steps.close()
+
+    # On other threads
+
+    def _ask_balancer(self, steps: Steps[Attempt[grpc.Channel]], step: AskBalancer) -> None:
+        try:
+            resume = partial(steps.send, self._context.copy().run(self._ask, step))
+        except Exception as error:  # noqa: BLE001 - the router gets it
+            resume = partial(steps.throw, error)
+        get_timers().call_soon_threadsafe(self._context.run, self._advance, resume)
+
+    def _receive(self, deserializer: Codec, data: bytes) -> Any:
+        self.tries.can_repeat, call = False, self._call
+        # gRPC would leave the call open, and with it its slot.
+        if (response := convert(data, deserializer)) is None and call.cancel():
+            self._fail(CodecError("Exception deserializing response!"), replacing=call)
+        return response
+
+    def _on_done(self, attempt: Attempt[grpc.Channel], sender: int, call: Any) -> None:
+        """GRPC calls this on the thread `sender` if the try has ended at once, and otherwise on its own."""
         status, location = attempt.read_status(call), attempt.connection.location
         with self._changed:
             is_current = self._call is call
-            should_retry = is_current and not self._is_final and self.tries.should_retry(status, location)
+            should_retry = is_current and self.tries.should_retry(status, location)
             if should_retry:
                 self._call = None
                 self._changed.notify_all()
-            elif is_current and status.code is not grpc.StatusCode.OK:
+            elif is_current and status.code is not grpc.StatusCode.OK and not self._has_ended:
                 self._call = attempt.find_overrun() or call
         self._router.end(attempt, status, is_repeated=should_retry)
         if should_retry:
             self.route_later()
         elif is_current:
-            self._finish()
+            self._finish(may_block=threading.get_ident() != sender)
 
-    def _finish(self) -> None:
+    def _await_call(self) -> Any:
         with self._changed:
-            self._has_ended = self._is_final = True
+            self._changed.wait_for(lambda: self._call is not None)
+            return self._call
+
+    def _proves_final(self, call: Any, timeout_s: float | None = None) -> bool:
+        """Wait until it is decided whether another try follows one that has ended."""
+        with self._changed:
+            self._changed.wait_for(lambda: self._has_ended or self._call is not call, timeout_s)
+            return self._call is call
+
+    def _fail(self, error: ClientError, *, replacing: Any) -> None:
+        with self._changed:
+            if self._call is not replacing:
+                return
+            self._call = error
+        self._finish()
+
+    def _finish(self, *, may_block: bool = False) -> None:
+        """Callbacks may block, or want a lock that the caller holds. So only gRPC's thread runs them itself."""
+        with self._changed:
+            self._has_ended = True
             callbacks, self._callbacks = self._callbacks, []
             self._changed.notify_all()
-        if callbacks and threading.current_thread().name == OWN_THREAD_NAME:
-            # They may block.
-            threading.Thread(target=_run_callbacks, args=(callbacks,), name="callbacks", daemon=True).start()
-        else:
+        if may_block:
             _run_callbacks(callbacks)
+        elif callbacks:
+            threading.Thread(target=_run_callbacks, args=(callbacks,), name="callbacks", daemon=True).start()
 
 
 def _run_callbacks(callbacks: list[Callable[[], None]]) -> None:
@@ -187,12 +240,6 @@ def _run_callbacks(callbacks: list[Callable[[], None]]) -> None:
         except Exception:
             # As in gRPC: the other callbacks have to run.
             log.exception("a callback of a call has failed")
-
-
-def _to_client_error(error: Exception) -> ClientError:
-    code = error.code() if isinstance(error, grpc.Call) else grpc.StatusCode.INTERNAL
-    sentence = f"the call could not start: {error!r}"
-    return ClientError(code, sentence, code, sentence)
 
 
 class BalancedCall(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-arg] # generic only in the stubs
@@ -217,13 +264,12 @@ class BalancedCall(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-
         return self
 
     def __next__(self) -> Any:
-        # In a list, because an empty message is something that a server has sent, too.
-        return self._runner.read(lambda call: [next(call)])[0]
+        return self._runner.read_response()
 
     next = __next__
 
     def initial_metadata(self) -> Any:
-        return self._runner.read(lambda call: call.initial_metadata())
+        return self._runner.read_metadata()
 
     def trailing_metadata(self) -> Any:
         return self._runner.wait().trailing_metadata()

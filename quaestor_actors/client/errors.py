@@ -83,6 +83,13 @@ class CallCancelledError(ClientError):
         return True
 
 
+class CodecError(ClientError):
+    """A serializer or a deserializer has failed. The text is that of gRPC's own error."""
+
+    def __init__(self, sentence: str) -> None:
+        super().__init__(grpc.StatusCode.INTERNAL, sentence, sentence)
+
+
 class ChannelClosedError(ClientError):
     """A channel or its balancers were closed while a call waited. The status code is CANCELLED."""
 
@@ -158,3 +165,15 @@ class DiscoveryTimeoutError(ClientError):
         sentence = f"the deadline passed before a balancer answered: {reasons}"
         super().__init__(grpc.StatusCode.DEADLINE_EXCEEDED, sentence, failures)
         self.failures = failures
+
+
+def to_client_error(error: Exception) -> ClientError:
+    """Return the status of a call whose try could not be started."""
+    if isinstance(error, ClientError):
+        return error
+    code = error.code() if isinstance(error, grpc.Call) else grpc.StatusCode.INTERNAL
+    sentence = f"the call could not start: {error!r}"
+    is_closed = isinstance(error, ValueError) and "closed" in str(error)
+    failure = ChannelClosedError() if is_closed else ClientError(code, sentence, code, sentence)
+    failure.__cause__ = error
+    return failure

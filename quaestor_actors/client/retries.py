@@ -27,6 +27,8 @@ from quaestor_actors.util.server_errors import DEADLINE_REFUSAL
 
 REDISCOVERY_DELAY_S = 0.15
 """The pause of a call that has no location left. A member's successor may serve a moment before balancers know it."""
+STATUS_LAG_S = 0.02
+"""A try that fails at once has empty initial metadata, which gRPC delivers a moment before its status."""
 MAX_FREE_REPEATS = 10
 """How often a call may fail to reach a location, or be refused there, before that costs it a try."""
 
@@ -91,8 +93,8 @@ class CallTries:
         """The time that its ended tries with a slot have spent at members."""
         self.is_uncounted = False
         """A queue was told that another try follows, and has not heard of the call since."""
-        self._can_repeat = can_repeat
-        """False for a stream of requests, which a try uses up even if it reaches no server."""
+        self.can_repeat = can_repeat
+        """False once a response has come, and for a stream of requests, which even a try without a server uses up."""
         self.metadata = metadata
         self.wait_for_ready = bool(wait_for_ready)
         self.usual_duration = usual_duration
@@ -131,7 +133,7 @@ class CallTries:
     def should_retry(self, status: Status, location: ServiceLocation) -> bool:
         """Record an attempt that failed before any response, and return whether to retry."""
         cause, code, details = status
-        if code not in _RETRIED_CODES or not self._can_repeat:
+        if code not in _RETRIED_CODES or not self.can_repeat:
             return False
         if cause in {Cause.ANSWER, Cause.LONG_ERROR}:
             # It would be too large anywhere.

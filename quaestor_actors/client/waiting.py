@@ -1,21 +1,26 @@
-"""Lets a call wait: on its caller's thread or event loop, or on a loop that this process keeps for all other calls."""
+"""Lets a call wait: on its caller's thread or event loop, or on the timers that this process keeps for all others."""
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
-import sys
 import threading
+import time
+from bisect import bisect_left, insort
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from contextlib import suppress
-from functools import cache
-from typing import NamedTuple
+from functools import cache, partial
+from itertools import count
+from typing import Any, NamedTuple
 
-OWN_THREAD_NAME = "waiting calls"
+log = logging.getLogger(__name__)
 
 Wake = Callable[[], object]
 """Ends a wait. Any thread may call it, also more than once."""
+_Timer = tuple[float, int, Callable[[], object]]
+"""Its time, a number that orders timers of the same time, and its function."""
 
 
 class Wait(NamedTuple):
@@ -29,19 +34,31 @@ def wait_for_future(seconds: float, future: Future[None]) -> Wait:
     return Wait(seconds, lambda wake: future.add_done_callback(lambda _: wake()))
 
 
-def block(wait: Wait) -> None:
-    # Not a `SimpleQueue`: it waits for ever if its timeout passes before the wait has begun.
-    asleep = threading.Lock()
-    asleep.acquire()
+class Bell:
+    """Wakes one thread. A ring that comes before the wait counts.
 
-    def wake() -> None:
-        # The error of a second wake.
+    A `SimpleQueue` waits for ever if its timeout passes before the wait has begun, and an `Event` stays locked if a
+    signal's handler raises at the wrong moment.
+    """
+
+    def __init__(self) -> None:
+        self._silent = threading.Lock()
+        self._silent.acquire()
+
+    def ring(self) -> None:
+        # The error of a second ring.
         with suppress(RuntimeError):
-            asleep.release()
+            self._silent.release()
 
+    def wait(self, seconds: float | None = None) -> None:
+        self._silent.acquire(timeout=-1 if seconds is None else min(max(0.0, seconds), threading.TIMEOUT_MAX))
+
+
+def block(wait: Wait) -> None:
+    bell = Bell()
     if wait.until is not None:
-        wait.until(wake)
-    asleep.acquire(timeout=wait.seconds)
+        wait.until(bell.ring)
+    bell.wait(wait.seconds)
 
 
 async def wait_on_loop(wait: Wait) -> None:
@@ -67,16 +84,57 @@ async def wait_on_loop(wait: Wait) -> None:
         timer.cancel()
 
 
-def get_own_loop() -> asyncio.AbstractEventLoop:
-    """Return the loop for synchronous channels. Nothing on it may block."""
-    return _start_loop(os.getpid())
+class Timers:
+    """Runs functions on one thread, in the order of their times. They must not block. Thread-safe.
+
+    It has the two methods of an event loop that the SDK needs. A real loop would count as running in all greenlets.
+    """
+
+    def __init__(self) -> None:
+        # Reentrant: a garbage-collected call is cancelled, perhaps on the thread that holds the lock.
+        self._lock = threading.RLock()
+        self._due: list[_Timer] = []
+        self._numbers, self._bell = count(), Bell()
+        threading.Thread(target=self._run, name="waiting calls", daemon=True).start()
+
+    def call_later(self, seconds: float, function: Callable[..., object], *arguments: Any) -> Callable[[], None]:
+        """Return a function that cancels the timer."""
+        timer: _Timer = time.monotonic() + seconds, next(self._numbers), partial(function, *arguments)
+        with self._lock:
+            insort(self._due, timer)
+        self._bell.ring()
+        return partial(self._cancel, timer[:2])
+
+    def call_soon_threadsafe(self, function: Callable[..., object], *arguments: Any) -> None:
+        self.call_later(0, function, *arguments)
+
+    def _cancel(self, key: tuple[float, int]) -> None:
+        with self._lock:
+            if (place := bisect_left(self._due, key)) < len(self._due) and self._due[place][1] == key[1]:
+                del self._due[place]
+
+    def _run(self) -> None:
+        while True:
+            try:
+                self._take_next()()
+            except Exception:
+                log.exception("a timer of the waiting calls has failed")
+
+    def _take_next(self) -> Callable[[], object]:
+        while True:
+            with self._lock:
+                left_s = self._due[0][0] - time.monotonic() if self._due else None
+                if left_s is not None and left_s <= 0:
+                    return self._due.pop(0)[2]
+            self._bell.wait(left_s)
+
+
+def get_timers() -> Timers:
+    """Return the timers for synchronous channels."""
+    return _start_timers(os.getpid())
 
 
 @cache
-def _start_loop(_pid: int) -> asyncio.AbstractEventLoop:
+def _start_timers(_pid: int) -> Timers:
     """A forked child lacks its parent's thread."""
-    loop = asyncio.SelectorEventLoop()
-    # A request to a balancer must not wait for others, which may each take their whole timeout.
-    loop.set_default_executor(ThreadPoolExecutor(sys.maxsize, thread_name_prefix="ask"))
-    threading.Thread(target=loop.run_forever, name=OWN_THREAD_NAME, daemon=True).start()
-    return loop
+    return Timers()

@@ -290,7 +290,7 @@ def test__cancelled__ends_at_the_server_and_releases_the_connection(make_field: 
 
     async def story(open_channel: Any) -> None:
         channel = open_channel()
-        connections = channel._router.connections
+        connections = channel.router.connections
         if kind == "stream":
             call = channel.unary_stream("/Echo/UnaryStream")(b"hold")
             await call.read()

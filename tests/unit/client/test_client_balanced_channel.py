@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import gc
 import threading
 from collections.abc import Callable, Iterator
@@ -20,7 +19,6 @@ from testbed.proxy import run_proxy
 from testbed.waiting import wait_until
 
 from quaestor_actors.client import Balancers, NoLocationError, balanced_channel, routing
-from quaestor_actors.client.waiting import get_own_loop
 
 DEADLINE_S = 10.0
 
@@ -346,5 +344,5 @@ def test__cancelled_while_it_waits_for_a_location__reaches_no_server(make_field:
     worker = field.start_worker()
     field.offer()
     list(method(b"next", timeout=DEADLINE_S, wait_for_ready=True))
-    wait_until(lambda: not asyncio.all_tasks(get_own_loop()), what="the cancelled call to end")
+    wait_until(lambda: stream._runner._steps.gi_frame is None, what="the cancelled call to end")
     assert worker.requests == [b"next"]

@@ -117,8 +117,7 @@ def test__header_of_the_program__passes_without_opentelemetry(make_field: Any, c
 def test__calls__have_the_names_of_their_methods(make_field: Any, traces: Traces) -> None:
     field = make_field(workers=1)
     call_with_asyncio(field.addresses)
-    # One for the call, and one for its only try.
-    assert sorted(traces.names()) == sorted(f"/Echo/{kind}" for kind in CALLS for _ in range(2))
+    assert sorted(traces.names()) == sorted(f"/Echo/{kind}" for kind in CALLS)
 
 
 @pytest.mark.long
