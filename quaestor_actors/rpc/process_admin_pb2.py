@@ -24,13 +24,14 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'quaestor_actors/rpc/process_admin.proto\x12\x1eQuaestor.ProcessAdministration\"_\n\rCancelRequest\x12\x13\n\x0b\x65nvironment\x18\x01 \x01(\t\x12\x14\n\x0cservice_name\x18\x02 \x01(\t\x12\x11\n\tuser_name\x18\x03 \x01(\t\x12\x10\n\x08password\x18\x04 \x01(\t\"!\n\x0e\x43\x61ncelResponse\x12\x0f\n\x07success\x18\x01 \x01(\x08\x32\x84\x01\n\x19ProcessAdministrationGrpc\x12g\n\x06\x43\x61ncel\x12-.Quaestor.ProcessAdministration.CancelRequest\x1a..Quaestor.ProcessAdministration.CancelResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'quaestor_actors/rpc/process_admin.proto\x12\x1eQuaestor.ProcessAdministration\"_\n\rCancelRequest\x12\x13\n\x0b\x65nvironment\x18\x01 \x01(\t\x12\x14\n\x0cservice_name\x18\x02 \x01(\t\x12\x11\n\tuser_name\x18\x03 \x01(\t\x12\x10\n\x08password\x18\x04 \x01(\t\"!\n\x0e\x43\x61ncelResponse\x12\x0f\n\x07success\x18\x01 \x01(\x08\x32\x84\x01\n\x19ProcessAdministrationGrpc\x12g\n\x06\x43\x61ncel\x12-.Quaestor.ProcessAdministration.CancelRequest\x1a..Quaestor.ProcessAdministration.CancelResponseB Z\x1equaestor/processadministrationb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'quaestor_actors.rpc.process_admin_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
-  DESCRIPTOR._loaded_options = None
+  _globals['DESCRIPTOR']._loaded_options = None
+  _globals['DESCRIPTOR']._serialized_options = b'Z\036quaestor/processadministration'
   _globals['_CANCELREQUEST']._serialized_start=75
   _globals['_CANCELREQUEST']._serialized_end=170
   _globals['_CANCELRESPONSE']._serialized_start=172
