@@ -64,10 +64,10 @@ test-lowest:
 	$(MAKE) test-libraries VENV=$(VENV)/lowest VERSIONS=requirements/lowest.txt
 
 # The guide needs the group `programs`, which does not fit the lowest versions. tests/e2e/pool takes the same steps.
-# The client in Node.js, the model of a pool and the core show nothing of these libraries.
+# The clients in Node.js and Go, the model of a pool and the core show nothing of these libraries.
 test-libraries: $(TEST_READY) $(GRPCURL)
 	$(BIN)/python -m $(PYTEST) -n $(shell expr $(CPUS) + 1) @tests/main_job.txt --deselect tests/e2e/guides \
-	  $(addprefix --deselect tests/unit/,client/test_node_client.py client/test_pool_model.py core)
+	  $(addprefix --deselect tests/unit/,client/test_node_client.py client/test_go_client.py client/test_pool_model.py core)
 	$(BIN)/python -m $(PYTEST_WITH_PROCESSES) -m "not long" $(LIBRARY_TESTS)
 
 # Its builds lack some system calls, as those of uv do.

@@ -53,7 +53,9 @@ def test__pool__loses_no_call_to_a_deploy__and_its_options_combine(reader, tmp_p
         gpu = psutil.Process(member["pid"]).environ()["CUDA_VISIBLE_DEVICES"]
         assert member["member"] == f"Speech/{int(gpu) + 1}"
 
-    done = dict(follow(GUIDES / "calling-a-pool.md", reader, folder=tmp_path, given=given))
+    # test_go_client.py follows the rest.
+    calling, _, _ = (GUIDES / "calling-a-pool.md").read_text().partition("## Call it from Go")
+    done = dict(follow(calling, reader, folder=tmp_path, given=given))
     assert len(list_processes(done["node client.js"])) == 4
     check_front_end(reader, replaced(REQUEST, given))
 
