@@ -95,7 +95,7 @@ def build_agent_spec(
 def _build_probe(keys: AgentKeys, *, environ: Mapping[str, str]) -> ProbeSpec:
     if keys.schedule is not None or parse_assume_healthy(keys.environment_variables) or parse_assume_healthy(environ):
         return ProbeSpec(kind=ProbeKind.NONE)
-    return build_spec(ProbeSpec, keys, notify_access=keys.notify_access.value)
+    return build_spec(ProbeSpec, keys, notify_access=keys.notify_access.value, notify_socket=keys.notify_socket.value)
 
 
 def _build_restart(keys: AgentKeys) -> RestartSpec:

@@ -79,6 +79,7 @@ _PROBE_KEYS = frozenset(
         "maxBusySeconds",
         "watchdogSeconds",
         "notifyAccess",
+        "notifySocket",
     }
 )
 

@@ -42,6 +42,13 @@ class NotifyAccess(StrEnum):
     MAIN = "main"
 
 
+class NotifySocket(StrEnum):
+    """The kind of address that a member with a `notify` check gets."""
+
+    PATH = "path"
+    ABSTRACT = "abstract"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProbeSpec:
     """The health check of an agent's members."""
@@ -71,6 +78,8 @@ class ProbeSpec:
     """
     notify_access: str = NotifyAccess.ALL.value
     """The value of a `NotifyAccess`. It is plain text, because a running launcher may not know that class."""
+    notify_socket: str = NotifySocket.PATH.value
+    """The value of a `NotifySocket`, as plain text for the same reason."""
 
 
 def can_distinguish_processes(probe: ProbeSpec, environment: Iterable[tuple[str, str]]) -> bool:

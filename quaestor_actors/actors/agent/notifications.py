@@ -15,7 +15,7 @@ from math import inf
 from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.actors.agent.host_watch import Reaper
 from quaestor_actors.adapters.members import notify_standby
-from quaestor_actors.core.agent.launch import build_launch_spec
+from quaestor_actors.core.agent.launch import LaunchSpec, build_launch_spec
 from quaestor_actors.core.agent.state import ToMember
 from quaestor_actors.core.member import notifications
 from quaestor_actors.core.member.state import Health, HealthReported, Member, SettingsAnnounced, to_member_id
@@ -58,12 +58,13 @@ class Notifications:
         """Of the processes that were just started, and that the agent's state does not have yet."""
         self._has_warned = False
 
-    def open_socket(self, tag: str, watchdog_s: float) -> Mapping[str, str]:
+    def open_socket(self, tag: str, launch: LaunchSpec) -> Mapping[str, str]:
         """Return the variables that name it to a process that is about to start, or raise `OSError`."""
-        bound = self._new_sockets[tag] = notify_standby.open_socket(notify_standby.build_socket_name(tag))
+        name = notify_standby.build_socket_name(tag)
+        bound = self._new_sockets[tag] = notify_standby.open_socket(name, is_abstract=launch.is_notify_socket_abstract)
         variables = {"NOTIFY_SOCKET": notify_standby.get_address(bound)}
-        if watchdog_s:
-            variables["WATCHDOG_USEC"] = str(max(1, round(watchdog_s * notifications.MICROSECONDS_PER_S)))
+        if launch.watchdog_s:
+            variables["WATCHDOG_USEC"] = str(max(1, round(launch.watchdog_s * notifications.MICROSECONDS_PER_S)))
         return variables
 
     def report_health(self, member: Member) -> ToMember:

@@ -116,7 +116,7 @@ class Starts:
         environment = add_xds_bootstrap(agent.environment, launch, agent.plan.xds_control_plane, name)
         if launch.has_notify_socket:
             try:
-                environment = {**environment, **self._notifications.open_socket(tag, launch.watchdog_s)}
+                environment = {**environment, **self._notifications.open_socket(tag, launch)}
             except OSError as error:
                 return SpawnFailed(effect.incarnation, f"cannot open its notify socket: {error.strerror}")
         if cgroup := self._create_cgroup(name, launch, tag) if spec.has_limits else None:

@@ -48,7 +48,7 @@ _FIELDS_WITHOUT_FORK = frozenset(
     {
         *("agent_type", "executable", "arguments", "host_name", "port", "release", "links", "is_program_found"),
         *("environment", "secrets", "token", "number", "member_value", "has_notify_socket", "watchdog_s", "main_pid"),
-        "only_main_may_notify",
+        *("only_main_may_notify", "is_notify_socket_abstract"),
         # These take effect through the account and through `control_group`.
         *("user", "memory_limit_bytes", "cpu_limit"),
     }

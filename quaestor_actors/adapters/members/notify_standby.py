@@ -1,8 +1,8 @@
 """The members' sockets for sd_notify(3), and the standby: a small process that keeps them open between supervisors.
 
-Each process has one socket. It has a path, as under systemd, because some programs take no abstract address. That is
-outside the runtime directory, which other users cannot enter, and which may be removed. A member may change to any
-user, so every user can send to the socket, and the sender of each message is checked.
+Each process has one socket. By default it has a path, as under systemd, because some programs take no abstract address.
+That is outside the runtime directory, which other users cannot enter, and which may be removed. A member may change to
+any user, so every user can send to the socket, and the sender of each message is checked.
 
 A program sends `READY=1` only once, and may stay connected for ever. So its socket must outlive the supervisor, and
 someone must read it, or the program would block. The standby belongs to no actor system, and ends with the last member.
@@ -53,9 +53,13 @@ def build_socket_name(tag: str) -> str:
     return f"quaestor/notify/{hashlib.sha256(os.fsencode(tag)).hexdigest()[:32]}"
 
 
-def open_socket(name: str) -> socket.socket:
-    """Bind the socket of a new process, or raise `OSError`. Without a directory for it, it is abstract."""
+def open_socket(name: str, *, is_abstract: bool) -> socket.socket:
+    """Bind the socket of a new process, or raise `OSError`. Without a directory for it, it is always abstract."""
     path = _build_path(name)
+    if is_abstract:
+        # `reopen_socket` would prefer a file that an earlier process of this name has left.
+        _remove_if_unused(str(path))
+        return _bind(f"\0{name}")
     try:
         path.parent.mkdir(mode=0o711, exist_ok=True)
         if _is_own_directory(path.parent):
@@ -70,7 +74,6 @@ def open_socket(name: str) -> socket.socket:
 def reopen_socket(name: str) -> socket.socket:
     """Bind the socket of a running process again. Raise `OSError` if another process has it."""
     path = _build_path(name)
-    # Versions up to 0.4.0 gave abstract addresses.
     return _bind(str(path) if path.is_socket() and _is_own_directory(path.parent) else f"\0{name}")
 
 

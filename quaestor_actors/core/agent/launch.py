@@ -19,7 +19,7 @@ from quaestor_actors.core.etcd.flags import strip_other_members
 from quaestor_actors.core.keys.agent import AgentKeys
 from quaestor_actors.core.keys.declaration import ChangeEffect
 from quaestor_actors.core.placeholders import MAIN_PID_VARIABLE, fill_placeholders
-from quaestor_actors.core.probe import NotifyAccess, ProbeKind
+from quaestor_actors.core.probe import NotifyAccess, NotifySocket, ProbeKind
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec
 from quaestor_actors.util.data_classes import dataclass
 
@@ -61,6 +61,7 @@ class LaunchSpec:
     main_pid: int | None = field(default=None, compare=False)
     """The pid of a running member, for a command that belongs to it. The command counts as that member's child."""
     only_main_may_notify: bool = False
+    is_notify_socket_abstract: bool = False
     # New fields come last, and have a default.
 
     def fill_placeholders(self, text: str, *, port: int | None) -> str:
@@ -109,6 +110,7 @@ def build_launch_spec(agent: AgentSpec, number: int) -> LaunchSpec:
         has_notify_socket=agent.probe.kind is ProbeKind.NOTIFY,
         watchdog_s=agent.probe.watchdog_s,
         only_main_may_notify=agent.probe.notify_access == NotifyAccess.MAIN,
+        is_notify_socket_abstract=agent.probe.notify_socket == NotifySocket.ABSTRACT,
         member_value=agent.find_member_value(number),
         **{name: getattr(agent, name) for name in _COPIED_FIELDS},
     )

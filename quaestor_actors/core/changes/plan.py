@@ -228,7 +228,8 @@ def _plan_agent(old: AgentSpec, new: AgentSpec) -> list[PlanAction]:
     count = diff_specs(old, new, only={"process_count"} if new.floating is None else ())
     # A process gets its notify socket at its start.
     old_socket, new_socket = (
-        (each.probe.kind is ProbeKind.NOTIFY, each.probe.watchdog_s, each.probe.notify_access) for each in (old, new)
+        (probe.kind is ProbeKind.NOTIFY, probe.watchdog_s, probe.notify_access, probe.notify_socket)
+        for probe in (old.probe, new.probe)
     )
     launch_fields = LAUNCH_SPEC_FIELD_NAMES | ({"probe"} if old_socket != new_socket else set())
     ports, started_with = diff_specs(old, new, only={"ports"}), diff_specs(old, new, only=launch_fields - {"ports"})

@@ -46,7 +46,7 @@ from quaestor_actors.core.keys.value_types import (
     ZeroToOneFraction,
 )
 from quaestor_actors.core.location import ClientTls
-from quaestor_actors.core.probe import NotifyAccess, ProbeKind, ProbeSpec
+from quaestor_actors.core.probe import NotifyAccess, NotifySocket, ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy
 from quaestor_actors.core.spec import (
     BYTES_PER_MEGABYTE,
@@ -375,6 +375,14 @@ class AgentKeys(SectionKeys):
         effect=ChangeEffect.REPLACE,
         only_for=AgentKind.SERVICE,
     )
+    notify_socket: ConfigKey[NotifySocket] = ConfigKey(
+        NotifySocket.PATH,
+        "with `probe: notify`, the kind of address in `NOTIFY_SOCKET`: a `path`, or an `abstract` address, which also "
+        "works after `chroot`",
+        fills={ProbeSpec: "notify_socket"},
+        effect=ChangeEffect.REPLACE,
+        only_for=AgentKind.SERVICE,
+    )
     probe_interval_seconds: ConfigKey[PositiveSeconds | None] = ConfigKey(
         None,
         "the time between two health checks of a member",
@@ -659,6 +667,7 @@ PROBE_KIND_BY_KEY: Final = {
     "probeCommand": ProbeKind.EXEC,
     "watchdogSeconds": ProbeKind.NOTIFY,
     "notifyAccess": ProbeKind.NOTIFY,
+    "notifySocket": ProbeKind.NOTIFY,
 }
 """The kind of health check that each of these keys needs."""
 

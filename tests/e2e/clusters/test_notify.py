@@ -27,14 +27,14 @@ class App:
         os.mkfifo(cluster.directory / "orders")
         self.orders = os.open(cluster.directory / "orders", os.O_RDWR)
 
-    def configure(self, keys: str = "") -> None:
+    def configure(self, keys: str = "", root: Path | str = "") -> None:
         self.cluster.write(
             f"- {{agentType: App, executablePath: {sys.executable}, probe: notify, startupWaitSeconds: 60, "
-            f"commandLineArguments: -S {MEMBER} {self.cluster.directory}/orders, {keys}}}"
+            f"commandLineArguments: -S {MEMBER} {self.cluster.directory}/orders {root}, {keys}}}"
         )
 
-    def launch(self, keys: str = "") -> int:
-        self.configure(keys)
+    def launch(self, keys: str = "", root: Path | str = "") -> int:
+        self.configure(keys, root)
         self.cluster.launch(wait_for=None)
         wait_until(self.cluster.status_or_none, what="the cluster")
         return wait_until(lambda: self.cluster.wait_for_member("App/1", "starting")["pid"], what="its process")
@@ -155,6 +155,20 @@ def test__standby_and_supervisor__die_in_turn__the_connection_of_the_member_last
         app.send(f"READY=1;STATUS=without supervisor {turn}")
         os.kill(carrier, signal.SIGKILL)
         assert app.wait_for("serving", f"without supervisor {turn}") == pid
+
+
+@pytest.mark.long
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can call chroot")
+def test__abstract_socket__is_reached_after_chroot__and_outlives_the_supervisor(app: App) -> None:
+    pid = app.launch("notifySocket: abstract", root=app.cluster.directory)
+    app.send("READY=1")
+    assert app.wait_for("serving", "") == pid
+    app.wait_for_standby()
+    carrier = app.cluster.actor_pid("agents")
+    os.kill(carrier, signal.SIGSTOP)
+    app.send("STATUS=without supervisor")
+    os.kill(carrier, signal.SIGKILL)
+    assert app.wait_for("serving", "without supervisor") == pid
 
 
 @pytest.mark.long

@@ -113,6 +113,7 @@ VALUES: dict[str, list[Any]] = {
     "mail": [MAIL, {**MAIL, "port": 25}],
     "metrics": [{"port": 9151}],
     "missedRuns": ["catch_up"],
+    "notifySocket": ["abstract"],
     "overlappingRuns": ["queue"],
     "password": ["{secret:second}"],
     "privateKeyFile": ["own.key", "copy.key"],
@@ -150,6 +151,7 @@ BESIDE: dict[str, dict[str, Any]] = {
     "storePasswordFile": {"storeUser": "u"},
     "storeUser": {"storePasswordFile": "password"},
     "notifyAccess": {"probe": "notify"},
+    "notifySocket": {"probe": "notify"},
     "watchdogSeconds": {"probe": "notify"},
     "webhook": {"program": None},
 }

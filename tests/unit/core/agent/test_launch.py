@@ -13,6 +13,7 @@ from quaestor_actors.core.agent.launch import (
     build_launch_spec,
     compute_launch_fingerprints,
 )
+from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.spec import AgentSpec, Floating
 
 PLAIN = AgentSpec(agent_type="Worker", executable="/bin/worker")
@@ -41,8 +42,9 @@ FLOATING = replace(FULL, process_count=3, floating=Floating(agent="Worker", coun
         ),
         (replace(FULL, release="/srv/releases/7"), {"Worker/1": "1775a6a8136987a384227a214ee9cc3d"}),
         (FLOATING, {"Worker/1": "5864fc8cdf0fb30c006646c1d08d6789", "Worker/3": "0c2bdd02ab0111528351405a9a245fc8"}),
+        (replace(PLAIN, probe=ProbeSpec(kind=ProbeKind.NOTIFY)), {"Worker/1": "1d04e6a558d3972b4b5abe1f8faddcc3"}),
     ],
-    ids=["plain", "built in", "full", "release", "floating"],
+    ids=["plain", "built in", "full", "release", "floating", "notify"],
 )
 def test__fingerprint__is_the_one_that_state_files_hold(agent: AgentSpec, recorded: dict[str, str]) -> None:
     assert compute_launch_fingerprints(agent) == recorded
@@ -80,7 +82,7 @@ def test__started_with__names_fields_of_an_agent() -> None:
 
 def test__launch_spec__has_exactly_the_fields_of_keys_that_replace_members() -> None:
     own = {each.name for each in fields(LaunchSpec)} - {"port", "token", "control_group", "number", "member_value"}
-    own -= {"has_notify_socket", "watchdog_s", "only_main_may_notify", "main_pid"}
+    own -= {"has_notify_socket", "watchdog_s", "only_main_may_notify", "is_notify_socket_abstract", "main_pid"}
     assert own == LAUNCH_SPEC_FIELD_NAMES - {"ports", "member_values"}, (
         "a key with ChangeEffect.REPLACE and a field of LaunchSpec need each other"
     )
