@@ -30,6 +30,7 @@ from quaestor_actors.adapters.balancing.methods import (
     make_safe_decoder,
     refuse_undecodable,
 )
+from quaestor_actors.adapters.balancing.self_test import check_private_parts
 from quaestor_actors.adapters.balancing.streams import Stream
 from quaestor_actors.adapters.connections.listening import listen
 from quaestor_actors.adapters.connections.tls import load_server_certificate
@@ -109,6 +110,7 @@ class Frontend:
         """Listen on exactly the spec's host and port, and return the port. `BalancerServer.start` has the errors."""
         spec, is_shared = self._spec, self._spec.frontends > 1
         certificate = load_server_certificate(spec, ca_certificate_file=spec.ca_certificate_file)
+        await asyncio.to_thread(check_private_parts)
         # If two servers shared a port by accident, each would get half of the clients.
         options = (("grpc.so_reuseport", int(is_shared)), ("grpc.max_receive_message_length", MAX_REQUEST_BYTES))
         server = grpc.server(ThreadPerCallExecutor(), options=options)

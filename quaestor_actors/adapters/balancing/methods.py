@@ -3,6 +3,7 @@
 gRPC's synchronous server has one thread that receives all events. It passes each call to a pool, where a thread waits
 for the request's message and answers. These switches between threads take several times as long as a quick answer.
 """
+# ruff: noqa: SLF001 - self_test.py tries the private parts of gRPC at each start
 
 from __future__ import annotations
 
@@ -11,8 +12,8 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from importlib import import_module
-from inspect import signature
-from typing import Any, Final, NamedTuple
+from importlib.util import find_spec
+from typing import Any, Final
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -35,49 +36,15 @@ once, or later on any thread, and must not block.
 _DONE: Final = Future[None]()
 _DONE.set_result(None)
 
-
-class _GrpcInternals(NamedTuple):
-    receive_message: Callable[..., Callable[[Any], Any]]
-    is_rpc_active: Callable[[Any], bool]
-    token: str
-    finish_operation: Callable[[Any, str], Any]
-    receive_operation: Callable[[int], Any]
-    send_operation: Callable[[bytes, int], Any]
-
-
-def _load_grpc_internals() -> _GrpcInternals | None:
-    """Return the needed private parts of gRPC, or None if this version of gRPC has different ones."""
-    runs = ("rpc_event", "state", "behavior", "argument_thunk", "request_deserializer", "response_serializer")
-    expected = {
-        "_unary_response_in_pool": runs,
-        "_stream_response_in_pool": runs,
-        "_receive_message": ("state", "call", "request_deserializer"),
-        "_is_rpc_state_active": ("state",),
-        "_possibly_finish_call": ("state", "token"),
-        "_Context": ("rpc_event", "state", "request_deserializer"),
-    }
-    try:
-        server: Any = import_module("grpc._server")
-        receive_message, is_active, finish = (getattr(server, name) for name in list(expected)[2:5])
-        found = {name: tuple(signature(getattr(server, name)).parameters) for name in expected}
-        token = server.__dict__["_RECEIVE_MESSAGE_TOKEN"]
-        operations = server.cygrpc.ReceiveMessageOperation, server.cygrpc.SendMessageOperation
-    except (ImportError, AttributeError, KeyError):
-        return None
-    return _GrpcInternals(receive_message, is_active, token, finish, *operations) if found == expected else None
-
-
-GRPC_INTERNALS = _load_grpc_internals()
-
-_SUBMIT_ARGUMENTS = 7
-"""What known versions of gRPC pass after `fn`: their function that runs a handler, and its six arguments."""
+GRPC_INTERNALS: Any = find_spec("grpc._server") and import_module("grpc._server")
+"""The private module of gRPC's server, or None if self_test.py has found that it is not as expected."""
 
 
 class InlineExecutor(ThreadPoolExecutor):
     """Runs handlers on gRPC's own thread. They must not block, because gRPC receives nothing else meanwhile.
 
-    The class depends on the private arguments that gRPC passes to a pool. If a version of gRPC passes other ones, the
-    handlers run on the pool's threads as usual: everything works, but each answer takes longer.
+    The class depends on the private arguments that gRPC passes to a pool. Without `GRPC_INTERNALS`, the handlers run on
+    the pool's threads as usual: everything works, but each answer takes longer.
     """
 
     def __init__(self, gate: Gate | None = None) -> None:
@@ -89,16 +56,16 @@ class InlineExecutor(ThreadPoolExecutor):
 
         gRPC calls this for each RPC. `fn` is its wrapper that calls `args[0]` in the context of that RPC.
         """
-        if (internals := GRPC_INTERNALS) is None or len(args) != _SUBMIT_ARGUMENTS:
+        if (internals := GRPC_INTERNALS) is None:
             self._submit_to_pool(fn, *args, **kwargs)
             return _DONE
         run, rpc_event, state, behaviour, _, decode, encode = args
-        receive = internals.receive_message(state, rpc_event.call, decode)
+        receive = internals._receive_message(state, rpc_event.call, decode)
         message: Any = None
 
         def answer() -> None:
             # The client may have given up at the gate.
-            if internals.is_rpc_active(state):
+            if internals._is_rpc_state_active(state):
                 fn(run, rpc_event, state, behaviour, lambda: message, decode, encode)
 
         def on_received(event: Any) -> Any:
@@ -107,7 +74,7 @@ class InlineExecutor(ThreadPoolExecutor):
             message, state.request = state.request, None
             if message is None:
                 # The client ended the call without a message. gRPC knows how to refuse that.
-                if internals.is_rpc_active(state):
+                if internals._is_rpc_state_active(state):
                     ThreadPoolExecutor.submit(self, fn, *args)
             elif (gate := self.gate) is None:
                 answer()
@@ -115,8 +82,8 @@ class InlineExecutor(ThreadPoolExecutor):
                 gate(answer, message, rpc_event.call.peer().decode())
             return ended
 
-        state.due.add(internals.token)
-        rpc_event.call.start_server_batch((internals.receive_operation(0),), on_received)
+        state.due.add(internals._RECEIVE_MESSAGE_TOKEN)
+        rpc_event.call.start_server_batch((internals.cygrpc.ReceiveMessageOperation(0),), on_received)
         return _DONE
 
     def _submit_to_pool(self, *args: Any, **kwargs: Any) -> None:

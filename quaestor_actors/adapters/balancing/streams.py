@@ -1,8 +1,9 @@
 """Serves a call with a stream in each direction, so that neither reading nor sending makes anybody wait.
 
-With a known version of gRPC, its own thread does both. With any other, each stream has two threads, and a message takes
-about twice as long.
+By private parts of gRPC, its own thread does both. The public way takes two threads for each stream, of which a
+balancer may have thousands. So that is used only if the private parts fail.
 """
+# ruff: noqa: SLF001 - self_test.py tries the private parts of gRPC at each start
 
 from __future__ import annotations
 
@@ -94,9 +95,8 @@ class Stream:
     # On gRPC's thread
 
     def _receive(self, listener: Listener) -> None:
-        if not self._start(
-            self._internals.token, self._internals.receive_operation(0), partial(self._on_read, listener)
-        ):
+        token, operation = self._internals._RECEIVE_MESSAGE_TOKEN, self._internals.cygrpc.ReceiveMessageOperation(0)
+        if not self._start(token, operation, partial(self._on_read, listener)):
             self._tell(listener, None)
 
     def _on_read(self, listener: Listener, event: Any) -> None:
@@ -108,7 +108,7 @@ class Stream:
         if (message := self._outbox[0]) is None:
             self._send(None)
         else:
-            self._start(_SEND_TOKEN, self._internals.send_operation(message, 0), self._on_sent)
+            self._start(_SEND_TOKEN, self._internals.cygrpc.SendMessageOperation(message, 0), self._on_sent)
 
     def _on_sent(self, _event: Any) -> None:
         with self._changed:
@@ -118,17 +118,17 @@ class Stream:
 
     def _start(self, token: str, operation: Any, on_done: Callable[[Any], None]) -> bool:
         """Start an operation, unless the call has ended. By the token, gRPC keeps the call until that is done."""
-        state, internals = self._context._state, self._internals  # noqa: SLF001 - only with a known gRPC
+        state, internals = self._context._state, self._internals
 
         def finish(event: Any) -> Any:
             with state.condition:
-                ended = internals.finish_operation(state, token)
+                ended = internals._possibly_finish_call(state, token)
             on_done(event)
             return ended
 
         with state.condition:
-            if not internals.is_rpc_active(state):
+            if not internals._is_rpc_state_active(state):
                 return False
             state.due.add(token)
-            self._context._rpc_event.call.start_server_batch((operation,), finish)  # noqa: SLF001 - as above
+            self._context._rpc_event.call.start_server_batch((operation,), finish)
             return True
