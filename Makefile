@@ -63,11 +63,12 @@ test-newest: $(TOOLS_READY)
 test-lowest:
 	$(MAKE) test-libraries VENV=$(VENV)/lowest VERSIONS=requirements/lowest.txt
 
-# The guide needs the group `programs`, which does not fit the lowest versions. tests/e2e/pool takes the same steps.
+# The guide and gevent need the group `programs`, which does not fit the lowest versions. tests/e2e/pool takes the
+# guide's steps.
 # The clients in Node.js and Go, the model of a pool and the core show nothing of these libraries.
 test-libraries: $(TEST_READY) $(GRPCURL)
 	$(BIN)/python -m $(PYTEST) -n $(shell expr $(CPUS) + 1) @tests/main_job.txt --deselect tests/e2e/guides \
-	  $(addprefix --deselect tests/unit/,client/test_node_client.py client/test_go_client.py client/test_pool_model.py core)
+	  --deselect tests/unit/core $(patsubst %,--deselect tests/unit/client/test_%.py,node_client go_client pool_model gevent)
 	$(BIN)/python -m $(PYTEST_WITH_PROCESSES) -m "not long" $(LIBRARY_TESTS)
 
 # Its builds lack some system calls, as those of uv do.

@@ -21,7 +21,6 @@ from quaestor_actors.client.messages import Codec, convert
 from quaestor_actors.client.retries import STATUS_LAG_S, CallTries
 from quaestor_actors.client.routing import AskBalancer, Attempt, Router, Steps
 from quaestor_actors.client.service_location import ServiceLocation
-from quaestor_actors.client.status import CANCELLED
 from quaestor_actors.client.waiting import Wait, get_timers
 
 log = logging.getLogger(__name__)
@@ -114,11 +113,7 @@ class CallRunner:
             return not self._has_ended
 
     def send(self, attempt: Attempt[grpc.Channel]) -> None:
-        try:
-            call = self._send(attempt)
-        except BaseException:
-            self._router.end(attempt, CANCELLED)
-            raise
+        call = self._send(attempt)
         with self._changed:
             is_cancelled = self._call is not None
             if not is_cancelled:
@@ -147,6 +142,7 @@ class CallRunner:
                 self.send(stop.value)
                 return
         except Exception as error:  # noqa: BLE001 - the caller gets it as the call's result
+            self._router.abandon(self.tries)
             self._fail(to_client_error(error), replacing=None)
             return
         if isinstance(step, AskBalancer):

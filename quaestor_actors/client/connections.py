@@ -118,17 +118,10 @@ def read_state(channel: Any, *, connects: bool = True) -> grpc.ChannelConnectivi
     """
     if isinstance(channel, grpc.aio.Channel):
         return channel.get_state(try_to_connect=connects)
-    if (core := find_core_channel(channel)) is None:
-        return grpc.ChannelConnectivity.READY
-    return _STATES[core.check_connectivity_state(connects)]
-
-
-def find_core_channel(channel: Any) -> Any:
-    """Return the private object behind a synchronous channel, or None if this version of gRPC has another."""
     # Each interceptor adds a wrapper.
     while channel is not None and not hasattr(channel, "check_connectivity_state"):
         channel = getattr(channel, "_channel", None)
-    return channel
+    return grpc.ChannelConnectivity.READY if channel is None else _STATES[channel.check_connectivity_state(connects)]
 
 
 def open_channel(

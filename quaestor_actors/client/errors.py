@@ -90,6 +90,13 @@ class CodecError(ClientError):
         super().__init__(grpc.StatusCode.INTERNAL, sentence, sentence)
 
 
+class SetUpError(ClientError):
+    """The SDK cannot work in this process. The status code is FAILED_PRECONDITION."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(grpc.StatusCode.FAILED_PRECONDITION, reason, reason)
+
+
 class ChannelClosedError(ClientError):
     """A channel or its balancers were closed while a call waited. The status code is CANCELLED."""
 

@@ -101,19 +101,26 @@ class Lender(BaseRouter):
 class BaseSlot:
     """What `Slot` shares with its asyncio twin."""
 
+    _tries: CallTries | None = None
+
     def __init__(self, lender: Lender, owner: object, *, timeout: float | None, background: bool) -> None:
         """The lender's connections close with its `owner`, so the slot keeps that."""
         self.failed: bool | None = None
         """Set it in the block to say whether the member has failed. With None, it has if an exception leaves."""
         self._lender, self._owner, self._timeout_s, self._is_background = lender, owner, timeout, background
         self._loan: Loan | None = None
-        self._is_entered = False
+
+    def __del__(self) -> None:
+        # A signal's handler can raise just before the block has begun, or just after its end.
+        if self._tries is not None:
+            self._end(SystemExit())
+            self._lender.watch.slots.abandon(self._tries)
 
     def _begin(self) -> CallTries:
-        if self._is_entered:
+        if self._tries is not None:
             raise RuntimeError("a slot serves one block; call `slot` again for the next")
-        self._is_entered = True
-        return self._lender.begin(self._timeout_s)
+        self._tries = self._lender.begin(self._timeout_s)
+        return self._tries
 
     def _end(self, error: BaseException | None) -> None:
         loan, self._loan = self._loan, None

@@ -83,6 +83,10 @@ class CallTries:
         self.has_begun = False
         self.began_at = time.monotonic()
         self.deadline = math.inf if timeout_s is None else self.began_at + timeout_s
+        self.attempt: Any = None
+        """The `Attempt` of its current try, until the router has freed that."""
+        self.ticket_number = 0
+        """That of its latest ticket in a queue."""
         self.is_queued = False
         """Whether its last try had a slot from a queue."""
         self.method = method

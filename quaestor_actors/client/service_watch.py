@@ -27,6 +27,7 @@ import grpc
 from quaestor_actors.client.choice import Member, Picker
 from quaestor_actors.client.connections import Credentials, make_balancer_pool
 from quaestor_actors.client.errors import BalancerFailure
+from quaestor_actors.client.green_threads import check_threads
 from quaestor_actors.client.host_calls import HostCallTable
 from quaestor_actors.client.paths import Paths
 from quaestor_actors.client.rotation import FIRST_BACKOFF_S, BalancerRotation, Failover
@@ -154,6 +155,7 @@ class ServiceWatch:
         with self.lock:
             self._used_at = now
             if self.state is WatchState.IDLE and not self._watches.closed.is_set():
+                check_threads()
                 self._thread = threading.Thread(target=self._run, name=f"watch {self._service}", daemon=True)
                 self._thread.start()
                 self.state = WatchState.STARTING
@@ -183,6 +185,7 @@ class ServiceWatch:
 
     def interrupt(self) -> threading.Thread | None:
         """Wake the watch's thread so that it notices the shutdown, and return that thread."""
+        self.slots.finish(FINAL_REPORT_TIMEOUT_S)
         self._wake.set()
         self.slots.stop()
         return self._thread

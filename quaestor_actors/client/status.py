@@ -26,7 +26,12 @@ _LARGE_MESSAGE = re.compile("larger than max|exceeds (the )?maximum")
 _BROKEN_CONNECTION = re.compile("Socket closed|Connection reset|Broken pipe|Stream removed|Cancelling all calls")
 """The state of a connection may show its end a moment later than its calls do."""
 _NOT_CONNECTED = "failed to connect to all addresses"
-_UNENCODABLE = "Exception serializing request!"
+_BAD_ARGUMENTS = {
+    (grpc.StatusCode.INTERNAL, "Exception serializing request!"),
+    (grpc.StatusCode.UNKNOWN, "Exception iterating requests!"),
+    (grpc.StatusCode.INTERNAL, "Invalid metadata"),
+}
+"""The statuses with which the client's own gRPC ends a call for what its caller has given it."""
 
 
 class Cause(Enum):
@@ -58,9 +63,9 @@ def read_status(
 ) -> Status:
     """`ended` is gRPC's error or synchronous call, and `metadata` those that were sent."""
     code, details = ended.code(), ended.details() or ""
-    if code in {grpc.StatusCode.CANCELLED, grpc.StatusCode.DEADLINE_EXCEEDED}:
+    if code in {grpc.StatusCode.CANCELLED, grpc.StatusCode.DEADLINE_EXCEEDED} or (code, details) in _BAD_ARGUMENTS:
         cause = Cause.GIVEN_UP
-    elif code not in SERVER_ERROR_CODES or (code, details) == (grpc.StatusCode.INTERNAL, _UNENCODABLE):
+    elif code not in SERVER_ERROR_CODES:
         cause = Cause.ANSWER
     elif (code, details) in SDK_REFUSALS and REFUSAL_TRAILER in tuple(ended.trailing_metadata() or ()):
         cause = Cause.REFUSAL

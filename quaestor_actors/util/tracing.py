@@ -42,17 +42,12 @@ def continue_trace(context: Mapping[str, str]) -> Iterator[None]:
         detach(token)
 
 
-def is_traced() -> bool:
-    """Return whether OpenTelemetry may add its interceptors to gRPC's channels."""
-    return _INSTRUMENTATION_MODULE in sys.modules
-
-
 def add_trace_metadata(metadata: GrpcMetadata | None) -> GrpcMetadata | None:
     """Return gRPC metadata with the trace headers added.
 
     This is for a call that begins under `bypass_interceptors`.
     """
-    if not is_traced():
+    if _INSTRUMENTATION_MODULE not in sys.modules:
         return metadata
     context = build_trace_headers()
     return (*((key, value) for key, value in metadata or () if key not in context), *context.items())
@@ -64,7 +59,7 @@ def bypass_interceptors() -> AbstractContextManager[None]:
     Use it to start a call that streams its responses. The interceptor would wrap such a call in a generator, which can
     neither be cancelled nor asked for the call's status.
     """
-    if not is_traced():
+    if _INSTRUMENTATION_MODULE not in sys.modules:
         return nullcontext()
     from opentelemetry.instrumentation.utils import suppress_instrumentation  # noqa: PLC0415
 

@@ -296,6 +296,13 @@ class Channel(SimpleNamespace):
             state = State.READY if world.find_member(self.address) else State.TRANSIENT_FAILURE
         return state.value[0]
 
+    def unary_unary(self, *_, **__):
+        """Stand in for `ReportLoad`. These members know of their queue already."""
+        (answered := Future()).set_result(None)
+        return lambda *_, **__: answered
+
+    unary_stream = unary_unary
+
     def poll(self, request, timeout):
         """Stand in for `PollService.future` of a balancer's stub."""
         there, back = self.client.ways[self.address]
@@ -451,7 +458,7 @@ class World:
                 patch.setattr(module, "time", SimpleNamespace(monotonic=lambda: self.now))
             for module in (gate, reporter):
                 patch.setattr(module, "monotonic", lambda: self.now)
-            patch.setattr(slots, "open_slot_stream", lambda *arguments: Wire(*arguments).client_end)
+            patch.setattr(slots, "SlotStream", lambda *arguments: Wire(*arguments).client_end)
             patch.setattr(host_calls, "SHARED_MEMORY_DIRECTORY", Path("/dev/null"))
             self.members = [Member(self, next(self._ports), self.capacity) for _ in range(members)]
             self.balancers = {f"b:{number}": Balancer(self) for number in range(balancers)}

@@ -38,7 +38,7 @@ def open_channel() -> Iterator[Open]:
 
 
 def connections_of(channel: Any) -> Any:
-    return channel._router.connections
+    return channel.router.connections
 
 
 def ports_of_connections(channel: Any) -> set[int]:

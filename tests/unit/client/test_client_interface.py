@@ -109,6 +109,10 @@ class Counting(grpc.aio.UnaryStreamClientInterceptor):
         async def count():
             async for message in call:
                 yield len(message)
+            if request == b"twice":
+                # As an interceptor for retries does, in the task of the reader.
+                async for message in await continuation(client_call_details, b"again"):
+                    yield len(message)
 
         return count()
 
@@ -124,6 +128,7 @@ def test__asyncio__takes_interceptors_and_its_calls_have_the_whole_interface(mak
                 assert 0 < call.time_remaining() <= 5
                 assert await call == worker.answer("a")
                 assert [each async for each in channel.unary_stream("/Echo/UnaryStream")(b"a")][-1] == len(b"last")
+                assert len([each async for each in channel.unary_stream("/Echo/UnaryStream")(b"twice")]) == 4
                 silent = channel.unary_stream("/Echo/UnaryStream")(b"greet")
                 assert (await silent.initial_metadata())["greeting"] == "hello"
                 assert silent.cancel()

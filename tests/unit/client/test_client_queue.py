@@ -14,14 +14,18 @@ from types import SimpleNamespace
 
 import grpc
 import pytest
+from testbed.ports import free_port
 from testbed.waiting import wait_until
 
-from quaestor_actors.client import BACKGROUND, QueueError, aio, slot_stream, slots
+from quaestor_actors.client import BACKGROUND, QueueError, aio, slots
 from quaestor_actors.client.waiting import Wait, block
 from quaestor_actors.core.balancing.pool import CLIENT_SILENCE_S, GATHERING_S
 from quaestor_actors.core.balancing.timing import TICK_S
+from quaestor_actors.rpc.load_reporting_pb2_grpc import add_LoadReportingGrpcServicer_to_server
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, SlotRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
+from quaestor_actors.worker import CountRequests, LoadReporter, ServiceLoad
+from quaestor_actors.worker.load import get_gate
 
 DEADLINE_S = 20.0
 
@@ -412,10 +416,8 @@ def test__call_in_a_forked_process__names_the_fork(make_pool, connect, monkeypat
 @pytest.mark.long
 @pytest.mark.parametrize("connect", ["sync"], indirect=True)
 @pytest.mark.parametrize("knows_grpc", [True, False])
-def test__failures_that_only_the_queue_hears_of__eject_a_member(make_pool, connect, monkeypatch, knows_grpc):
+def test__failures_that_only_the_queue_hears_of__eject_a_member(make_pool, connect, knows_grpc):
     field = make_pool(workers=0, balancers=0)
-    if not knows_grpc:
-        monkeypatch.setattr(slot_stream, "find_core_channel", lambda _: None)
     good, bad = (field.start_worker(is_stock=True) for _ in range(2))
     field.start_balancer(service={"has_queue": True, "request_capacity": 1}, knows_grpc=knows_grpc)
     channel, bad.fails_with = connect(field.addresses), grpc.StatusCode.INTERNAL
@@ -436,3 +438,23 @@ def test__wait_whose_time_is_up_before_it_has_begun__ends():
         block(Wait(seconds))
     block(Wait(DEADLINE_S, lambda wake: [wake(), wake()]))
     assert time.monotonic() < began + DEADLINE_S
+
+
+@pytest.mark.long
+def test__member_that_starts_while_no_balancer_answers__learns_of_its_queue_before_the_first_call(make_field, connect):
+    field, load, port = make_field(workers=0, has_queue=True), ServiceLoad(), free_port()
+    first, channel = field.start_worker(port), connect(field.addresses, timeout_s=1)
+    field.offer()
+    channel.call(timeout=None)
+    field.balancers.pop().kill()
+    field.stop_worker(first)
+    handler = grpc.unary_unary_rpc_method_handler(lambda *_: b"%d" % len(get_gate(load)._running))
+    server = grpc.server(ThreadPoolExecutor(2), interceptors=[CountRequests(load)])
+    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("Echo", {"UnaryUnary": handler})])
+    add_LoadReportingGrpcServicer_to_server(LoadReporter({"Worker": load}), server)
+    server.add_insecure_port(f"127.0.0.1:{port}")
+    server.start()
+    try:
+        assert channel.call() == 1, "the call has passed no gate"
+    finally:
+        server.stop(None).wait()

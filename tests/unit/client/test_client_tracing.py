@@ -145,3 +145,33 @@ def test__asyncio_stream_that_fails_before_its_first_message__raises(make_field:
     with pytest.raises(grpc.RpcError, match="faulty"):
         asyncio.run(call())
     assert "/Echo/UnaryStream" in traces.names()
+
+
+@pytest.mark.parametrize("kind", ["stream_unary", "stream_stream"])
+def test__asyncio_stream__can_be_written(make_field: Any, traces: Traces, kind: str) -> None:
+    field, path = make_field(workers=1, has_queue=True), f"/Echo/{kind.title().replace('_', '')}"
+
+    async def talk() -> bytes:
+        async with aio.Balancers(field.addresses) as balancers, aio.balanced_channel("Worker", balancers) as channel:
+            call = getattr(channel, kind)(path)(timeout=DEADLINE_S)
+            await call.write(b"a")
+            await call.done_writing()
+            (answer,) = [await call] if kind == "stream_unary" else [each async for each in call]
+            return answer
+
+    assert (asyncio.run(talk()), traces.names()) == (field.workers[0].answer("a"), [path])
+
+
+def test__asyncio_call_that_is_cancelled__ends_at_the_server(make_field: Any, traces: Traces) -> None:
+    """OpenTelemetry's interceptor only waits for the status, so gRPC itself would not pass the cancellation on."""
+    field = make_field(workers=1, has_queue=True)
+
+    async def cancel() -> bool:
+        async with aio.Balancers(field.addresses) as balancers, aio.balanced_channel("Worker", balancers) as channel:
+            call = channel.unary_unary("/Echo/UnaryUnary")(b"hold")
+            assert await asyncio.to_thread(field.workers[0].is_called.wait, DEADLINE_S)
+            assert call.cancel()
+            return await asyncio.to_thread(field.workers[0].cancelled.wait, DEADLINE_S)
+
+    with traces.tracer.start_as_current_span("root"):
+        assert asyncio.run(cancel())

@@ -471,11 +471,13 @@ def test__balancer_that_is_cut_off__is_left_only_for_a_better_one__until_it_is_b
 @pytest.mark.parametrize("balancers", [1, 2])
 def test__balancer_is_killed_and_returns__each_call_counts_once__with_its_wait_and_work(balancers):
     with World(**{**SMALL, "members": 2, "balancers": balancers}).running() as world:
-        world.at(world.now + 3.03, partial(world.kill_balancer, "b:0", for_s=2))
-        send_steadily(world.clients[0], rate=5, seconds=12, work_s=0.35)
-        world.run(20)
+        # The second return must not count the calls of the first outage again.
+        for after_s in (3.03, 9.03):
+            world.at(world.now + after_s, partial(world.kill_balancer, "b:0", for_s=2))
+        send_steadily(world.clients[0], rate=5, seconds=16, work_s=0.35)
+        world.run(30)
         assert [each.result for each in world.counted] == ["answered"] * len(world.calls)
         worked = sorted(each.work_s for each in world.counted)
         assert worked == pytest.approx(sorted(each.work_s for each in world.calls), abs=0.01)
         waited_s = sum(each.starts[0] - each.began_at for each in world.calls)
-        assert sum(each.wait_s for each in world.counted) == pytest.approx(waited_s, abs=0.2)
+        assert sum(each.wait_s for each in world.counted) == pytest.approx(waited_s, abs=len(world.calls) / 300)

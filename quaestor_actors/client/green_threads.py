@@ -1,0 +1,34 @@
+"""Refuses to run where gRPC would freeze the process: its threads are greenlets, and gRPC does not know that."""
+
+from __future__ import annotations
+
+import _thread
+from contextlib import suppress
+
+import grpc
+
+from quaestor_actors.client.errors import SetUpError
+from quaestor_actors.util.tracing import bypass_interceptors
+
+_REMEDIES = {
+    "gevent": "after gevent's patches, and before the first call, run grpc.experimental.gevent.init_gevent(), "
+    "and set gevent.get_hub().threadpool.maxsize above the number of calls that run at once",
+    "eventlet": "use gevent, or leave the threads alone by eventlet.monkey_patch(thread=False)",
+}
+
+
+def check_threads() -> None:
+    """Raise `SetUpError` if a thread that waits in gRPC would keep all others from running."""
+    library = (_thread.start_new_thread.__module__ or "").partition(".")[0]
+    if library in _REMEDIES and not _lets_others_run():
+        raise SetUpError(f"under {library}, gRPC would block all threads of this process; {_REMEDIES[library]}")
+
+
+def _lets_others_run() -> bool:
+    """Nothing public tells whether `init_gevent` was called. So this makes a call that ends without a connection."""
+    have_run: list[None] = []
+    with grpc.insecure_channel("unix:/dev/null") as channel, bypass_interceptors():
+        _thread.start_new_thread(have_run.append, (None,))
+        with suppress(grpc.RpcError):
+            channel.unary_unary("/none/none", bytes)(b"", timeout=0)
+        return bool(have_run)
