@@ -57,9 +57,11 @@ class PoolAnswer(WireMessage):
     taken: tuple[str, ...] = ()
     """The closed members for which callers still wait."""
     stuck: tuple[str, ...] = ()
-    """Those that have calls for which it is no use to wait."""
+    """The closed members whose calls have all exceeded `max_call_s`. A balancer of 0.5.0 also guesses without it."""
     answered_s: Mapping[str, float] = field(default_factory=dict)
     """How long ago each serving member has last answered a call."""
+    given_up: tuple[str, ...] = ()
+    """The closed members that may still work on a call whose caller has left, and which is within `max_call_s`."""
 
 
 NO_ANSWER = PoolAnswer(is_known=False)

@@ -17,7 +17,6 @@ from quaestor_actors.core.balancing.timing import TICK_S
 
 REPORT_WAIT_S = 0.5
 """A member that is asked about a late call, and says nothing for so long, is taken to work on it."""
-MIN_STUCK_S = 1.0
 
 
 class Verdict(NamedTuple):
@@ -58,17 +57,23 @@ def blame(member: Member, late: Sequence[Call], limit_s: float, *, method: str =
 
 
 def has_callers(member: Member, limit_s: float | None, now: float) -> bool:
-    return any(now < each.held_since + (limit_s or math.inf) for each in member.held)
+    return _has_time_left(member.held, limit_s, now)
 
 
-def is_stuck(member: Member, now: float) -> bool:
-    """Return whether it is no use to wait for the calls of a member that has no callers.
+def may_finish_given_up(member: Member, limit_s: float | None, now: float) -> bool:
+    """Return whether a member may still work on a call whose caller has left, and which is within its limit."""
+    if member.load.reported_at is None and member.first_left is not None:
+        return _has_time_left([member.first_left], limit_s, now)
+    return _has_time_left(member.load.given_up, limit_s, now)
 
-    A call that was given up may still have to finish its work, so it gets twice the time of any other.
-    """
-    load, usual_s = member.load, max(MIN_STUCK_S, 2 * member.pool.longest_s)
-    are_overdue = all(now >= each.held_since + usual_s for each in load.given_up)
-    return bool(member.held) or (0 < load.calls_without_slot <= len(load.given_up) and are_overdue)
+
+def has_calls(member: Member) -> bool:
+    """Return whether calls hold slots of a member, or all that it reports are calls that were given up."""
+    return bool(member.held) or 0 < member.load.calls_without_slot <= len(member.load.given_up)
+
+
+def _has_time_left(calls: Sequence[Call], limit_s: float | None, now: float) -> bool:
+    return any(now < each.held_since + (limit_s or math.inf) for each in calls)
 
 
 def _find_unanswered(member: Member, limit_s: float, now: float) -> Call | None:

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from quaestor_actors.core.balancing import stuck_calls
 from quaestor_actors.core.balancing.pool import KEEP_S, Member, Overrun, PollLoad, Pool
+from quaestor_actors.core.member.state import Slots
 from quaestor_actors.core.pool_question import ASK_INTERVAL_S, PoolAnswer, PoolQuestion
 
 OFFER_WAIT_S = 5.0
@@ -46,14 +47,15 @@ class Supervisors:
         wanted, limit_s = self._hear(question, now), question["max_call_s"]
         serving, closed = self._list_known(question["serving"]), self._list_known(question["closed"])
         verdicts = {each.address: self._check_calls(each, limit_s, now) for each in serving} if limit_s else {}
-        taken, stuck = self._check_closed(closed, limit_s, now)
+        slots = {each.address: self._check_closed(each, limit_s, now) for each in closed}
         return PoolAnswer(
             wanted=wanted,
             idle_s={each.address: 0.0 if each.taken else now - each.used_at for each in serving},
             overruns={address: each.reason for address, each in verdicts.items() if each.reason},
             next_overrun_s=min((each.next_s for each in verdicts.values()), default=ASK_INTERVAL_S),
-            taken=tuple(taken),
-            stuck=tuple(stuck),
+            taken=tuple(address for address, each in slots.items() if each is Slots.TAKEN),
+            given_up=tuple(address for address, each in slots.items() if each is Slots.GIVEN_UP),
+            stuck=tuple(address for address, each in slots.items() if each is Slots.STUCK),
             answered_s={each.address: now - each.answered_at for each in serving},
         )
 
@@ -92,21 +94,17 @@ class Supervisors:
             self._pool.add_effect(PollLoad(member.address))
         return verdict
 
-    def _check_closed(self, members: list[Member], limit_s: float | None, now: float) -> tuple[list[str], list[str]]:
-        """Return the addresses of those that still have callers, and of those that have only stuck calls."""
-        taken, stuck = [], []
-        for member in members:
-            member.kept_until = now + KEEP_S
-            if not member.is_closed:
-                continue
-            if stuck_calls.has_callers(member, limit_s, now):
-                taken.append(member.address)
-                continue
-            if limit_s:
-                self._tell_callers(member, stuck_calls.blame(member, member.held, limit_s))
-            if stuck_calls.is_stuck(member, now):
-                stuck.append(member.address)
-        return taken, stuck
+    def _check_closed(self, member: Member, limit_s: float | None, now: float) -> Slots:
+        member.kept_until = now + KEEP_S
+        if not member.is_closed:
+            return Slots.FREE
+        if stuck_calls.has_callers(member, limit_s, now):
+            return Slots.TAKEN
+        if limit_s:
+            self._tell_callers(member, stuck_calls.blame(member, member.held, limit_s))
+        if stuck_calls.may_finish_given_up(member, limit_s, now):
+            return Slots.GIVEN_UP
+        return Slots.STUCK if limit_s and stuck_calls.has_calls(member) else Slots.FREE
 
     def _tell_callers(self, member: Member, verdict: stuck_calls.Verdict) -> None:
         for call in verdict.calls:

@@ -694,7 +694,7 @@ class _Transition:
         member.slots = slots
         if member.state is MemberState.DRAINED and slots is Slots.STUCK:
             member.idle_watched, member.reason = False, f"{member.drained}; only stuck calls are left"
-        elif slots is Slots.STUCK or (member.is_stuck and slots is not Slots.TAKEN):
+        elif slots is Slots.STUCK or (member.is_stuck and slots not in {Slots.TAKEN, Slots.GIVEN_UP}):
             member.is_stuck = True
             self.terminate()
         elif slots is not Slots.TAKEN:
@@ -760,8 +760,8 @@ class _Transition:
         member = self.member
         if member.slots is Slots.TAKEN or (member.slots is Slots.UNKNOWN and member.is_resting):
             return
-        may_have_clients = member.slots is Slots.BYPASSED and self.rules.waits_without_load_report
-        must_wait = (may_have_clients or member.slots is Slots.UNKNOWN) and not (event.is_observed or member.is_resting)
+        may_have_calls = member.slots in {Slots.BYPASSED, Slots.GIVEN_UP} and self.rules.waits_without_load_report
+        must_wait = (may_have_calls or member.slots is Slots.UNKNOWN) and not (event.is_observed or member.is_resting)
         match member.state:
             case MemberState.DRAINING if must_wait:
                 member.load_unknown = True

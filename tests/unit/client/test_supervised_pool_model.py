@@ -13,6 +13,7 @@ from support.simple_pool import Call
 from support.supervised_pool import SupervisedWorld
 
 from quaestor_actors.core.agent.state import AgentSpecChanged, RestartMember, RollingRestartRequested, ToMember
+from quaestor_actors.core.balancing.supervisors import Supervisors
 from quaestor_actors.core.member.state import DrainRequested, Health, HealthReported, MemoryMeasured, UndrainRequested
 
 LOAD_S, IDLE_S, MAX_CALL_S, PATIENT_S, STUCK_S = 2, 5, 6, 600, 10_000
@@ -293,12 +294,52 @@ def test__stuck_calls_in_a_row__delay_no_good_call_by_a_backoff():
             assert good.starts[0] - good.began_at < MAX_CALL_S + LOAD_S + 1.5
 
 
+def give_up(pool, work_s):
+    """Return the only process, and a call at it whose caller has just left."""
+    pool.call(0, 1, 0.1)
+    pool.finish()
+    (process,), (call,) = pool.world.alive, pool.call(0, 1, work_s, timeout_s=0.5)
+    pool.finish()
+    return process, call
+
+
 @pytest.mark.parametrize("step", ["restart", "roll_back"])
-def test__replacement__does_not_wait_for_a_stuck_call_whose_caller_has_left(step):
-    with story(count=1, max_call_s=None) as pool:
-        (old,) = pool.world.alive
-        pool.hang(0, timeout_s=2)
-        pool.finish()
+@pytest.mark.parametrize(("max_call_s", "work_s", "ends_after_s"), [(None, 8, 8), (9, 8, 8), (6, STUCK_S, 6)])
+def test__replacement__waits_for_a_call_whose_caller_has_left__until_its_limit(step, max_call_s, work_s, ends_after_s):
+    with story(count=1, max_call_s=max_call_s) as pool:
+        old, call = give_up(pool, work_s)
         getattr(pool, step)(*[0] * (step == "restart"))
-        pool.world.run(0.5 if step == "restart" else LOAD_S + 0.5)
+        pool.world.run(10)
+        assert old.cut == [call] * (work_s == STUCK_S)
+        assert old.ended_at - call.starts[0] == pytest.approx(ends_after_s, abs=0.3)
+
+
+def test__guess_of_an_earlier_balancer__ends_no_call(monkeypatch):
+    answer = Supervisors.answer
+
+    def guess(self, question, now):
+        return replace(answer(self, question, now), given_up=(), stuck=question["closed"])
+
+    monkeypatch.setattr(Supervisors, "answer", guess)
+    with story(count=1, max_call_s=None) as pool:
+        old, _ = give_up(pool, 8)
+        pool.restart(0)
+        pool.world.run(10)
+        assert (old.ended_at < math.inf, old.cut) == (True, [])
+
+
+@pytest.mark.parametrize("timeout_s", [0.5, PATIENT_S])
+def test__call_whose_caller_has_left__may_finish_beside_a_stuck_one(timeout_s):
+    with story(count=1, capacity=2) as pool:
+        (old,), stuck = pool.world.alive, pool.hang(0, timeout_s)
+        pool.world.run(MAX_CALL_S - 2)
+        pool.call(1, 1, MAX_CALL_S - 1, timeout_s=0.5)
+        pool.world.run(MAX_CALL_S + 1)
+        assert old.cut == [stuck]
+
+
+def test__call_given_up_at_a_server_without_load_reports__lets_it_rest():
+    with story(count=1, min_members=0, has_sdk=False, max_call_s=None, waits_without_load_report=True) as pool:
+        old, _ = give_up(pool, 1)
+        pool.world.run(IDLE_S + 0.5)
         assert old.ended_at < math.inf
