@@ -32,7 +32,7 @@ SDK_REFUSALS = frozenset((SHUTDOWN_REFUSAL, OVERLOAD_REFUSAL, DEADLINE_REFUSAL))
 """The statuses by which the SDK's servers say that they have not begun a call."""
 
 SLOT_KEY = "quaestor-slot-bin"
-"""The metadata by which a channel says that a call has come through a queue. Its value is the name of the service."""
+"""The metadata by which a channel of 0.5.0 marks a call that has come through a queue. Its value names the service."""
 
 REFUSAL_TRAILER = "quaestor-refused", "1"
 """The trailer that comes with each of `SDK_REFUSALS`, unless a server has only passed it on from a call of its own."""

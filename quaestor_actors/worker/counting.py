@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections import namedtuple
-from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import lru_cache, partial
 from queue import SimpleQueue
 from time import monotonic
@@ -17,7 +17,6 @@ from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSAL_TRAILER
 from quaestor_actors.worker.gate import Gate
 from quaestor_actors.worker.load import ServiceLoad, get_gate
 from quaestor_actors.worker.reporter import ORCA_SERVICE_NAME, OrcaTrailer
-from quaestor_actors.worker.threads import OnPool, pool_of
 
 UNCOUNTED_PACKAGES = ("grpc.health.", "grpc.reflection.", "grpc.channelz.")
 UNCOUNTED_SERVICES = frozenset(
@@ -38,8 +37,11 @@ NO_DEADLINE_S = 1e9
 """A synchronous server names more remaining seconds than these for a call without a deadline."""
 
 _OK_CODES = (None, grpc.StatusCode.OK)
-_LEFT = grpc.StatusCode.CANCELLED, "the client has left"
+_ADMITTED = nullcontext(enter_result=True)
+_GRPC_ATTRIBUTES = ("experimental_thread_pool", "experimental_non_blocking")
+"""The attributes of a function that tell a synchronous server how to run it."""
 
+_Metadata: TypeAlias = tuple[tuple[str, bytes], ...]
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
 Continuation: TypeAlias = "Callable[[grpc.HandlerCallDetails], Handler | None]"
 
@@ -90,28 +92,25 @@ class CountRequests(grpc.ServerInterceptor):
             # gRPC answers with UNIMPLEMENTED.
             self._load.add_failure()
             return None
-        if (gate := get_gate(self._load)).queued_services or read_slot(handler_call_details):
-            handler = put_behind_gate(handler, gate, handler_call_details.method)
+        if (gate := find_gate(self._load, handler_call_details)) is not None:
+            handler = run_within(handler, partial(take_turn, gate, handler_call_details.method))
         serializer = CountingSerializer(handler, (bytes,))
-        request = _CountedRequest(function_of(handler), self._load, self._trailer, serializer)
-        function = request.stream if handler.response_streaming else request.answer
-        return with_function(handler, function, serializer.serialize)
+        # Another thread may set the trailing metadata of a non-blocking method at any time.
+        request = _CountedRequest(self._load, tuple if _is_non_blocking(handler) else self._trailer, serializer)
+        return run_within(handler, request.count, serializer.serialize)
 
 
 class _CountedRequest:
-    """Runs the method of one call, counts the call and its result, and reports the load in its trailer.
+    """Counts one call and its result, and reports the load in its trailer.
 
     The request counts as running until the method returns, or until this object is garbage-collected. The second way is
     needed for a call that ends before it gets a thread: gRPC does not report that, but only drops the handler.
     """
 
-    __slots__ = ("_arrived_at", "_function", "_is_running", "_load", "_serializer", "_trailer")
+    __slots__ = ("_arrived_at", "_is_running", "_load", "_serializer", "_trailer")
 
-    def __init__(
-        self, function: Callable[..., Any], load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer
-    ) -> None:
+    def __init__(self, load: ServiceLoad, trailer: Callable[[], _Metadata], serializer: CountingSerializer) -> None:
         self._arrived_at = monotonic()
-        self._function = function
         self._load = load
         self._trailer = trailer
         self._serializer = serializer
@@ -122,35 +121,24 @@ class _CountedRequest:
         if self._is_running:
             self._load.end_request()
 
-    def answer(self, request: Any, context: grpc.ServicerContext) -> Any:
-        self._begin(context)
-        default_code = None
-        try:
-            with self._load.admit(self._arrived_at, context.time_remaining()) as is_admitted:
-                return self._function(request, context) if is_admitted else refuse_call(context, *DEADLINE_REFUSAL)
-        except Exception:
-            default_code = grpc.StatusCode.UNKNOWN
-            raise
-        finally:
-            self._end(context, default_code)
-
-    def stream(self, request: Any, context: grpc.ServicerContext) -> Iterator[Any]:
-        # gRPC drops the generator of a cancelled stream, which closes it and runs `finally`.
-        self._begin(context)
-        default_code = None
-        try:
-            yield from self._function(request, context)
-        except Exception:
-            default_code = grpc.StatusCode.UNKNOWN
-            raise
-        finally:
-            self._end(context, default_code)
-
-    def _begin(self, context: grpc.ServicerContext) -> None:
-        outcome = self._serializer.outcome = Outcome(self._load, context.time_remaining())
+    @contextmanager
+    def count(self, context: grpc.ServicerContext) -> Iterator[None]:
+        remaining_s, default_code = context.time_remaining(), None
+        outcome = self._serializer.outcome = Outcome(self._load, remaining_s)
         # A method that hangs never ends its call.
         if outcome.has_deadline and not context.add_callback(outcome.count_disconnect):
             outcome.count_disconnect()
+        guard = _ADMITTED if self._serializer.is_stream else self._load.admit(self._arrived_at, remaining_s)
+        try:
+            with guard as is_admitted:
+                if not is_admitted:
+                    refuse_call(context, *DEADLINE_REFUSAL)
+                yield
+        except Exception:
+            default_code = grpc.StatusCode.UNKNOWN
+            raise
+        finally:
+            self._end(context, default_code)
 
     def _end(self, context: Any, default_code: grpc.StatusCode | None) -> None:
         self._is_running = False
@@ -214,12 +202,12 @@ class CountingSerializer:
     gRPC serializes a single response after the method has returned. So only then is such a call counted as answered.
     """
 
-    __slots__ = ("_accepted_types", "_is_stream", "_serializer", "outcome")
+    __slots__ = ("_accepted_types", "_serializer", "is_stream", "outcome")
 
     def __init__(self, handler: Handler, accepted_types: tuple[type, ...]) -> None:
         """Wrap the serializer of a handler. `accepted_types` are the results of it that the server can send."""
         self._serializer = handler.response_serializer
-        self._is_stream = handler.response_streaming
+        self.is_stream = handler.response_streaming
         self._accepted_types = accepted_types
         self.outcome: Outcome | None = None
         """Set from the start of the call's method."""
@@ -227,7 +215,7 @@ class CountingSerializer:
     def count_method_end(self, code: grpc.StatusCode | None) -> None:
         """Count the call by the status with which its method has ended, unless serializing has yet to decide."""
         outcome = self.outcome
-        if outcome is not None and (self._is_stream or code not in _OK_CODES or outcome.is_late()):
+        if outcome is not None and (self.is_stream or code not in _OK_CODES or outcome.is_late()):
             outcome.count_status(code)
 
     def serialize(self, response: Any) -> Any:
@@ -237,7 +225,7 @@ class CountingSerializer:
             is_serialized = isinstance(data, self._accepted_types)
             return data
         finally:
-            if self.outcome is not None and not (is_serialized and self._is_stream):
+            if self.outcome is not None and not (is_serialized and self.is_stream):
                 self.outcome.count_status(None if is_serialized else grpc.StatusCode.INTERNAL)
 
 
@@ -277,9 +265,7 @@ def function_of(handler: Handler) -> Any:
 def with_function(
     handler: Handler, function: Callable[..., Any], serializer: Callable[[Any], Any] | None = None
 ) -> Handler:
-    """Return a copy of a handler that runs on the same threads. `serializer` replaces that of the responses."""
-    if (pool := pool_of(function_of(handler))) is not None:
-        function = OnPool(function, pool)
+    """Return a copy of a handler with another function. `serializer` replaces that of the responses."""
     streams_requests, streams_responses = bool(handler.request_streaming), bool(handler.response_streaming)
     functions: list[Callable[..., Any] | None] = [None] * 4
     functions[2 * streams_requests + streams_responses] = function
@@ -287,37 +273,75 @@ def with_function(
     return _MethodHandler(streams_requests, streams_responses, handler.request_deserializer, serializer, *functions)
 
 
-def read_slot(details: grpc.HandlerCallDetails) -> str:
-    """Return the service through whose queue a call has come, or "" if its client does not say."""
+def run_within(
+    handler: Handler,
+    scope: Callable[[grpc.ServicerContext], AbstractContextManager[None]],
+    serializer: Callable[[Any], Any] | None = None,
+) -> Handler:
+    """Return a copy of a synchronous server's handler whose method works inside `with scope(context)`."""
+    function = function_of(handler)
+
+    def answer(request: Any, context: grpc.ServicerContext, *send: Any) -> Any:
+        with scope(context):
+            return function(request, context, *send)
+
+    def stream(request: Any, context: grpc.ServicerContext) -> Iterator[Any]:
+        # gRPC drops the generator of a cancelled stream, which closes it and ends the scope.
+        with scope(context):
+            responses = function(request, context)
+            yield None
+            yield from responses
+
+    def begin_stream(request: Any, context: grpc.ServicerContext) -> Iterator[Any]:
+        """Call the method now, because gRPC tells its errors from those of its iterator."""
+        responses = stream(request, context)
+        next(responses)
+        return responses
+
+    wrapper = begin_stream if handler.response_streaming and not _is_non_blocking(handler) else answer
+    vars(wrapper).update({name: getattr(function, name) for name in _GRPC_ATTRIBUTES if hasattr(function, name)})
+    return with_function(handler, wrapper, serializer)
+
+
+def _is_non_blocking(handler: Handler) -> bool:
+    """Return whether gRPC gives the method a function that sends its responses, also after it has returned."""
+    return handler.response_streaming and getattr(function_of(handler), "experimental_non_blocking", False)
+
+
+def find_gate(load: ServiceLoad, details: grpc.HandlerCallDetails) -> Gate | None:
+    """Return the gate of a load if a call must pass it.
+
+    Servers forward metadata, so the mark of a 0.5.0 client counts only until the load is told whether it has a queue.
+    """
+    gate = get_gate(load)
+    return gate if gate.queued_services or (gate.trusts_marks and _read_slot(details)) else None
+
+
+def find_uncounted_gate(loads: Mapping[str, ServiceLoad], details: grpc.HandlerCallDetails) -> Gate | None:
+    """Return the gate for a call that no `CountRequests` assigns to one of the server's loads."""
+    if len(distinct := set(loads.values())) == 1 and (gate := get_gate(*distinct)).queued_services:
+        return gate
+    load = loads.get(_read_slot(details))
+    return None if load is None else find_gate(load, details)
+
+
+def _read_slot(details: grpc.HandlerCallDetails) -> str:
+    """Return the service through whose queue a call of a 0.5.0 client has come, or ""."""
     for key, value in details.invocation_metadata or ():
         if key == SLOT_KEY and isinstance(value, bytes):
             return value.decode(errors="replace")
     return ""
 
 
-def put_behind_gate(handler: Handler, gate: Gate, method: str) -> Handler:
-    """Return a handler whose method waits on its thread for its turn, and does not run if its client leaves."""
-    function = function_of(handler)
-
-    def answer(request: Any, context: Any) -> Any:
-        with _take_turn(gate, context, method) as should_run:
-            return function(request, context) if should_run else context.abort(*_LEFT)
-
-    def stream(request: Any, context: Any) -> Iterator[Any]:
-        with _take_turn(gate, context, method) as should_run:
-            if should_run:
-                yield from function(request, context)
-
-    return with_function(handler, stream if handler.response_streaming else answer)
-
-
 @contextmanager
-def _take_turn(gate: Gate, context: Any, method: str) -> Iterator[bool]:
-    """Block until a call may run or its client has left, and yield whether it should run."""
+def take_turn(gate: Gate, method: str, context: grpc.ServicerContext) -> Iterator[None]:
+    """Block until a call may run, and abort the call if its client leaves first."""
     woken = SimpleQueue[bool]()
     is_admitted = gate.enter(wake := partial(woken.put, item=True), method)
     try:
-        yield is_admitted or (context.add_callback(partial(woken.put, item=False)) and woken.get())
+        if not (is_admitted or (context.add_callback(partial(woken.put, item=False)) and woken.get())):
+            context.abort(grpc.StatusCode.CANCELLED, "the client has left")
+        yield
     finally:
         gate.leave(wake)
 

@@ -26,6 +26,8 @@ class Gate:
         self._waiting: dict[Wake, str] = {}
         self.queued_services: set[str] = set()
         """While there is one, all counted calls pass the gate. A balancer says that whenever it asks for the load."""
+        self.trusts_marks = True
+        """Whether the calls that a 0.5.0 client has marked pass the gate, too. False once a queue has been denied."""
         self.times_asked = 0
 
     def enter(self, wake: Wake, method: str = "") -> bool:

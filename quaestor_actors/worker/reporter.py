@@ -135,6 +135,7 @@ def find_load(loads: Mapping[str, ServiceLoad], own_scope: str, request: LoadRep
         gate.queued_services.add(request.service_name)
     elif request.HasField("has_queue"):
         gate.queued_services.discard(request.service_name)
+        gate.trusts_marks = False
     return load
 
 

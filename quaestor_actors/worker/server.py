@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, NoReturn
 
@@ -28,16 +29,16 @@ from quaestor_actors.worker.counting import (
     CountedMethods,
     CountRequests,
     Handler,
+    find_uncounted_gate,
     function_of,
-    put_behind_gate,
-    read_slot,
     refuse_call,
-    with_function,
+    run_within,
+    take_turn,
 )
-from quaestor_actors.worker.load import ServiceLoad, get_gate
+from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.reporter import MAX_LOAD_WATCHERS, LoadReporter, OrcaStreamHandler, build_orca_service
 from quaestor_actors.worker.shared_port import GrpcServerOptions
-from quaestor_actors.worker.threads import RequestExecutor, RequestPool, assign_thread_pools, pool_of
+from quaestor_actors.worker.threads import RequestExecutor, RequestPool, assign_thread_pools
 
 DEFAULT_REQUEST_THREADS = 16
 CONTROL_THREADS = 2
@@ -281,7 +282,7 @@ class _Admission(grpc.ServerInterceptor):
         self._limit = math.inf if limit is None else limit
         self._counters = counters
         self._uncounted = {} if counters else dict(loads)
-        """Without `CountRequests`, only a call's client says which load it belongs to."""
+        """The loads whose gates no `CountRequests` keeps."""
         self._refusal_pool = refusal_pool
         """So that refusals need not wait for running requests."""
         self._executor = executor
@@ -316,10 +317,9 @@ class _Admission(grpc.ServerInterceptor):
         handler = continuation(details)
         if handler is None:
             return None
-        if self._uncounted and (load := self._uncounted.get(read_slot(details))) is not None:
-            handler = put_behind_gate(handler, get_gate(load), details.method)
-        request.function = function_of(handler)
-        return with_function(handler, request.stream if handler.response_streaming else request.answer)
+        if self._uncounted and (gate := find_uncounted_gate(self._uncounted, details)) is not None:
+            handler = run_within(handler, partial(take_turn, gate, details.method))
+        return run_within(handler, request.count)
 
     def _refuse_overload(self, details: grpc.HandlerCallDetails) -> Handler | None:
         """Pass the refusal through the counters, for which it is a failed request."""
@@ -341,20 +341,18 @@ class _PoolChoice(grpc.ServerInterceptor):
 
     def intercept_service(self, continuation: Continuation, details: grpc.HandlerCallDetails) -> Handler | None:
         handler = continuation(details)
-        self._executor.next_pool = None if handler is None else pool_of(function_of(handler))
+        self._executor.next_pool = getattr(handler and function_of(handler), "experimental_thread_pool", None)
         return handler
 
 
 class _AdmittedRequest:
-    """Runs the method of one call, and counts the call until the method has returned and its response is sent.
+    """Counts one call until its method has returned and its response is sent.
 
     A counter is a list with one item for each request, because `append` and `pop` need no lock. gRPC drops this object
     without running it if the call ends before it gets a thread.
     """
 
-    __slots__ = ("_is_running", "_responding", "_running", "function")
-
-    function: Callable[..., Any]
+    __slots__ = ("_is_running", "_responding", "_running")
 
     def __init__(self, running: list[None], responding: list[None]) -> None:
         self._running = running
@@ -370,24 +368,15 @@ class _AdmittedRequest:
             self._is_running = False
             self._running.pop()
 
-    def answer(self, request: Any, context: grpc.ServicerContext) -> Any:
+    @contextmanager
+    def count(self, context: grpc.ServicerContext) -> Iterator[None]:
         try:
-            self._count_until_sent(context)
-            return self.function(request, context)
+            self._responding.append(None)
+            if not context.add_callback(self._responding.pop):
+                self._responding.pop()
+            yield
         finally:
             self.end()
-
-    def stream(self, request: Any, context: grpc.ServicerContext) -> Iterator[Any]:
-        try:
-            self._count_until_sent(context)
-            yield from self.function(request, context)
-        finally:
-            self.end()
-
-    def _count_until_sent(self, context: grpc.ServicerContext) -> None:
-        self._responding.append(None)
-        if not context.add_callback(self._responding.pop):
-            self._responding.pop()
 
 
 def _refusal(code: grpc.StatusCode, reason: str) -> Handler:

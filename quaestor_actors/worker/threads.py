@@ -7,6 +7,7 @@ import sys
 import threading
 from collections.abc import Callable, Collection
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from functools import partial
 from queue import Empty, Queue
 from typing import Any, Final, TypeVar
 
@@ -38,30 +39,18 @@ def assign_thread_pools(servicer: ServicerT, **pools: ThreadPoolExecutor) -> Ser
     Call this before the servicer is added to a server.
     """
     for name, pool in pools.items():
-        setattr(servicer, name, OnPool(getattr(servicer, name), pool))
+        # gRPC finds the threads by an attribute, which a bound method cannot have.
+        function: Any = partial(getattr(servicer, name))
+        function.experimental_thread_pool = pool
+        setattr(servicer, name, function)
     return servicer
-
-
-class OnPool:
-    """A function with threads of its own. gRPC finds them by an attribute, which a bound method cannot have."""
-
-    def __init__(self, function: Callable[[Any, Any], Any], pool: ThreadPoolExecutor) -> None:
-        self._function = function
-        self.experimental_thread_pool = pool
-
-    def __call__(self, request: Any, context: Any) -> Any:
-        return self._function(request, context)
-
-
-def pool_of(function: Callable[..., Any]) -> ThreadPoolExecutor | None:
-    return getattr(function, "experimental_thread_pool", None)
 
 
 class RequestExecutor(Executor):
     """A gRPC server's executor that runs a call on its method's own thread pool, if it has one.
 
-    An interceptor that wraps the method's function, such as OpenTelemetry's, hides the attribute of `OnPool` from gRPC.
-    Health checks would then wait behind requests, and watchers could occupy all threads.
+    An interceptor that wraps the method's function, such as OpenTelemetry's, hides its `experimental_thread_pool` from
+    gRPC. Health checks would then wait behind requests, and watchers could occupy all threads.
 
     So an interceptor of the server sets `next_pool` before each call is submitted. That is safe because gRPC runs the
     interceptors and submits the calls on a single thread, one call at a time.

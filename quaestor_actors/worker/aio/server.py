@@ -25,8 +25,8 @@ from quaestor_actors.util.server_errors import OVERLOAD_REFUSAL, SHUTDOWN_REFUSA
 from quaestor_actors.worker import shared_port, stacks
 from quaestor_actors.worker.aio.counting import Continuation, CountRequests, get_call_task, pass_gate
 from quaestor_actors.worker.cancellation import CancellableRequests
-from quaestor_actors.worker.counting import CountedMethods, Handler, read_slot, refuse_call
-from quaestor_actors.worker.load import ServiceLoad, get_gate
+from quaestor_actors.worker.counting import CountedMethods, Handler, find_uncounted_gate, refuse_call
+from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.reporter import (
     KEEP_ALIVE_S,
     MAX_LOAD_WATCHERS,
@@ -92,8 +92,9 @@ class WorkerServer:
         """Make the server, in a running event loop. Add your services to `grpc_server`, then call `start`.
 
         The arguments are those of the synchronous `WorkerServer`. After `grace_s` running coroutines are cancelled.
-        `migration_thread_pool` runs the methods that are no coroutines, as in `grpc.aio.server`. By default it has
-        enough threads for the capacities that `loads` have now.
+        `migration_thread_pool` runs the methods that are no coroutines, as in `grpc.aio.server`. By default, they
+        run on the loop's default executor if the program has set one, and on uvloop. Otherwise the server has enough
+        threads for the capacities that `loads` have now.
         """
         self.port = port
         self._host_name, self._credentials = host_name, credentials
@@ -112,7 +113,7 @@ class WorkerServer:
         self._admission = _Admission(limit=maximum_concurrent_rpcs, counters=counters, loads=loads)
         self._options = shared_port.add_option(options)
         self.grpc_server = grpc.aio.server(
-            migration_thread_pool or ThreadPoolExecutor(max(DEFAULT_REQUEST_THREADS, count_threads(self._loads))),
+            migration_thread_pool or _DefaultExecutor(max(DEFAULT_REQUEST_THREADS, count_threads(self._loads))),
             handlers=handlers,
             interceptors=[self._admission, *interceptors],
             options=self._options,
@@ -206,6 +207,22 @@ class WorkerServer:
             self._stop_task = asyncio.create_task(self.stop(), name="drain")
 
 
+class _DefaultExecutor(ThreadPoolExecutor):
+    """Passes each function to the loop's default executor, as gRPC does, unless the program has set none.
+
+    The executor that asyncio then makes for itself may have fewer threads than the capacities need.
+    """
+
+    def submit(self, function: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
+        loop = asyncio.get_running_loop()
+        # There is no public way to read it. A loop without the attribute, such as uvloop's, may have one.
+        executor = getattr(loop, "_default_executor", "unknown")
+        if executor is None or getattr(executor, "_thread_name_prefix", "") == "asyncio":
+            return super().submit(function, *arguments, **named)
+        # The only caller is `run_in_executor`, which takes asyncio's futures, too.
+        return loop.run_in_executor(None, partial(function, *arguments, **named))
+
+
 class _Admission(grpc.aio.ServerInterceptor):
     """Refuses new requests while the server is shutting down or at its concurrency limit.
 
@@ -240,9 +257,9 @@ class _Admission(grpc.aio.ServerInterceptor):
             task = get_call_task()
             self.running.add(task)
             task.add_done_callback(self.running.discard)
-            if self._uncounted and (load := self._uncounted.get(read_slot(details))) is not None:
+            if self._uncounted and (gate := find_uncounted_gate(self._uncounted, details)) is not None:
                 handler = await continuation(details)
-                return None if handler is None else await pass_gate(handler, get_gate(load), details.method)
+                return None if handler is None else await pass_gate(handler, gate, details.method)
         return await continuation(details)
 
     async def _refuse_overload(self, details: grpc.HandlerCallDetails) -> Handler | None:

@@ -9,7 +9,7 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -91,6 +91,25 @@ def aio_channel(event_loop_thread: EventLoop) -> Callable[..., AbstractContextMa
                 event_loop_thread.run(server.stop(None))
 
     return run
+
+
+@pytest.fixture
+def start_server(event_loop_thread):
+    """Return a function that makes a gRPC server of either kind on the event loop, and returns a channel to it."""
+
+    async def start(make):
+        server = make()
+        port = server.add_insecure_port("127.0.0.1:0")
+        if isinstance(server, grpc.aio.Server):
+            await server.start()
+            stack.callback(lambda: event_loop_thread.run(server.stop(None)))
+        else:
+            server.start()
+            stack.callback(lambda: server.stop(None).wait())
+        return stack.enter_context(grpc.insecure_channel(f"127.0.0.1:{port}"))
+
+    with ExitStack() as stack:
+        yield lambda make: event_loop_thread.run(start(make))
 
 
 @pytest.fixture(params=["sync", "aio"])

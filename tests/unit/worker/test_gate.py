@@ -24,7 +24,7 @@ class Worker:
 
     def __init__(self):
         self.load, self.begun, self.ends = ServiceLoad(request_capacity=1), [], threading.Semaphore(0)
-        self.channel = None
+        self.channel, self.is_closed = None, False
 
     def answer(self, request, _context):
         self.begun.append(request)
@@ -34,7 +34,11 @@ class Worker:
     def stream(self, request, context):
         self.answer(request, context)
         # An asyncio server's thread would wait for ever to send a cancelled response.
-        yield from [request] * (request != b"cancelled")
+        yield from [request] * (request != b"cancelled" and not self.is_closed)
+
+    def close(self):
+        self.is_closed = True
+        self.ends.release(10)
 
     async def answer_on_loop(self, request, _context):
         self.begun.append(request)
@@ -83,7 +87,7 @@ def serve(sync_channel, aio_channel):
             counter = (aio.CountRequests if is_aio else CountRequests)(worker.load)
             run = aio_channel if is_aio else partial(sync_channel, threads=8)
             worker.channel = stack.enter_context(run(add, interceptors=[counter]))
-            stack.callback(worker.ends.release, 10)
+            stack.callback(worker.close)
             return worker
 
         yield start
@@ -102,7 +106,13 @@ def test__calls_above_the_capacity__wait_in_order__also_behind_a_cancelled_one(s
     first = worker.send(b"first")
     worker.expect(b"cancelled", waiting=1)
     second = worker.send(b"second")
+    worker.expect(b"cancelled", waiting=2)
     cancelled.cancel()
+    if kind in {"aio function", "aio stream"}:
+        # The call ends while its thread works on. A load request is a later event of the same loop.
+        wait_until(lambda: worker.load.current_requests == 2, what="the server to notice")
+        worker.tell()
+        assert (worker.begun, len(get_gate(worker.load)._waiting)) == ([b"cancelled"], 2)
     if kind != "aio coroutine":
         worker.ends.release()
     worker.expect(b"cancelled", b"first", waiting=1)
@@ -111,44 +121,55 @@ def test__calls_above_the_capacity__wait_in_order__also_behind_a_cancelled_one(s
 
 
 @pytest.mark.parametrize("kind", ["sync", "aio coroutine"])
-def test__capacity__holds_only_with_a_queue__as_a_balancer_or_the_call_says(serve, kind):
+def test__capacity__holds_only_with_a_queue__whatever_a_forwarded_mark_says(serve, kind):
     worker = serve(kind)
     worker.tell(has_queue=True)
     worker.tell()
     _calls = [worker.send(b"a"), worker.send(b"a")]
     worker.expect(b"a", waiting=1)
     worker.tell(has_queue=False)
-    _calls += [worker.send(b"free"), worker.send(b"marked", FROM_THE_QUEUE)]
-    worker.expect(b"a", b"free", waiting=2)
+    _calls += [worker.send(b"free", FROM_THE_QUEUE)]
+    worker.expect(b"a", b"free", waiting=1)
     worker.load.request_capacity = 2
-    worker.expect(b"a", b"free", b"a", waiting=1)
+    worker.expect(b"a", b"free", b"a", waiting=0)
 
 
 @pytest.mark.parametrize("kind", ["sync", "aio coroutine"])
-def test__server_without_count_requests__holds_back_the_calls_that_come_from_the_queue(event_loop_thread, kind):
+def test__server_that_nobody_has_told__goes_by_the_mark_of_an_earlier_client(serve, kind):
+    worker = serve(kind)
+    worker.tell()
+    _calls = [worker.send(b"marked", FROM_THE_QUEUE) for _ in range(2)]
+    worker.expect(b"marked", waiting=1)
+    _calls += [worker.send(b"free")]
+    worker.expect(b"marked", b"free", waiting=1)
+
+
+@pytest.mark.parametrize("kind", ["sync", "aio coroutine"])
+@pytest.mark.parametrize(
+    ("other", "has_queue", "metadata", "is_held"),
+    [
+        ("same load", True, None, True),
+        ("same load", None, None, False),
+        ("same load", None, FROM_THE_QUEUE, True),
+        ("same load", None, ((SLOT_KEY, b"Front"),), False),
+        ("same load", False, FROM_THE_QUEUE, False),
+        ("own load", True, None, False),
+        ("own load", True, FROM_THE_QUEUE, True),
+        ("own load", False, FROM_THE_QUEUE, False),
+    ],
+)
+def test__server_without_count_requests__holds_back_the_calls_whose_load_it_knows(
+    start_server, kind, other, has_queue, metadata, is_held
+):
     worker = Worker()
-    arguments = {"port": 0, "loads": {"Worker": worker.load}, "handlers": [worker.build_service(kind)]}
-
-    async def start_on_loop():
-        server = aio.WorkerServer(**arguments).grpc_server
-        port = server.add_insecure_port("127.0.0.1:0")
-        await server.start()
-        return server, port
-
-    with ExitStack() as stack:
-        if kind == "sync":
-            server = WorkerServer(**arguments).grpc_server
-            port = server.add_insecure_port("127.0.0.1:0")
-            server.start()
-            stack.callback(server.stop, None)
-        else:
-            server, port = event_loop_thread.run(start_on_loop())
-            stack.callback(lambda: event_loop_thread.run(server.stop(None)))
-        worker.channel = stack.enter_context(grpc.insecure_channel(f"127.0.0.1:{port}"))
-        calls = [worker.start(b"a", FROM_THE_QUEUE) for _ in range(2)]
-        worker.expect(b"a", waiting=1)
-        worker.ends.release(2)
-        assert [list(each) for each in calls] == [[b"a"]] * 2
+    loads = {"Worker": worker.load, "Other": worker.load if other == "same load" else ServiceLoad()}
+    make = WorkerServer if kind == "sync" else aio.WorkerServer
+    worker.channel = start_server(lambda: make(port=0, loads=loads, handlers=[worker.build_service(kind)]).grpc_server)
+    reporter.find_load(loads, "", load_reporting_pb2.LoadReportRequest(service_name="Worker", has_queue=has_queue))
+    calls = [worker.start(b"a", metadata) for _ in range(2)]
+    worker.expect(*[b"a"] * (2 - is_held), waiting=is_held)
+    worker.ends.release(2)
+    assert [list(each) for each in calls] == [[b"a"]] * 2
 
 
 def test__reports_for_a_queue__skip_other_totals_for_a_second__unless_a_poll_came_between(monkeypatch):
