@@ -338,6 +338,21 @@ def test__call_whose_caller_has_left__may_finish_beside_a_stuck_one(timeout_s):
         assert old.cut == [stuck]
 
 
+@pytest.mark.parametrize("step", ["restart", "roll"])
+@pytest.mark.parametrize(
+    ("sets_drain_time", "max_call_s", "ends_after_s"), [(True, None, 20), (True, 6, 6), (False, None, 0)]
+)
+def test__call_given_up_at_a_server_without_load_reports__gets_a_drain_time_that_was_set(
+    step, sets_drain_time, max_call_s, ends_after_s
+):
+    with story(1, has_sdk=False, max_surge=0, max_call_s=max_call_s, waits_without_load_report=sets_drain_time) as pool:
+        old, call = give_up(pool, STUCK_S)
+        asked_at = pool.world.now
+        getattr(pool, step)(*[0] * (step == "restart"))
+        pool.world.run(25)
+        assert old.ended_at - (call.starts[0] if max_call_s else asked_at) == pytest.approx(ends_after_s, abs=0.3)
+
+
 def test__call_given_up_at_a_server_without_load_reports__lets_it_rest():
     with story(count=1, min_members=0, has_sdk=False, max_call_s=None, waits_without_load_report=True) as pool:
         old, _ = give_up(pool, 1)
