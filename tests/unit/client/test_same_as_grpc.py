@@ -15,12 +15,13 @@ from types import SimpleNamespace
 
 import grpc
 import pytest
+from support.profiles import examples
 
 from quaestor_actors import client
 from quaestor_actors.client import aio
 
 DEADLINE_S = 20.0
-SEEDS = range(3000 if os.environ.get("QUAESTOR_PROFILE") in {"long", "nightly"} else 150)
+SEEDS = range(examples(1000))
 KINDS = "unary_unary", "unary_stream", "stream_unary", "stream_stream"
 METADATA = None, (), (("key", "value"),), (("twice", "1"), ("raw-bin", b"\x00\xff"), ("twice", "2"))
 CANCELS = "cancel at once", "cancel", "cancel the reader"
