@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextvars
 import logging
+import sys
 import threading
 import time
 import weakref
@@ -248,8 +249,10 @@ class BalancedCall(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-
         super().__init__()
         self._runner = runner
 
-    def __del__(self) -> None:
-        self._runner.cancel()
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        # At exit, Python freezes the other threads, perhaps with a lock that this needs.
+        if not is_finalizing():
+            self._runner.cancel()
 
     def __repr__(self) -> str:
         return repr(self._runner)

@@ -36,17 +36,19 @@ def test__address_in_place_of_balancers__is_refused_with_the_remedy(package):
 
 
 SHORT_PROGRAM = """
-import asyncio, gc, sys
+import asyncio, gc, sys, threading
 from quaestor_actors.client import Balancers, balanced_channel
 channel = balanced_channel("Worker", Balancers(sys.argv[1:], timeout_s=20))
 for call in [channel.unary_unary("/Echo/UnaryUnary").future(b"a", timeout=20) for _ in range(2)]:
     call.result()
 assert not [each for each in gc.get_objects() if isinstance(each, asyncio.AbstractEventLoop)]
+# As if the exit had frozen a thread at the wrong moment.
+threading.Thread(target=call._runner._changed.acquire).start()
 channel.unary_unary("/Echo/UnaryUnary")(b"a", timeout=20)
 """
 
 
-def test__short_blocking_program__has_no_event_loop__and_its_last_call_counts_as_answered(make_field):
+def test__short_blocking_program__has_no_event_loop__exits__and_its_last_call_counts_as_answered(make_field):
     member = registration(make_field(workers=1, balancers=0).workers[0].port)
     running = RunningBalancer(services=(ServiceSpec(name="Worker", has_queue=True),))
     try:
