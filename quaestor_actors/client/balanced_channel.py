@@ -20,7 +20,7 @@ from quaestor_actors.client.balancers import Balancers
 from quaestor_actors.client.base_channel import BaseChannel, BaseMethod, GrpcChannelOptions
 from quaestor_actors.client.calls import BalancedCall, CallRunner
 from quaestor_actors.client.errors import ClientError, CodecError
-from quaestor_actors.client.messages import Codec, convert, read_first, serialize_stream
+from quaestor_actors.client.messages import COMPLETE_STREAMS, Codec, ReadAhead, convert, serialize_stream
 from quaestor_actors.client.retries import CallTries
 from quaestor_actors.client.routing import Attempt, MustQueueError
 from quaestor_actors.client.status import SUCCEEDED
@@ -235,8 +235,9 @@ class _BalancedChannel(BaseChannel, grpc.Channel):
                 with suppress(MustQueueError):
                     runner.send(self._route(call.tries, may_queue=False))
                     return started
-            if call.method.streams_requests:
-                call.request = read_first(call.request)
+            if call.method.streams_requests and not isinstance(call.request, COMPLETE_STREAMS):
+                call.request = ReadAhead(call.request)
+                runner.add_callback(call.request.close)
             runner.route_later()
         except BaseException:
             runner.cancel()

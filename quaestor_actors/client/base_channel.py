@@ -79,7 +79,7 @@ class BaseMethod(Generic[ChannelT]):
             max_tries=1 if self.streams_requests else tries,
             timeout_s=timeout_s,
             method=name,
-            metadata=tuple(metadata or ()),
+            metadata=tuple(map(tuple, metadata or ())),
             wait_for_ready=waits,
             usual_duration=self.channel.durations[name] if self.kind == "unary_unary" else None,
             can_repeat=not self.streams_requests,

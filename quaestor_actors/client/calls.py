@@ -6,7 +6,6 @@ Each wraps gRPC's own call of the current attempt, and has the same interface.
 from __future__ import annotations
 
 import contextvars
-import logging
 import sys
 import threading
 import time
@@ -22,9 +21,7 @@ from quaestor_actors.client.messages import Codec, convert
 from quaestor_actors.client.retries import STATUS_LAG_S, CallTries
 from quaestor_actors.client.routing import AskBalancer, Attempt, Router, Steps
 from quaestor_actors.client.service_location import ServiceLocation
-from quaestor_actors.client.waiting import Wait, get_timers
-
-log = logging.getLogger(__name__)
+from quaestor_actors.client.waiting import Callbacks, Wait, get_timers
 
 
 class CallRunner:
@@ -122,7 +119,7 @@ class CallRunner:
                 self._changed.notify_all()
         if is_cancelled:
             call.cancel()
-        call.add_done_callback(partial(self._on_done, attempt, threading.get_ident()))
+        call.add_done_callback(partial(self._on_done, attempt))
 
     def route_later(self) -> None:
         """Begin the next try without blocking the caller, or gRPC's own thread."""
@@ -183,8 +180,7 @@ class CallRunner:
             self._fail(CodecError("Exception deserializing response!"), replacing=call)
         return response
 
-    def _on_done(self, attempt: Attempt[grpc.Channel], sender: int, call: Any) -> None:
-        """GRPC calls this on the thread `sender` if the try has ended at once, and otherwise on its own."""
+    def _on_done(self, attempt: Attempt[grpc.Channel], call: Any) -> None:
         status, location = attempt.read_status(call), attempt.connection.location
         with self._changed:
             is_current = self._call is call
@@ -198,7 +194,7 @@ class CallRunner:
         if should_retry:
             self.route_later()
         elif is_current:
-            self._finish(may_block=threading.get_ident() != sender)
+            self._finish(attempt.connection.callbacks)
 
     def _await_call(self) -> Any:
         with self._changed:
@@ -218,25 +214,14 @@ class CallRunner:
             self._call = error
         self._finish()
 
-    def _finish(self, *, may_block: bool = False) -> None:
-        """Callbacks may block, or want a lock that the caller holds. So only gRPC's thread runs them itself."""
+    def _finish(self, runner: Callbacks | None = None) -> None:
         with self._changed:
             self._has_ended = True
             callbacks, self._callbacks = self._callbacks, []
+        # First, so that quick callbacks usually come before the program goes on, as in gRPC.
+        (runner or Callbacks()).run(callbacks)
+        with self._changed:
             self._changed.notify_all()
-        if may_block:
-            _run_callbacks(callbacks)
-        elif callbacks:
-            threading.Thread(target=_run_callbacks, args=(callbacks,), name="callbacks", daemon=True).start()
-
-
-def _run_callbacks(callbacks: list[Callable[[], None]]) -> None:
-    for callback in callbacks:
-        try:
-            callback()
-        except Exception:
-            # As in gRPC: the other callbacks have to run.
-            log.exception("a callback of a call has failed")
 
 
 class BalancedCall(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-arg] # generic only in the stubs

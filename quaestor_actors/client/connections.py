@@ -8,12 +8,14 @@ from __future__ import annotations
 import math
 import threading
 from collections.abc import Callable, Hashable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from inspect import unwrap
 from types import ModuleType
 from typing import Any, Generic, TypeVar
 
 import grpc
 
+from quaestor_actors.client.waiting import Callbacks
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 
 ChannelT = TypeVar("ChannelT")
@@ -43,6 +45,8 @@ class Connection(Generic[LocationT, ChannelT]):
     is_retired: bool = False
     connecting_since: float | None = None
     """When a call first found it without a connection; None: the last one found it ready."""
+    callbacks: Callbacks = field(default_factory=Callbacks)
+    """On gRPC's own thread, a caller's callback would keep the other calls from giving their slots back."""
 
 
 class ChannelPool(Generic[LocationT, ChannelT]):
@@ -134,9 +138,11 @@ def open_channel(
     """Open a channel of `grpc` or of `grpc.aio`."""
     # If an option is given twice, gRPC uses the first value.
     all_options = (*options, *CHANNEL_OPTIONS)
-    if credentials is None:
-        return api.insecure_channel(address, options=all_options, compression=compression)
-    return api.secure_channel(address, credentials, options=all_options, compression=compression)
+    make, arguments = (api.insecure_channel, ()) if credentials is None else (api.secure_channel, (credentials,))
+    if api is grpc.aio:
+        # A library such as Sentry has seen each call already, on the dummy channel.
+        make = unwrap(make)
+    return make(address, *arguments, options=all_options, compression=compression)
 
 
 def make_balancer_pool(credentials: Credentials, api: ModuleType = grpc) -> ChannelPool[str, tuple[Any, Any]]:

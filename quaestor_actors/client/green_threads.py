@@ -1,8 +1,10 @@
-"""Refuses to run where gRPC would freeze the process: its threads are greenlets, and gRPC does not know that."""
+"""Keeps a wait from freezing a process that has greenlets, or refuses to run there."""
 
 from __future__ import annotations
 
 import _thread
+import sys
+from collections.abc import Callable
 from contextlib import suppress
 
 import grpc
@@ -19,9 +21,21 @@ _REMEDIES = {
 
 def check_threads() -> None:
     """Raise `SetUpError` if a thread that waits in gRPC would keep all others from running."""
-    library = (_thread.start_new_thread.__module__ or "").partition(".")[0]
-    if library in _REMEDIES and not _lets_others_run():
+    if (library := _name_thread_library()) in _REMEDIES and not _lets_others_run():
         raise SetUpError(f"under {library}, gRPC would block all threads of this process; {_REMEDIES[library]}")
+
+
+def run_blocking(wait: Callable[[float], None], seconds: float) -> None:
+    """Wait for a lock. One that gevent has not patched would also block the greenlets that hold the slots."""
+    gevent = sys.modules.get("gevent")
+    if gevent is not None and _name_thread_library() != "gevent" and isinstance(gevent.getcurrent(), gevent.Greenlet):
+        gevent.get_hub().threadpool.apply(wait, (seconds,))
+    else:
+        wait(seconds)
+
+
+def _name_thread_library() -> str:
+    return (_thread.start_new_thread.__module__ or "").partition(".")[0]
 
 
 def _lets_others_run() -> bool:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import contextvars
 import logging
 import threading
+from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from itertools import islice
-from typing import Any
+from typing import Any, Self
+
+from quaestor_actors.client.waiting import Bell
 
 Codec = Callable[[Any], Any] | None
 """A serializer or a deserializer, as gRPC takes it."""
@@ -35,19 +38,43 @@ def serialize_stream(requests: Any, serializer: Codec) -> Iterator[Any]:
     return iter([serialized[id(each)] for each in listed])
 
 
-def read_first(requests: Iterator[Any]) -> Iterator[Any]:
-    """Take the first request on a thread at once, as gRPC does while it has no connection."""
-    first = Future[list[Any]]()
+class ReadAhead:
+    """Takes the first request of a stream at once, as gRPC does while it has no connection. `close` must follow.
 
-    def read() -> None:
-        try:
-            first.set_result(list(islice(requests, 1)))
-        except Exception as error:  # noqa: BLE001 - gRPC gets it in place of the request
-            first.set_exception(error)
+    One thread takes all requests, because a generator may hold a lock or a database's connection between them.
+    """
 
-    def resume() -> Iterator[Any]:
-        yield from first.result()
-        yield from requests
+    def __init__(self, requests: Iterator[Any]) -> None:
+        self._wanted, self._bell, self._is_closed = deque([Future[Any]()]), Bell(), False
+        self._first: Future[Any] | None = self._wanted[0]
+        context = contextvars.copy_context()
+        threading.Thread(target=context.run, args=(self._read, requests), name="requests", daemon=True).start()
 
-    threading.Thread(target=read, name="first request", daemon=True).start()
-    return resume()
+    def __next__(self) -> Any:
+        request, self._first = self._first, None
+        if request is None:
+            self._wanted.append(request := Future())
+            self._bell.ring()
+        if self._is_closed:
+            raise StopIteration
+        return request.result()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def close(self) -> None:
+        """Take the end of the call."""
+        self._is_closed = True
+        self._bell.ring()
+
+    def _read(self, requests: Iterator[Any]) -> None:
+        while not self._is_closed or self._wanted:
+            if not self._wanted:
+                self._bell.wait()
+                continue
+            request = self._wanted.popleft()
+            try:
+                request.set_result(next(requests))
+            except Exception as error:  # noqa: BLE001 - gRPC gets it, also StopIteration
+                request.set_exception(error)
+                return

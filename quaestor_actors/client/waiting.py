@@ -8,12 +8,15 @@ import os
 import threading
 import time
 from bisect import bisect_left, insort
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import cache, partial
 from itertools import count
 from typing import Any, NamedTuple
+
+from quaestor_actors.client.green_threads import run_blocking
 
 log = logging.getLogger(__name__)
 
@@ -58,7 +61,11 @@ def block(wait: Wait) -> None:
     bell = Bell()
     if wait.until is not None:
         wait.until(bell.ring)
-    bell.wait(wait.seconds)
+    try:
+        run_blocking(bell.wait, wait.seconds)
+    finally:
+        # After a greenlet's timeout, a thread would go on waiting.
+        bell.ring()
 
 
 async def wait_on_loop(wait: Wait) -> None:
@@ -127,6 +134,35 @@ class Timers:
                 if left_s is not None and left_s <= 0:
                     return self._due.pop(0)[2]
             self._bell.wait(left_s)
+
+
+class Callbacks:
+    """Runs callers' callbacks in their order, on a thread that ends when none is left. They may block. Thread-safe."""
+
+    def __init__(self) -> None:
+        # Reentrant, as that of `Timers`.
+        self._lock = threading.RLock()
+        self._due = deque[Callable[[], object]]()
+        """Its first callback is running."""
+
+    def run(self, callbacks: Sequence[Callable[[], object]]) -> None:
+        with self._lock:
+            is_idle = not self._due
+            self._due.extend(callbacks)
+        if is_idle and callbacks:
+            threading.Thread(target=self._run, name="callbacks", daemon=True).start()
+
+    def _run(self) -> None:
+        while True:
+            try:
+                self._due[0]()
+            except BaseException:
+                # As in gRPC: the other callbacks have to run.
+                log.exception("a callback of a call has failed")
+            with self._lock:
+                self._due.popleft()
+                if not self._due:
+                    return
 
 
 def get_timers() -> Timers:

@@ -25,6 +25,8 @@ Route = Callable[[CallTries], Awaitable[Attempt[grpc.aio.Channel]]]
 Send = Callable[[Attempt[grpc.aio.Channel]], Any]
 """Starts gRPC's own call."""
 
+_FINISHED = "RPC already finished."
+
 
 class CallRunner:
     """Runs the tries of one call in a task, until one is final."""
@@ -186,7 +188,7 @@ class Pipe:
     def __init__(self) -> None:
         self._queue = asyncio.Queue[tuple[Any, asyncio.Future[bool]] | None]()
         self._unsent: set[asyncio.Future[bool]] = set()
-        self.is_closed = False
+        self.is_closed = self._is_cut_off = False
 
     async def __aiter__(self) -> AsyncIterator[Any]:
         while (item := await self._queue.get()) is not None:
@@ -194,6 +196,9 @@ class Pipe:
             yield request
             if not sent.done():
                 sent.set_result(True)
+        if self._is_cut_off:
+            # The server must not take the requests so far for all.
+            raise asyncio.InvalidStateError(_FINISHED)
 
     async def put(self, request: Any) -> bool:
         """Wait until the request is sent. Return False if the call ends before."""
@@ -208,6 +213,7 @@ class Pipe:
 
     def end(self, _call: object) -> None:
         """Take the end of the call."""
+        self._is_cut_off |= not self.is_closed
         self.close()
         for sent in [each for each in self._unsent if not each.done()]:
             sent.set_result(False)
@@ -245,7 +251,10 @@ class Call(grpc.aio.Call):
     wait_for_connection = _pass_on("wait_for_connection")
 
     def cancel(self) -> bool:
-        return bool(self.inner.cancel())
+        # An intercepted call is done only a moment later.
+        if (is_cancelled := bool(self.inner.cancel())) and self._writes is not None:
+            self._writes.end(self.inner)
+        return is_cancelled
 
     def cancelled(self) -> bool:
         return bool(self.inner.cancelled())
@@ -281,7 +290,7 @@ class _Requests(Call):
     async def write(self, request: Any) -> None:
         writes = self._get_writes()
         if self.done():
-            raise asyncio.InvalidStateError("RPC already finished.")
+            raise asyncio.InvalidStateError(_FINISHED)
         if writes.is_closed:
             raise asyncio.InvalidStateError('RPC is half closed after calling "done_writing".')
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import queue
 
 import grpc
@@ -141,3 +142,19 @@ def test__asyncio__takes_interceptors_and_its_calls_have_the_whole_interface(mak
     asyncio.run(story())
     assert worker.traces[0] == "added"
     assert adding.codes == [grpc.StatusCode.OK, grpc.StatusCode.UNAVAILABLE]
+
+
+def test__asyncio__library_that_wraps_each_new_channel__sees_a_call_once(make_field, monkeypatch):
+    field, adding, make = make_field(workers=1), AddingHeader(), grpc.aio.insecure_channel
+
+    @functools.wraps(make)
+    def make_intercepted(*arguments, interceptors=(), **named):
+        return make(*arguments, interceptors=[adding, *interceptors], **named)
+
+    async def call():
+        async with aio.Balancers(field.addresses) as balancers, aio.balanced_channel("Worker", balancers) as channel:
+            await channel.unary_unary("/Echo/UnaryUnary")(b"a", timeout=DEADLINE_S)
+
+    monkeypatch.setattr(grpc.aio, "insecure_channel", make_intercepted)
+    asyncio.run(call())
+    assert adding.codes == [grpc.StatusCode.OK]

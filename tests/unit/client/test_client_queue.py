@@ -252,6 +252,42 @@ def test__asyncio_stream_that_its_caller_drops__frees_its_slot(make_pool, kind):
     assert asyncio.run(call()) == field.workers[0].answer("c")
 
 
+@pytest.mark.parametrize("is_complete", [False, True])
+def test__asyncio_upload_that_its_caller_drops__frees_its_slot__unless_all_is_written(make_pool, is_complete):
+    field = make_pool(workers=1)
+    (worker,) = field.workers
+
+    async def call():
+        async with (
+            aio.Balancers(field.addresses, timeout_s=DEADLINE_S) as balancers,
+            aio.balanced_channel("Worker", balancers) as channel,
+        ):
+            upload = channel.stream_unary("/Echo/StreamUnary")()
+            await upload.write(b"hold")
+            assert await asyncio.to_thread(worker.is_called.wait, DEADLINE_S)
+            if is_complete:
+                await upload.done_writing()
+            del upload
+            following = channel.unary_unary("/Echo/UnaryUnary")(b"a", timeout=DEADLINE_S)
+            if is_complete:
+                await asyncio.to_thread(expect_waiting, field.balancers[0], 1)
+                assert not worker.cancelled.is_set()
+                worker.held.set_result(None)
+            return await following
+
+    assert asyncio.run(call()) == worker.answer("a")
+
+
+@pytest.mark.parametrize("connect", ["sync"], indirect=True)
+def test__callback_that_makes_a_call__keeps_no_other_call_from_freeing_its_slot(make_pool, connect):
+    field, ports = make_pool(workers=1), SimpleQueue()
+    channel = connect(field.addresses)
+    for call in (*fill(field, channel), channel.start(b"a"), channel.start(b"b")):
+        call.add_done_callback(lambda _: ports.put(channel.try_call()))
+    field.workers[0].held.set_result(None)
+    assert [ports.get(timeout=2 * DEADLINE_S) for _ in range(3)] == [field.workers[0].port] * 3
+
+
 HOLDING_CLIENT = """
 import asyncio, sys
 from quaestor_actors.client.aio import Balancers, balanced_channel

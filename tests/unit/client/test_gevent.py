@@ -1,6 +1,7 @@
 """The blocking client in programs whose threads are greenlets."""
 
 import os
+import re
 import socket
 import subprocess
 import sys
@@ -87,21 +88,30 @@ def test__django_under_gunicorn__calls_a_pool__and_keeps_its_database_and_socket
 
 PROGRAM = """
 import sys
-from gevent import monkey; monkey.patch_all({})
-import grpc.experimental.gevent
+from gevent import monkey; monkey.patch_all(thread={patches_threads})
+import gevent, grpc.experimental.gevent
+{init}
 from quaestor_actors.client import Balancers, balanced_channel
-try:
-    print(balanced_channel("Worker", Balancers(sys.argv[1:])).unary_unary("/Echo/UnaryUnary")(b"a", timeout=20))
-except grpc.RpcError as error:
-    print(error.code().name, error.details())
+method = balanced_channel("Worker", Balancers(sys.argv[1:], timeout_s=20)).unary_unary("/Echo/UnaryUnary")
+def call():
+    try:
+        return method(b"answered", timeout=20).partition(b":")[2].decode()
+    except grpc.RpcError as error:
+        return f"{{error.code().name}} {{error.details()}}"
+print(*{{each.get() for each in [gevent.spawn(call) for _ in range(4)]}})
 """
 
 
 @pytest.mark.parametrize(
-    ("patches", "printed"), [("", "FAILED_PRECONDITION under gevent, gRPC would block"), ("thread=False", ":a")]
+    ("patches_threads", "init", "printed"),
+    [
+        (True, "", r"FAILED_PRECONDITION under gevent, gRPC would block .*init_gevent\(\).*"),
+        (False, "", "answered"),
+        (False, "grpc.experimental.gevent.init_gevent()", "answered"),
+    ],
 )
-def test__without_init_gevent__a_call_names_it__unless_the_threads_are_real(make_field, patches, printed):
-    field = make_field(workers=1, has_queue=True)
-    command = [sys.executable, "-c", PROGRAM.format(patches), *field.addresses]
+def test__other_set_ups__work__or_their_calls_name_the_remedy(make_field, patches_threads, init, printed):
+    field = make_field(workers=1, is_stock=True, has_queue=True, request_capacity=1)
+    command = [sys.executable, "-c", PROGRAM.format(patches_threads=patches_threads, init=init), *field.addresses]
     ended = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=True)
-    assert (printed in ended.stdout, "init_gevent()" in ended.stdout, ended.stderr) == (True, not patches, "")
+    assert re.fullmatch(printed, (ended.stdout + ended.stderr).strip())

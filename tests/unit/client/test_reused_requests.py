@@ -1,6 +1,8 @@
 """A call sends its request as it was when the call was made, however long it waits, and however often it is tried."""
 
 import asyncio
+import contextvars
+import threading
 from contextlib import ExitStack
 
 import grpc
@@ -27,10 +29,10 @@ def call_each_kind(channel, **options):
     """Return the calls by the text that each must send. They share one request, and one list of metadata."""
     request, metadata, calls = HealthCheckRequest(), [], {}
     for kind in KINDS:
-        request.service, metadata[:] = kind, [("traceparent", kind)]
+        request.service, metadata[:] = kind, [["traceparent", kind]]
         method, given = bind(channel, kind), iter([request]) if kind.startswith("stream") else request
         calls[kind] = getattr(method, "future", method)(given, timeout=DEADLINE_S, metadata=metadata, **options)
-    request.service, metadata[:] = "changed", []
+    request.service = metadata[0][1] = "changed"
     return calls
 
 
@@ -59,6 +61,24 @@ def test__blocking_calls_that_wait__send_what_they_were_given(make_field, has_qu
             assert (next(call) if kind.endswith("stream") else call.result()) == worker.answer(kind)
         assert lazy.result() == worker.answer("lazy")
     assert list_sent(worker) == sorted((each, each) for each in (*KINDS, "lazy"))
+
+
+def test__generator_of_a_call_that_waits__runs_on_one_thread__in_the_context_of_its_caller(make_field):
+    field, tenant, threads = make_field(workers=1, has_queue=True), contextvars.ContextVar("tenant"), set()
+
+    def generate():
+        while True:
+            threads.add(threading.current_thread())
+            yield HealthCheckRequest(service=tenant.get("none"))
+
+    tenant.set("ours")
+    with client.Balancers(field.addresses) as balancers, client.balanced_channel("Worker", balancers) as channel:
+        stream = bind(channel, "stream_stream")(generate(), timeout=DEADLINE_S)
+        assert [next(stream) for _ in range(3)] == [field.workers[0].answer("ours")] * 3
+        stream.cancel()
+        (thread,) = threads
+        thread.join(DEADLINE_S)
+        assert not thread.is_alive()
 
 
 class Passing(grpc.aio.UnaryUnaryClientInterceptor):
