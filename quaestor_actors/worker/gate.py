@@ -17,8 +17,9 @@ Wake = Callable[[], object]
 class Gate:
     """Thread-safe."""
 
-    def __init__(self, get_capacity: Callable[[], int]) -> None:
-        self._get_capacity = get_capacity
+    def __init__(self, get_capacity: Callable[[], int], on_change: Callable[[int], None]) -> None:
+        """`on_change` is called when a call enters or leaves, with the number of calls including that one."""
+        self._get_capacity, self._on_change = get_capacity, on_change
         # Reentrant: a garbage-collected stream leaves, perhaps on the thread that holds the lock.
         self._lock = threading.RLock()
         self._running: dict[Wake, tuple[str, float]] = {}
@@ -33,19 +34,23 @@ class Gate:
     def enter(self, wake: Wake, method: str = "") -> bool:
         """Return whether a call may run at once. Otherwise `wake` is called when it may. `leave` must follow."""
         with self._lock:
-            if self._waiting or not self._has_room():
+            if is_admitted := not self._waiting and self._has_room():
+                self._running[wake] = method, monotonic()
+            else:
                 self._waiting[wake] = method
-                return False
-            self._running[wake] = method, monotonic()
-            return True
+        self._on_change(self.count_calls())
+        return is_admitted
 
     def leave(self, wake: Wake) -> None:
         with self._lock:
-            if wake in self._waiting:
-                del self._waiting[wake]
-            else:
-                del self._running[wake]
+            calls = self.count_calls()
+            del (self._waiting if wake in self._waiting else self._running)[wake]
             self.admit()
+        self._on_change(calls)
+
+    def count_calls(self) -> int:
+        with self._lock:
+            return len(self._running) + len(self._waiting)
 
     def admit(self) -> None:
         """Let waiting calls run, as far as there is room."""

@@ -86,7 +86,7 @@ class ServiceLoad:
         self._meter = ThroughputMeter()
         self._guard = OverloadGuard()
         self._id = secrets.randbits(63) + 1
-        self._gate = Gate(lambda: self._capacity)
+        self._gate = Gate(lambda: self._capacity, self._follow_gate)
         self.reports_orca = False
         """Whether each response reports the load to the client in an ORCA trailer. `CountRequests` sets this."""
         self._utilization, self._memory_percent = server_utilization, server_memory_usage_percent
@@ -167,13 +167,14 @@ class ServiceLoad:
     def report(self) -> LoadReportResponse:
         """Return the current load as a balancer gets it."""
         self._measure_machine()
+        gated = self._gate.count_calls()
         with self._lock:
             return LoadReportResponse(
                 timestamp_ticks=_to_dotnet_ticks(self._changed_at),
                 known_load_rate=self._known_rate,
                 server_stats=ServerStats(
                     request_capacity=self._capacity,
-                    current_requests=self._running,
+                    current_requests=max(self._running, gated),
                     server_utilization=self._utilization,
                     server_memory_usage_percent=self._memory_percent,
                 ),
@@ -259,6 +260,11 @@ class ServiceLoad:
             self._utilization, self._memory_percent = utilization, memory_usage_percent
             listeners = self._mark_changed()
         _notify(listeners)
+
+    def _follow_gate(self, calls: int) -> None:
+        """The gate also knows calls that nothing counts, and threads that work on after their call has ended."""
+        if calls > self._running:
+            _notify(self._listeners)
 
     def _measure_machine(self) -> None:
         if self._machine is None:

@@ -62,8 +62,8 @@ def has_callers(member: Member, limit_s: float | None, now: float) -> bool:
 
 def may_finish_given_up(member: Member, limit_s: float | None, now: float) -> bool:
     """Return whether a member may still work on a call whose caller has left, and which is within its limit."""
-    if member.load.reported_at is None and member.first_left is not None:
-        return _has_time_left([member.first_left], limit_s, now)
+    if member.load.reported_at is None and member.last_left is not None:
+        return _has_time_left([member.last_left], limit_s, now)
     return _has_time_left(member.load.given_up, limit_s, now)
 
 

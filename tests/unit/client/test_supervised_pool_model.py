@@ -353,6 +353,16 @@ def test__call_given_up_at_a_server_without_load_reports__gets_a_drain_time_that
         assert old.ended_at - (call.starts[0] if max_call_s else asked_at) == pytest.approx(ends_after_s, abs=0.3)
 
 
+def test__call_given_up_at_a_server_without_load_reports__gets_its_drain_time_after_a_later_answer():
+    with story(1, has_sdk=False, capacity=2, max_call_s=None, waits_without_load_report=True) as pool:
+        old, _ = give_up(pool, 8)
+        pool.call(0, 1, 0.1)
+        pool.finish()
+        pool.restart(0)
+        pool.world.run(25)
+        assert (old.ended_at < math.inf, old.cut) == (True, [])
+
+
 def test__call_given_up_at_a_server_without_load_reports__lets_it_rest():
     with story(count=1, min_members=0, has_sdk=False, max_call_s=None, waits_without_load_report=True) as pool:
         old, _ = give_up(pool, 1)

@@ -113,6 +113,7 @@ def test__calls_above_the_capacity__wait_in_order__also_behind_a_cancelled_one(s
         wait_until(lambda: worker.load.current_requests == 2, what="the server to notice")
         worker.tell()
         assert (worker.begun, len(get_gate(worker.load)._waiting)) == ([b"cancelled"], 2)
+        assert worker.load.report().server_stats.current_requests == 3
     if kind != "aio coroutine":
         worker.ends.release()
     worker.expect(b"cancelled", b"first", waiting=1)
@@ -166,10 +167,14 @@ def test__server_without_count_requests__holds_back_the_calls_whose_load_it_know
     make = WorkerServer if kind == "sync" else aio.WorkerServer
     worker.channel = start_server(lambda: make(port=0, loads=loads, handlers=[worker.build_service(kind)]).grpc_server)
     reporter.find_load(loads, "", load_reporting_pb2.LoadReportRequest(service_name="Worker", has_queue=has_queue))
+    reported = [0]
+    worker.load.on_change(lambda: reported.append(worker.load.report().server_stats.current_requests))
     calls = [worker.start(b"a", metadata) for _ in range(2)]
     worker.expect(*[b"a"] * (2 - is_held), waiting=is_held)
+    wait_until(lambda: max(reported) == 2 * is_held, what="a report of the calls")
     worker.ends.release(2)
     assert [list(each) for each in calls] == [[b"a"]] * 2
+    wait_until(lambda: reported.count(0) > is_held, what="a report of their end")
 
 
 def test__reports_for_a_queue__skip_other_totals_for_a_second__unless_a_poll_came_between(monkeypatch):
