@@ -17,6 +17,7 @@ from typing import Any
 import grpc
 
 from quaestor_actors.client.errors import CallCancelledError, ClientError, CodecError, to_client_error
+from quaestor_actors.client.green_threads import run_blocking
 from quaestor_actors.client.messages import Codec, convert
 from quaestor_actors.client.retries import STATUS_LAG_S, CallTries
 from quaestor_actors.client.routing import AskBalancer, Attempt, Router, Steps
@@ -85,10 +86,9 @@ class CallRunner:
 
     def wait(self, timeout_s: float | None = None) -> Any:
         """Wait until the final try has ended, and return its gRPC call."""
-        with self._changed:
-            if not self._changed.wait_for(lambda: self._has_ended, timeout_s):
-                raise grpc.FutureTimeoutError
-            return self._call
+        if not self._wait_for(lambda: self._has_ended, timeout_s):
+            raise grpc.FutureTimeoutError
+        return self._call
 
     def cancel(self) -> bool:
         """Return False if the call has already ended."""
@@ -196,16 +196,22 @@ class CallRunner:
         elif is_current:
             self._finish(attempt.connection.callbacks)
 
+    def _wait_for(self, find: Callable[[], Any], timeout_s: float | None = None) -> Any:
+        """Return the first true result of `find`, or its false one after the timeout."""
+
+        def wait() -> Any:
+            with self._changed:
+                return self._changed.wait_for(find, timeout_s)
+
+        return run_blocking(wait)
+
     def _await_call(self) -> Any:
-        with self._changed:
-            self._changed.wait_for(lambda: self._call is not None)
-            return self._call
+        return self._wait_for(lambda: self._call)
 
     def _proves_final(self, call: Any, timeout_s: float | None = None) -> bool:
         """Wait until it is decided whether another try follows one that has ended."""
-        with self._changed:
-            self._changed.wait_for(lambda: self._has_ended or self._call is not call, timeout_s)
-            return self._call is call
+        self._wait_for(lambda: self._has_ended or self._call is not call, timeout_s)
+        return self._call is call
 
     def _fail(self, error: ClientError, *, replacing: Any) -> None:
         with self._changed:

@@ -6,6 +6,7 @@ import _thread
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Any
 
 import grpc
 
@@ -25,13 +26,12 @@ def check_threads() -> None:
         raise SetUpError(f"under {library}, gRPC would block all threads of this process; {_REMEDIES[library]}")
 
 
-def run_blocking(wait: Callable[[float], None], seconds: float) -> None:
+def run_blocking(wait: Callable[[], Any]) -> Any:
     """Wait for a lock. One that gevent has not patched would also block the greenlets that hold the slots."""
     gevent = sys.modules.get("gevent")
     if gevent is not None and _name_thread_library() != "gevent" and isinstance(gevent.getcurrent(), gevent.Greenlet):
-        gevent.get_hub().threadpool.apply(wait, (seconds,))
-    else:
-        wait(seconds)
+        return gevent.get_hub().threadpool.apply(wait)
+    return wait()
 
 
 def _name_thread_library() -> str:

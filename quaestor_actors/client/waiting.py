@@ -62,7 +62,7 @@ def block(wait: Wait) -> None:
     if wait.until is not None:
         wait.until(bell.ring)
     try:
-        run_blocking(bell.wait, wait.seconds)
+        run_blocking(partial(bell.wait, wait.seconds))
     finally:
         # After a greenlet's timeout, a thread would go on waiting.
         bell.ring()

@@ -95,7 +95,8 @@ from quaestor_actors.client import Balancers, balanced_channel
 method = balanced_channel("Worker", Balancers(sys.argv[1:], timeout_s=20)).unary_unary("/Echo/UnaryUnary")
 def call():
     try:
-        return method(b"answered", timeout=20).partition(b":")[2].decode()
+        method(b"first", timeout=20)
+        return method.future(b"answered", timeout=20).result().partition(b":")[2].decode()
     except grpc.RpcError as error:
         return f"{{error.code().name}} {{error.details()}}"
 print(*{{each.get() for each in [gevent.spawn(call) for _ in range(4)]}})
