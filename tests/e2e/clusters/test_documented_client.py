@@ -37,7 +37,8 @@ def test__clients__call_and_find_the_service(cluster: Cluster, tmp_path: Path) -
         )
         return run.stdout
 
-    call, call_with_asyncio = read_programs(REFERENCE / "clients.md")
+    (call,) = read_programs(REFERENCE / "clients.md", "Calling a service")
+    (call_with_asyncio,) = read_programs(REFERENCE / "clients.md", "Calling a service with asyncio")
     (find,) = read_programs(EXAMPLES, "The client of quaestor-mini-cluster")
     assert wait_until(lambda: said(call), what="an answer") == "Hello you\n"
     assert wait_until(lambda: said(call_with_asyncio), what="an answer with asyncio") == "Hello you\n"

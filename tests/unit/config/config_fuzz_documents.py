@@ -24,7 +24,7 @@ from quaestor_actors.core.keys.agent import AgentKeys
 from quaestor_actors.core.keys.balancer import LoadBalancerKeys
 from quaestor_actors.core.keys.cluster import ClusterKeys, LogLevel
 from quaestor_actors.core.keys.declaration import SectionKeys
-from quaestor_actors.core.probe import ProbeKind
+from quaestor_actors.core.probe import NotifySocket, ProbeKind
 from quaestor_actors.core.restart import AutoShutdown, RestartType, Strategy
 from quaestor_actors.core.spec import ApplyChanges, Condition, FailedChange, IncidentKind
 
@@ -32,7 +32,7 @@ ROOT = Path(__file__).parents[3]
 
 _ENUMERATIONS: tuple[type[StrEnum], ...] = (
     *(ApplyChanges, AutoShutdown, Condition, FailedChange),
-    *(IncidentKind, LogLevel, ProbeKind, RestartType, Strategy),
+    *(IncidentKind, LogLevel, NotifySocket, ProbeKind, RestartType, Strategy),
 )
 _WORDS = [word.value for word in chain.from_iterable(_ENUMERATIONS)]
 _NUMBERS: list[Any] = [0, 1, 2, 3, 5, 10, 60, 0.0, 0.25, 1.5, 2.0, 10.0, 3600.0, 5150, 5161, 65535]
