@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import math
 import signal
 import traceback
@@ -93,8 +94,8 @@ class WorkerServer:
 
         The arguments are those of the synchronous `WorkerServer`. After `grace_s` running coroutines are cancelled.
         `migration_thread_pool` runs the methods that are no coroutines, as in `grpc.aio.server`. By default, they
-        run on the loop's default executor if the program has set one, and on uvloop. Otherwise the server has enough
-        threads for the capacities that `loads` have now.
+        run on the loop's default executor if the program has set one. Otherwise the server has enough threads for
+        the capacities that `loads` have now.
         """
         self.port = port
         self._host_name, self._credentials = host_name, credentials
@@ -207,20 +208,30 @@ class WorkerServer:
             self._stop_task = asyncio.create_task(self.stop(), name="drain")
 
 
+_USUAL_THREADS = getattr(ThreadPoolExecutor(), "_max_workers", None)
+
+
 class _DefaultExecutor(ThreadPoolExecutor):
     """Passes each function to the loop's default executor, as gRPC does, unless the program has set none.
 
-    The executor that asyncio then makes for itself may have fewer threads than the capacities need.
+    The executor that the loop then makes for itself may have fewer threads than the capacities need.
     """
 
     def submit(self, function: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
-        loop = asyncio.get_running_loop()
-        # There is no public way to read it. A loop without the attribute, such as uvloop's, may have one.
-        executor = getattr(loop, "_default_executor", "unknown")
-        if executor is None or getattr(executor, "_thread_name_prefix", "") == "asyncio":
-            return super().submit(function, *arguments, **named)
-        # The only caller is `run_in_executor`, which takes asyncio's futures, too.
-        return loop.run_in_executor(None, partial(function, *arguments, **named))
+        if (executor := _find_set_executor()) is not None:
+            return executor.submit(function, *arguments, **named)
+        return super().submit(function, *arguments, **named)
+
+
+def _find_set_executor() -> Executor | None:
+    """Return the default executor that the program has set for the running loop. There is no public way to read it."""
+    loop = asyncio.get_running_loop()
+    if hasattr(loop, "_default_executor"):
+        executor: Executor | None = loop._default_executor  # noqa: SLF001
+        return None if getattr(executor, "_thread_name_prefix", "") == "asyncio" else executor
+    # uvloop shows it only to the garbage collector. In 0.22, only the size marks the one that uvloop makes itself.
+    executor = next((each for each in gc.get_referents(loop) if isinstance(each, Executor)), None)
+    return None if getattr(executor, "_max_workers", 0) == _USUAL_THREADS else executor
 
 
 class _Admission(grpc.aio.ServerInterceptor):

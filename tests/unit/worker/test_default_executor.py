@@ -53,7 +53,9 @@ def test__default_executor_of_the_program__runs_the_methods(run):
     assert run(call_at_once(name_thread, 4, set_executor)) == {b"model_0"}
 
 
-def test__executor_that_asyncio_has_made__does_not_limit_the_capacity():
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
+@pytest.mark.parametrize("prepare", [lambda: asyncio.sleep(0), lambda: asyncio.to_thread(int)], ids=["unused", "used"])
+def test__executor_that_the_loop_makes__does_not_limit_the_capacity(run, prepare):
     everybody = threading.Barrier(CAPACITY, timeout=PATIENCE_S)
-    places = asyncio.run(call_at_once(lambda: b"%d" % everybody.wait(), CAPACITY, lambda: asyncio.to_thread(int)))
+    places = run(call_at_once(lambda: b"%d" % everybody.wait(), CAPACITY, prepare))
     assert len(places) == CAPACITY
