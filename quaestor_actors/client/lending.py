@@ -34,8 +34,19 @@ class Loan(NamedTuple):
 class Lender(BaseRouter):
     """Of one service. A call takes the path `begin`, `lend`, `take_back`, and repeats the last two for each try."""
 
-    def begin(self, wait_s: float | None, *, method: str = "", caller: str = "") -> CallTries:
-        return CallTries(self.budget, max_tries=1, timeout_s=wait_s, method=method, caller=caller, limits_work=False)
+    def begin(
+        self, wait_s: float | None, *, method: str = "", caller: str = "", request_id: str = "", size: int | None = None
+    ) -> CallTries:
+        return CallTries(
+            self.budget,
+            max_tries=1,
+            timeout_s=wait_s,
+            method=method,
+            caller=caller,
+            request_id=request_id,
+            size=size,
+            limits_work=False,
+        )
 
     def lend(self, tries: CallTries, *, is_background: bool) -> Loan:
         """Wait for a slot, or raise a `ClientError`."""

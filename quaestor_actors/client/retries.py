@@ -72,6 +72,8 @@ class CallTries:
         usual_duration: UsualDuration | None = None,
         can_repeat: bool = True,
         caller: str = "",
+        request_id: str = "",
+        size: int | None = None,
         limits_work: bool = True,
     ) -> None:
         budget.add_call()
@@ -91,6 +93,8 @@ class CallTries:
         """Whether its last try had a slot from a queue."""
         self.method = method
         self.caller = caller
+        self.request_id = request_id
+        self.size = size
         self.limits_work = limits_work
         """False if the deadline ends only the wait for a slot."""
         self.worked_s = 0.0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import field
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
@@ -39,6 +39,8 @@ class PoolQuestion(TypedDict):
     failure: str
     """Why a member cannot start."""
     has_given_up: bool
+    crashed: NotRequired[tuple[str, ...]]
+    """Their processes have just ended by themselves."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,6 +64,8 @@ class PoolAnswer(WireMessage):
     """How long ago each serving member has last answered a call."""
     given_up: tuple[str, ...] = ()
     """The closed members that may still work on a call whose caller has left, and which is within `max_call_s`."""
+    held: Mapping[str, str] = field(default_factory=dict)
+    """The members that have crashed or have an overrun, each with a text that names the calls that it held."""
 
 
 NO_ANSWER = PoolAnswer(is_known=False)

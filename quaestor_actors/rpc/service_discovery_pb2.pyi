@@ -353,6 +353,10 @@ class SlotRequest(google.protobuf.message.Message):
     CALLER_FIELD_NUMBER: builtins.int
     CLIENT_NAME_FIELD_NUMBER: builtins.int
     METHOD_FIELD_NUMBER: builtins.int
+    REQUEST_ID_FIELD_NUMBER: builtins.int
+    SIZE_FIELD_NUMBER: builtins.int
+    TRIES_FIELD_NUMBER: builtins.int
+    RUNNING_MS_FIELD_NUMBER: builtins.int
     WORKED_MS_FIELD_NUMBER: builtins.int
     RESULT_FIELD_NUMBER: builtins.int
     IS_MOVING_FIELD_NUMBER: builtins.int
@@ -391,10 +395,18 @@ class SlotRequest(google.protobuf.message.Message):
     Such a client has no other work that could delay it, so it is asked for no receipt.
     """
     client_name: builtins.str
-    """The rest is only for the figures of the service.
+    """The rest is only for the figures of the service, and for its log of calls.
     In a first request: the program, as `quaestor explain` shows it beside the client's address.
     """
     method: builtins.str
+    request_id: builtins.str
+    """The call's name in the log, the same for all its tries. Without it, the balancer makes one up."""
+    size: builtins.int
+    """The bytes of its request, if they are known."""
+    tries: builtins.int
+    """How often it has been sent to a member before this try."""
+    running_ms: builtins.int
+    """With `runs_at`: for how long it has been running there."""
     worked_ms: builtins.int
     """How much of `waited_ms` the call has spent at members: in earlier tries, or at `runs_at` so far."""
     result: builtins.str
@@ -430,13 +442,20 @@ class SlotRequest(google.protobuf.message.Message):
         caller: builtins.str = ...,
         client_name: builtins.str = ...,
         method: builtins.str = ...,
+        request_id: builtins.str = ...,
+        size: builtins.int | None = ...,
+        tries: builtins.int = ...,
+        running_ms: builtins.int = ...,
         worked_ms: builtins.int = ...,
         result: builtins.str = ...,
         is_moving: builtins.bool = ...,
     ) -> None: ...
-    def HasField(self, field_name: typing.Literal["_place", b"_place", "place", b"place"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["_place", b"_place", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "is_background", b"is_background", "is_moving", b"is_moving", "is_resumed", b"is_resumed", "method", b"method", "next_call", b"next_call", "place", b"place", "result", b"result", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "timeout_ms", b"timeout_ms", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]) -> None: ...
+    def HasField(self, field_name: typing.Literal["_place", b"_place", "_size", b"_size", "place", b"place", "size", b"size"]) -> builtins.bool: ...
+    def ClearField(self, field_name: typing.Literal["_place", b"_place", "_size", b"_size", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "is_background", b"is_background", "is_moving", b"is_moving", "is_resumed", b"is_resumed", "method", b"method", "next_call", b"next_call", "place", b"place", "request_id", b"request_id", "result", b"result", "running_ms", b"running_ms", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "size", b"size", "timeout_ms", b"timeout_ms", "tries", b"tries", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]) -> None: ...
+    @typing.overload
     def WhichOneof(self, oneof_group: typing.Literal["_place", b"_place"]) -> typing.Literal["place"] | None: ...
+    @typing.overload
+    def WhichOneof(self, oneof_group: typing.Literal["_size", b"_size"]) -> typing.Literal["size"] | None: ...
 
 Global___SlotRequest: typing_extensions.TypeAlias = SlotRequest
 

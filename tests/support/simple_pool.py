@@ -455,7 +455,7 @@ class World:
         members, balancers, clients = self._sizes
         with pytest.MonkeyPatch.context() as patch:
             for module in (queues, retries, routing, slots):
-                patch.setattr(module, "time", SimpleNamespace(monotonic=lambda: self.now))
+                patch.setattr(module, "time", SimpleNamespace(monotonic=lambda: self.now, time=lambda: self.now))
             for module in (gate, reporter):
                 patch.setattr(module, "monotonic", lambda: self.now)
             patch.setattr(slots, "SlotStream", lambda *arguments: Wire(*arguments).client_end)

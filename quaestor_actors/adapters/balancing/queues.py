@@ -11,7 +11,7 @@ import math
 import random
 import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
@@ -24,6 +24,7 @@ from google.protobuf.message import DecodeError
 
 from quaestor_actors.adapters.balancing.methods import NOT_KNOWN_DETAILS, UNDECODABLE_REQUEST_DETAILS
 from quaestor_actors.adapters.balancing.streams import Stream
+from quaestor_actors.core.balancing.call_record import CallRecord
 from quaestor_actors.core.balancing.call_result import REPEATED, CallResult
 from quaestor_actors.core.balancing.calls import Call, Client, Outcome
 from quaestor_actors.core.balancing.ejection import CallCounts
@@ -53,7 +54,6 @@ from quaestor_actors.core.balancing.pool import (
 )
 from quaestor_actors.core.balancing.service_health import PoolState
 from quaestor_actors.core.balancing.supervisors import Supervisors
-from quaestor_actors.core.balancing.tally import EndedCall
 from quaestor_actors.core.balancing.traffic import ClientReport, TrafficEffect, TrafficTracker, name_client
 from quaestor_actors.core.location import Location, QueueLength
 from quaestor_actors.core.pool_question import PoolAnswer, PoolQuestion
@@ -108,7 +108,7 @@ class ServiceQueues:
         traffic: TrafficTracker,
         on_client: Callable[[], None],
         on_traffic: Callable[[Iterable[TrafficEffect]], None],
-        on_ended: Callable[[str, Iterable[EndedCall]], None],
+        on_ended: Callable[[str, Sequence[CallRecord]], None],
         on_demand: Callable[[str], None],
         poll_load: Callable[[Location], None],
         post: Callable[[Callable[[], None]], None],
@@ -223,6 +223,14 @@ class ServiceQueues:
         with self._lock:
             return tuple(islice(queue.pool.list_holders(time.monotonic()), MAX_HOLDERS))
 
+    def list_calls(self, service: str) -> list[CallRecord]:
+        """Return the calls at members, and the first of those that wait. Any thread may ask."""
+        if (queue := self._queues.get(service)) is None:
+            return []
+        with self._lock:
+            calls = islice(queue.pool.list_calls(time.monotonic()), MAX_HOLDERS)
+            return [each._replace(at=time.time(), service=service) for each in calls]
+
     def measure_member(self, location: Location) -> tuple[MemberPace, int] | None:
         """Return its pace, and the slots of the service. None if it has no queue."""
         if (queue := self._find_queue(get_service_key(location))) is None:
@@ -333,7 +341,7 @@ class ServiceQueues:
                     assert_never(effect)
         # After the grants, which must not wait for it.
         if ended := queue.pool.collect_ended():
-            self._on_ended(queue.service, ended)
+            self._on_ended(queue.service, [each._replace(at=time.time(), service=queue.service) for each in ended])
 
     def _find_queue(self, service: ServiceKey) -> _Queue | None:
         return self._queues.get(build_resource_name(*service))
@@ -364,6 +372,8 @@ def _parse_call(client: Client, request: SlotRequest, now: float) -> Call:
         deadline=deadline,
         caller_name=request.caller[:MAX_NAME_CHARS],
         method=request.method[:MAX_NAME_CHARS],
+        id=request.request_id[:MAX_NAME_CHARS] or f"{random.getrandbits(64):016x}",
+        size=request.size if request.HasField("size") else None,
         worked_s=min(request.worked_ms, request.waited_ms) / 1000,
         is_background=request.is_background,
         avoided=set(request.avoid),

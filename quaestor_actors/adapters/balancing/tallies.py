@@ -9,10 +9,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.records.counter_file import MetricCounterFile
+from quaestor_actors.core.balancing.call_record import CallRecord
 from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.balancing.live_view import LiveView, ServiceKey, list_usable
 from quaestor_actors.core.balancing.service_health import find_trouble
-from quaestor_actors.core.balancing.tally import RECENT_S, EndedCall, Tally, add_rows, pack_rows
+from quaestor_actors.core.balancing.tally import RECENT_S, Tally, add_rows, pack_rows
 from quaestor_actors.core.balancing.traffic import TrafficTracker
 from quaestor_actors.core.metrics.counter_files import name_call_file
 from quaestor_actors.core.service_report import ServiceReport
@@ -36,7 +37,7 @@ class ServiceTallies:
         self._reported_at: dict[ServiceKey, float] = {}
         """The services without a queue that have had calls lately."""
 
-    def count_calls(self, service: str, calls: Iterable[EndedCall]) -> None:
+    def count_calls(self, service: str, calls: Iterable[CallRecord]) -> None:
         with self._lock:
             for call in calls:
                 self._open(service).count_call(call, now=time.time())

@@ -144,6 +144,8 @@ class Call:
     deadline: float = math.inf
     caller_name: str = ""
     method: str = ""
+    id: str = ""
+    size: int | None = None
     is_background: bool = False
     avoided: Collection[str] = ()
     avoids_until: float = -math.inf

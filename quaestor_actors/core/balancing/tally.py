@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import zip_longest
 from typing import NamedTuple, Protocol
 
+from quaestor_actors.core.balancing.call_record import CallRecord
 from quaestor_actors.core.balancing.call_result import FAILURES, CallResult
 from quaestor_actors.core.metrics.counter_files import CALL_DURATION_BUCKETS as BUCKETS
 
@@ -31,19 +32,11 @@ _UNSERVED, _SAMPLES, _BUSY, _MEMBERS, _WAIT = range(len(_COLUMNS) + 1, len(_COLU
 _WORK = _WAIT + BUCKETS.counter_count
 
 
-class EndedCall(NamedTuple):
-    result: CallResult
-    wait_s: float
-    work_s: float
-    """Over all its tries. 0 if no member has got it."""
-    is_background: bool = False
-
-    @property
-    def is_unserved(self) -> bool:
-        """Whether it was lost for lack of a slot. Background calls may starve."""
-        if self.result is CallResult.CANCELLED:
-            return not self.is_background and self.wait_s >= max(LONG_WAIT_S, self.work_s)
-        return not self.is_background and self.result in {CallResult.EXPIRED_WAITING, CallResult.REFUSED}
+def is_unserved(call: CallRecord) -> bool:
+    """Return whether a call was lost for lack of a slot. Background calls may starve."""
+    if call.result is CallResult.CANCELLED:
+        return not call.is_background and call.wait_s >= max(LONG_WAIT_S, call.work_s)
+    return not call.is_background and call.result in {CallResult.EXPIRED_WAITING, CallResult.REFUSED}
 
 
 class Row(NamedTuple):
@@ -113,11 +106,11 @@ class Tally:
         self.failures_in_a_row = 0
         """The calls that have failed or expired at members, since the last answer."""
 
-    def count_call(self, call: EndedCall, *, now: float) -> None:
-        amounts = [(_COLUMNS[call.result], 1.0), *_place(_WAIT, call.wait_s)]
+    def count_call(self, call: CallRecord, *, now: float) -> None:
+        amounts = [(_COLUMNS[call.result or CallResult.CANCELLED], 1.0), *_place(_WAIT, call.wait_s)]
         if call.work_s:
             amounts += _place(_WORK, call.work_s)
-        if call.is_unserved:
+        if is_unserved(call):
             amounts.append((_UNSERVED, 1.0))
         self._add(amounts, now)
         if call.result is CallResult.ANSWERED:

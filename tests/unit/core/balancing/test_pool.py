@@ -503,7 +503,8 @@ def test__one_pause__is_no_overload():
 def test__call_whose_client_names_no_result__counts_by_its_outcome_and_deadline(is_waiting, outcome, now, result):
     queue = queue_of(a=0 if is_waiting else 1)
     leave(queue, enter(queue, 1, began_at=0, deadline=5), now, outcome)
-    assert queue.collect_ended() == [(result, now, 0, False) if is_waiting else (result, 1, now - 1, False)]
+    ended = [(each.result, each.wait_s, each.work_s) for each in queue.collect_ended()]
+    assert ended == [(result, now, 0) if is_waiting else (result, 1, now - 1)]
 
 
 @pytest.mark.parametrize(("may_resume", "results"), [(False, ["cancelled"] * 2), (True, [])])

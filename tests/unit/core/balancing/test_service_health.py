@@ -1,11 +1,12 @@
 """Which histories of calls are a trouble, and what a tally keeps of them."""
 
 import pytest
+from support.call_records import make_record
 
 from quaestor_actors.adapters.records.counter_file import MetricCounterFile
 from quaestor_actors.core.balancing.call_result import CallResult
 from quaestor_actors.core.balancing.service_health import PoolState, find_trouble
-from quaestor_actors.core.balancing.tally import HISTORY_S, STEP_S, EndedCall, Tally, add_rows, pack_rows, unpack_rows
+from quaestor_actors.core.balancing.tally import HISTORY_S, STEP_S, Tally, add_rows, pack_rows, unpack_rows
 from quaestor_actors.core.metrics.counter_files import CALL_DURATION_BUCKETS
 
 START = 1_000_003
@@ -13,9 +14,9 @@ FULL = PoolState(slots=2, used_slots=2, members=2, busy_members=2, waiting=5, he
 IDLE = FULL._replace(used_slots=0, busy_members=0, waiting=0, held=0)
 GOOD = {"answered": 10}
 ODD_CALLS = {
-    "starved": EndedCall(CallResult.EXPIRED_WAITING, 5, 0, is_background=True),
-    "given up": EndedCall(CallResult.CANCELLED, 3, 0),
-    "stopped": EndedCall(CallResult.CANCELLED, 1, 30),
+    "starved": make_record(CallResult.EXPIRED_WAITING, 5, 0, is_background=True),
+    "given up": make_record(CallResult.CANCELLED, 3, 0),
+    "stopped": make_record(CallResult.CANCELLED, 1, 30),
 }
 
 
@@ -27,7 +28,7 @@ def list_causes(*phases, all_fail=False):
             now += 1
             for name, rate in rates.items():
                 for _ in range(int(rate * (second + 1)) - int(rate * second)):
-                    tally.count_call(ODD_CALLS.get(name) or EndedCall(CallResult(name), 0.1, 0.1), now=now)
+                    tally.count_call(ODD_CALLS.get(name) or make_record(CallResult(name), 0.1, 0.1), now=now)
             tally.sample(busy=pool.busy_members, members=pool.members, now=now)
             is_answering = any(rates.get(each) for each in ("answered", "failed"))
             state = pool._replace(blocked_s=0 if is_answering or pool.used_slots < pool.slots else second)
@@ -103,7 +104,7 @@ def test__tally__outlasts_its_process__and_keeps_an_hour_in_a_fixed_size(tmp_pat
     for hour in range(3):
         tally = Tally(MetricCounterFile(tmp_path / "calls"), has_queue=True)
         for now in range(hour * HISTORY_S, (hour + 1) * HISTORY_S, STEP_S):
-            tally.count_call(EndedCall(CallResult.ANSWERED, 600, hour + 0.9), now=START + now)
+            tally.count_call(make_record(CallResult.ANSWERED, 600, hour + 0.9), now=START + now)
         sizes.append((tmp_path / "calls").stat().st_size)
     last_hour = add_rows(unpack_rows(pack_rows(tally.iter_rows(START + now))))
     assert (tally.totals.ended, last_hour.ended, len(set(sizes)), sizes[0] < 2**19) == (3 * 720, 720, 1, True)

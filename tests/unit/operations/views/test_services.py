@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 import pytest
+from support.call_records import make_record
 from support.listings import NOW, member
 
 from quaestor_actors.actors.alerts.alert_conditions import LatestClusterViews, find_service_conditions
@@ -13,7 +14,7 @@ from quaestor_actors.adapters.records.counter_file import MetricCounterFile
 from quaestor_actors.core.access.limited_answers import TokenResponseFilter
 from quaestor_actors.core.balancing.call_result import CallResult
 from quaestor_actors.core.balancing.service_health import Cause
-from quaestor_actors.core.balancing.tally import EndedCall, Tally, pack_rows
+from quaestor_actors.core.balancing.tally import Tally, pack_rows
 from quaestor_actors.operations.views.problems import describe_service_problems, find_member_problems
 from quaestor_actors.operations.views.services import ServiceCalls, build_slot_documents, format_service_lines
 from quaestor_actors.web.call_history import MAX_SAMPLES, build_call_samples
@@ -25,7 +26,7 @@ STALL = "stalled", NOW - 20, "no call was answered"
 def report(*results, ago_s=10, **fields):
     tally = Tally(MetricCounterFile(None), has_queue=True)
     for result in results:
-        tally.count_call(EndedCall(CallResult(result), 1, 2 * (result == "answered")), now=NOW - ago_s)
+        tally.count_call(make_record(CallResult(result), 1, 2 * (result == "answered")), now=NOW - ago_s)
     tally.sample(busy=1, members=2, now=NOW - ago_s)
     counts = {"totals": tally.totals.values, "recent": tally.totals.values, "history": pack_rows(tally.iter_rows(NOW))}
     usual = {
