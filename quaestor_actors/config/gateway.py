@@ -5,6 +5,7 @@ As a member, it is supervised and replaced like any other, and keeps running whi
 
 from __future__ import annotations
 
+import json
 import shlex
 import sys
 from dataclasses import replace
@@ -116,10 +117,18 @@ def _build_balancer_tls(balancer: BalancerSpec) -> ClientTls | None:
     return replace(tls, client_certificate=balancer.certificate, client_private_key_file=balancer.private_key_file)
 
 
+def _build_argument(spec: GatewaySpec) -> str:
+    """A gateway is replaced when its argument changes. So a key that 0.5.0 lacks is left out unless it is set."""
+    settings = records.encode(spec)
+    if spec.caller_header is None:
+        del settings["caller_header"]
+    return json.dumps(settings, separators=(",", ":"))
+
+
 def _build_section(spec: GatewaySpec, gateway: ConfigSection[GatewayKeys]) -> ConfigSection[AgentKeys]:
     keys = AgentKeys(
         executable_path=sys.executable,
-        command_line_arguments=shlex.join(["-P", "-m", "quaestor_actors.gateway", records.dumps(spec)]),
+        command_line_arguments=shlex.join(["-P", "-m", "quaestor_actors.gateway", _build_argument(spec)]),
         host_name=spec.host,
         ports=(spec.port,),
         # A check from outside would adopt any other server on the port.

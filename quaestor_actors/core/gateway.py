@@ -22,3 +22,4 @@ class GatewaySpec:
     """The address of this host's."""
     balancer_tls: ClientTls | None = None
     member_tls: ClientTls | None = None
+    caller_header: str | None = None

@@ -42,6 +42,8 @@ CALLER_SHARE = 0.5
 """Of `maxCallSeconds`, for which a member may wait for its caller. At the whole, the member would be ended."""
 MAX_WIND_DOWN_S = 10.0
 """The longest that a slot is held for a member to notice that its stream has no reader."""
+MAX_TEXT_CHARS = 200
+"""The queue keeps no more of a path, a caller's name or an id."""
 
 _IDEMPOTENT_METHODS = frozenset({"GET", "HEAD", "PUT", "DELETE", "OPTIONS", "TRACE"})
 
@@ -57,11 +59,12 @@ class _Refusal(ConnectionError):  # noqa: N818 - it is an answer
 
 class Exchange:
     def __init__(
-        self, request: web.BaseRequest, spec: GatewaySpec, lender: Lender, is_last: Callable[[], bool]
+        self, request: web.BaseRequest, spec: GatewaySpec, lender: Lender, caller: str, is_last: Callable[[], bool]
     ) -> None:
         """`is_last` tells whether the connection should end with this answer."""
         self._request, self._spec, self._lender, self._is_last = request, spec, lender, is_last
         self.has_caller = True
+        self._tries: CallTries | None = None
         self._loan: Loan | None = None
         self._share_s = math.inf
         """What is left of `CALLER_SHARE`."""
@@ -69,8 +72,9 @@ class Exchange:
         self._may_repeat = request.method in _IDEMPOTENT_METHODS
         # A target in absolute form names a host, which must not count.
         self._target = request.raw_path if request.raw_path[:1] in "/*" else request.rel_url.raw_path_qs or "/"
-        self._name = _to_text(f"{request.method} {self._target.partition('?')[0]}")
-        self._caller = _to_text(headers.name_caller(request))
+        path = self._target.partition("?")[0].partition("#")[0]
+        self._name, self._caller = _to_text(f"{request.method} {path}"), _to_text(caller)
+        self._id = _to_text(headers.name_request(request))
 
     @property
     def is_at_member(self) -> bool:
@@ -83,7 +87,10 @@ class Exchange:
             self._check_head()
             body = await self._read_small_body()
             is_background = request.headers.get(BACKGROUND[0], "0") != "0"
-            tries = self._lender.begin(self._spec.max_wait_s, method=self._name, caller=self._caller)
+            size = request.content_length if request.body_exists else 0
+            self._tries = tries = self._lender.begin(
+                self._spec.max_wait_s, method=self._name, caller=self._caller, request_id=self._id, size=size
+            )
             while True:
                 self._loan = await self._lender.lend_on_loop(tries, is_background=is_background)
                 self._share_s = CALLER_SHARE * (self._spec.max_call_s or math.inf)
@@ -171,7 +178,7 @@ class Exchange:
             tries.wait_reason = f"no connection to {location.address}: {str(error) or 'timeout'}"
         else:
             with closing(member):
-                fields = headers.build_request_headers(request, location.address)
+                fields = headers.build_request_headers(request, location.address, self._id)
                 member.send(self._target, fields, self._read_body() if body is None else body)
                 try:
                     await member.read_head()
@@ -273,8 +280,10 @@ class Exchange:
         return self._finish(response)
 
     def _finish(self, response: web.StreamResponse) -> web.StreamResponse:
-        """Decide whether the connection stays. In HTTP/1.0, only its end shows that of a body without a length."""
-        request = self._request
+        """Complete the head of any answer, and decide whether the connection stays."""
+        request, (wait_s, work_s) = self._request, self._measure_wait_and_work()
+        headers.add_id_and_timing(response.headers, self._id, wait_s=wait_s, work_s=work_s)
+        # In HTTP/1.0, only the end of the connection shows that of a body without a length.
         if (
             self._is_last()
             or not request.content.is_eof()
@@ -283,8 +292,15 @@ class Exchange:
             response.force_close()
         return response
 
+    def _measure_wait_and_work(self) -> tuple[float, float]:
+        if self._tries is None:
+            return 0.0, 0.0
+        now = monotonic()
+        work_s = self._tries.worked_s if self._loan is None else self._loan.ticket.measure_work_s(now)
+        return now - self._tries.began_at - work_s, work_s
+
     def _log(self, result: str, cause: str) -> None:
-        log.warning("%s for %s from %s: %s", result, self._name, self._caller, cause)
+        log.warning("%s for %s from %s (id %s): %s", result, self._name, self._caller, self._id, cause)
 
 
 def _has_hung_up(transport: asyncio.Transport | None) -> bool:
@@ -296,4 +312,5 @@ def _has_hung_up(transport: asyncio.Transport | None) -> bool:
 
 def _to_text(given: str) -> str:
     """Make a caller's bytes fit for a log and for the queue."""
-    return given[:200].encode("unicode_escape").decode()
+    text = given[:MAX_TEXT_CHARS]
+    return text if text.isprintable() else text.encode("unicode_escape").decode()[:MAX_TEXT_CHARS]

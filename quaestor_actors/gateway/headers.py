@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from hashlib import blake2b
+from uuid import uuid4
+
 from aiohttp import hdrs, web
 from multidict import CIMultiDict
 
 from quaestor_actors.core.location import is_loopback
 
 NAME = "quaestor"
+REQUEST_ID = "X-Request-ID"
 
 _OF_ONE_HOP = (
     *(hdrs.CONNECTION, hdrs.KEEP_ALIVE, hdrs.TE, hdrs.TRAILER, hdrs.TRANSFER_ENCODING, hdrs.UPGRADE),
@@ -15,9 +19,11 @@ _OF_ONE_HOP = (
 )
 
 
-def build_request_headers(request: web.BaseRequest, member_address: str) -> CIMultiDict[str]:
+def build_request_headers(request: web.BaseRequest, member_address: str, request_id: str) -> CIMultiDict[str]:
     headers = _drop_those_of_one_hop(request.headers.copy())
     headers.setdefault(hdrs.HOST, member_address)
+    if not headers.get(REQUEST_ID):
+        headers[REQUEST_ID] = request_id
     if request.content_length is not None:
         # Also if `Connection` names it: the member would take the body for a further request.
         headers[hdrs.CONTENT_LENGTH] = str(request.content_length)
@@ -39,14 +45,34 @@ def build_response_headers(given: CIMultiDict[str]) -> CIMultiDict[str]:
     return headers
 
 
+def add_id_and_timing(headers: CIMultiDict[str], request_id: str, *, wait_s: float, work_s: float) -> None:
+    """A member's own values stay, because its callers may rely on them."""
+    if headers.setdefault(REQUEST_ID, request_id) != request_id:
+        headers["Quaestor-Request-ID"] = request_id
+    headers.add("Server-Timing", f"wait;dur={wait_s * 1000:.1f}, work;dur={work_s * 1000:.1f}")
+
+
 def count_forwards_left(request: web.BaseRequest) -> int | None:
     text = request.headers.get(hdrs.MAX_FORWARDS, "")
     is_limited = request.method in {hdrs.METH_OPTIONS, hdrs.METH_TRACE} and text.isascii() and text.isdigit()
     return int(text[:9]) if is_limited else None
 
 
-def name_caller(request: web.BaseRequest) -> str:
-    """Return its address. Only a proxy on this machine is believed when it names another."""
+def name_request(request: web.BaseRequest) -> str:
+    """A new id is a UUID, because some servers replace any other."""
+    return request.headers.get(REQUEST_ID) or uuid4().hex
+
+
+def name_caller(request: web.BaseRequest, caller_header: str | None, key: bytes) -> str:
+    """Without the key, nobody can test a guess of the header's value against the name."""
+    if caller_header is None or not (value := request.headers.get(caller_header)):
+        return _find_address(request)
+    digest = blake2b(value.encode(errors="surrogateescape"), key=key, digest_size=4)
+    return f"{_find_address(request)}~{digest.hexdigest()}"
+
+
+def _find_address(request: web.BaseRequest) -> str:
+    """Only a proxy on this machine is believed when it names another address."""
     peer, listed = request.remote or "", request.headers.getall(hdrs.X_FORWARDED_FOR, ())
     return (listed[-1].rpartition(",")[2].strip() if listed and is_loopback(peer) else "") or peer
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hmac
 import logging
 import os
 import signal
@@ -18,6 +19,9 @@ from aiohttp.http import HttpProcessingError
 from quaestor_actors.adapters.connections.tls import load_channel_credentials
 from quaestor_actors.adapters.health.plain_probes import check_tcp_connect
 from quaestor_actors.adapters.machine.systemd import SystemdNotifier
+from quaestor_actors.adapters.members.membership import MEMBER_TAG_VARIABLE
+from quaestor_actors.adapters.records.cookie_file import read_cookie_in_use
+from quaestor_actors.adapters.records.runtime_directory import find_runtime_directory
 from quaestor_actors.client.errors import BalancersUnavailableError
 from quaestor_actors.client.lending import Lender
 from quaestor_actors.client.service_watch import ServiceWatch, Watches, WatchState
@@ -26,6 +30,7 @@ from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.errors import OperationError
 from quaestor_actors.gateway.exchange import Exchange
+from quaestor_actors.gateway.headers import name_caller
 from quaestor_actors.gateway.member_connection import BUFFER_BYTES
 from quaestor_actors.util.ports import resolve_addresses
 from quaestor_actors.worker.shared_port import route_to_successor
@@ -46,12 +51,14 @@ log = logging.getLogger(__name__)
 class Gateway:
     def __init__(self, spec: GatewaySpec, lender: Lender) -> None:
         self._spec, self._lender = spec, lender
+        self._caller_key = b"" if spec.caller_header is None else _derive_caller_key()
         self._running: dict[asyncio.Task[web.StreamResponse], Exchange] = {}
         self.is_ending = asyncio.Event()
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         """This is cancelled when the caller leaves. The exchange decides what that ends."""
-        exchange = Exchange(request, self._spec, self._lender, self.is_ending.is_set)
+        caller = name_caller(request, self._spec.caller_header, self._caller_key)
+        exchange = Exchange(request, self._spec, self._lender, caller, self.is_ending.is_set)
         self._running[task := asyncio.create_task(exchange.run())] = exchange
         task.add_done_callback(self._running.pop)
         try:
@@ -99,6 +106,16 @@ async def serve(spec: GatewaySpec) -> None:
             await asyncio.sleep(LAST_REQUESTS_S)
         await gateway.finish()
         await server.shutdown(LAST_REQUESTS_S)
+
+
+def _derive_caller_key() -> bytes:
+    """It follows from the cluster's cookie, so a successor and the gateways of other hosts have the same."""
+    if (directory := find_runtime_directory(os.environ.get(MEMBER_TAG_VARIABLE, ""))) is not None:
+        try:
+            return hmac.digest(read_cookie_in_use(directory), b"quaestor caller names", "sha256")
+        except OperationError as error:
+            log.warning("the next gateway will give the callers other names: %s", error)
+    return os.urandom(32)
 
 
 def _follow_files(tls: ClientTls) -> Callable[[], grpc.ChannelCredentials]:

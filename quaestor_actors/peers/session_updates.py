@@ -14,6 +14,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
 from quaestor_actors.adapters.records.drain_file import DrainRecord, read_drain_file
+from quaestor_actors.adapters.records.runtime_directory import find_runtime_directory
 from quaestor_actors.adapters.records.store_access import build_copy_directory_path
 from quaestor_actors.adapters.records.store_file import ClusterHost
 from quaestor_actors.core.member_name import MemberName
@@ -109,7 +110,7 @@ class DrainFollower:
 
     def track(self, number: int, request: JoinRequest, peer: PeerRecord) -> PeerRecord:
         """Return the record of a joining member with its cluster and its drain, and keep the drain up to date."""
-        if (directory := stores.find_runtime_directory(request.environment_tag)) is None:
+        if (directory := find_runtime_directory(request.environment_tag)) is None:
             return replace(peer, cluster="")
         if directory not in self._members:
             self._loop.spawn(self._follow(directory, request))

@@ -15,6 +15,7 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from quaestor_actors.adapters.records import store_access, store_file
+from quaestor_actors.adapters.records.runtime_directory import find_runtime_directory
 from quaestor_actors.adapters.records.store_file import ClusterEtcdSettings, ClusterHost
 from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, Location, join_address
 from quaestor_actors.core.member_name import MemberName
@@ -212,11 +213,6 @@ def list_own_services(request: JoinRequest) -> tuple[Location, ...]:
     agent = MemberName.parse(parse_member_name(request.environment_tag)).agent
     registered = frozenset() if cluster is None else cluster.services.get(agent, frozenset())
     return tuple(each for each in request.services if each.service_name not in registered)
-
-
-def find_runtime_directory(environment_tag: str) -> Path | None:
-    path, found, _ = environment_tag.partition("/agents/")
-    return Path(path) if found else None
 
 
 def parse_member_name(environment_tag: str) -> str:

@@ -7,6 +7,7 @@ from dataclasses import field
 from ipaddress import IPv4Address, IPv4Network, IPv6Network, ip_network
 from pathlib import Path
 
+from quaestor_actors.adapters.records.cookie_file import COOKIE_FILE_NAME
 from quaestor_actors.adapters.records.runtime_directory import ActorSystemRecord
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.spec import ClusterSpec, HostSpec
@@ -22,8 +23,6 @@ MAX_HOST_CLOCK_SKEW_S = 10.0
 NTP keeps clocks within milliseconds. The value also limits replay attacks: a recorded frame is accepted again only
 within this time, and only by an endpoint that has started since on the same address and port.
 """
-
-COOKIE_FILE_NAME = "cookie"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

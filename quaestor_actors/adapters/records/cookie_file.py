@@ -9,6 +9,7 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.util.secret_file import COOKIE_FILE_RULES, RefusedFileError, describe_read_error, load_secret
 
 COOKIE_BYTES = 32
+COOKIE_FILE_NAME = "cookie"
 ACCEPTED_COOKIES_FILE_NAME = "accepted.cookie"
 """In the runtime directory: all that the host accepts during a change, the one in use first. Otherwise it is empty."""
 
@@ -31,6 +32,12 @@ def read_cookie(path: Path, *, remedy: str) -> bytes:
     if is_cookie_incomplete(cookie):
         raise OperationError(f"the cookie {path} contains only zeros: {remedy}")
     return cookie
+
+
+def read_cookie_in_use(directory: Path) -> bytes:
+    """Read it from a cluster's runtime directory. The errors are those of `read_cookie`."""
+    copy = directory / COOKIE_COPY_FILE_NAME
+    return read_cookie(copy if copy.exists() else directory / COOKIE_FILE_NAME, remedy="restart the cluster")
 
 
 def read_accepted_cookies(path: Path, *, remedy: str) -> tuple[bytes, ...]:

@@ -84,6 +84,12 @@ def find_runtime_base_directory(environ: Mapping[str, str]) -> Path:
     return _temp_base()
 
 
+def find_runtime_directory(environment_tag: str) -> Path | None:
+    """Return that of a member's cluster, or None if no supervisor has written the tag."""
+    path, found, _ = environment_tag.partition("/agents/")
+    return Path(path) if found else None
+
+
 def _temp_base() -> Path:
     return Path(tempfile.gettempdir()) / f"quaestor-{os.geteuid()}"
 

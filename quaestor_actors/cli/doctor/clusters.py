@@ -18,6 +18,7 @@ from quaestor_actors.adapters.members.processes import is_stopped
 from quaestor_actors.adapters.output.member_output import build_log_path
 from quaestor_actors.adapters.output.output_file import writes_to_removed_file
 from quaestor_actors.adapters.records import runtime_directory
+from quaestor_actors.adapters.records.cookie_file import COOKIE_FILE_NAME
 from quaestor_actors.adapters.records.keyring_file import KeyringFile
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.diagnosis.problems import Finding, Severity, build_kill_command
@@ -30,7 +31,6 @@ from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.queries.loads import fetch_status_with_loads
 from quaestor_actors.operations.queries.past_clusters import describe_death, was_stopped
 from quaestor_actors.operations.views.status import ClusterStatus, list_problems
-from quaestor_actors.transport.host_endpoint import COOKIE_FILE_NAME
 from quaestor_actors.transport.running_clusters import (
     find_orphans_under,
     find_unreachable_clusters,

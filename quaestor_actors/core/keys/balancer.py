@@ -19,6 +19,7 @@ from quaestor_actors.core.keys.value_types import (
     DnsDomain,
     FileName,
     FrontendCount,
+    HeaderName,
     HostName,
     Megabytes,
     MetadataKey,
@@ -86,6 +87,12 @@ class GatewayKeys(SectionKeys):
         fills={GatewaySpec: "max_body_bytes"},
         unit=BYTES_PER_MEGABYTE,
         is_zero_unset=True,
+    )
+    caller_header: ConfigKey[HeaderName | None] = ConfigKey(
+        None,
+        "a request header, such as `Authorization`, whose value tells the clients of one address apart",
+        details="The value may be a secret. Logs and listings show only a digest of it",
+        fills={GatewaySpec: "caller_header"},
     )
 
 

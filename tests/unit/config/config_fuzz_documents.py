@@ -51,6 +51,7 @@ _TEXTS += [
     "least_loaded",
     "m:T",
     "original",
+    "X-Api-Key",
     *("*/5 * * * *", "@daily", "manual", "UTC", "catch_up", "skip", "queue", "main", "{env:UNSET:-5}"),
 ]
 _LISTS: list[Any] = [[5161], [5161, 5162], ["Worker"], ["A", "B"], ["127.0.0.1"], ["127.0.0.1:2379"], []]

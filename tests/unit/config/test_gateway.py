@@ -27,6 +27,7 @@ def test__gateway__is_an_agent_on_loopback(tmp_path):
     assert records.loads(GatewaySpec, shlex.split(agent.arguments)[-1]) == GatewaySpec(
         port=8000, host="127.0.0.1", max_call_s=60, service="Ocr", balancer="localhost:5150"
     )
+    assert "caller_header" not in agent.arguments, "an upgrade would replace the gateway of 0.5.0"
 
 
 @pytest.mark.parametrize(
@@ -35,6 +36,7 @@ def test__gateway__is_an_agent_on_loopback(tmp_path):
         ("{gateway: {port: 8000}}", "", "gateway: needs the service's queue; add queue: true"),
         ("{queue: true, gateway: {}}", "", "write {port: 8000}"),
         ("{queue: true, gateway: {port: 8000, host: '{HostName}'}}", "", "takes no placeholder"),
+        ("{queue: true, gateway: {port: 8000, callerHeader: 'a: b'}}", "", "cannot name an HTTP header"),
         ("{queue: true, gateway: {port: 5150}}", "", "5150"),
         ("{queue: true, gateway: {port: 8000}}", "Web: {executablePath: sh, ports: [8000]}", "8000"),
         ("{queue: true, gateway: {port: 8000}}", "Ocr-gateway: {executablePath: sh}", "another has that name"),

@@ -94,6 +94,7 @@ VALUES: dict[str, list[Any]] = {
     "applyChanges": ["manual"],
     "body": [{"text": "{Summary}"}],
     "caCertificateFile": ["root.pem"],
+    "callerHeader": ["Authorization"],
     "certificate": ["own.pem", "copy.pem"],
     "class": ["parts:B"],
     "clientCertificate": ["both.pem"],

@@ -24,11 +24,13 @@ def read_peak_mb(process):
 
 def test__headers_of_one_hop__stay_behind__and_the_member_learns_who_calls(pool):
     given = "Connection: X-Hop, Content-Length", "X-Hop: 1", "TE: trailers", "Proxy-Authorization: x", "X-Kept: \xe4"
+    given += ("X-Request-ID: own",)
     caller = pool.send("POST /", *given, "X-Forwarded-For: 10.0.0.1", "Upgrade: h2c", body=b"a", source="127.0.0.7")
     assert caller.read_echo()["headers"] == {
         "Host": "front",
         "Content-Length": "1",
         "X-Kept": "\xe4",
+        "X-Request-ID": "own",
         "Via": "1.1 quaestor",
         "X-Forwarded-For": "10.0.0.1, 127.0.0.7",
         "X-Forwarded-Proto": "http",
@@ -81,7 +83,15 @@ def test__headers_of_an_answer__pass__except_those_of_one_hop(pool):
     given = b"Set-Cookie: a=1\r\nSet-Cookie: b=2\r\nConnection: close, X-Hop\r\nX-Hop: 1\r\nContent-Length: 1"
     headers = pool.send("POST /raw", body=b"HTTP/1.1 200 OK\r\n%b\r\n\r\na" % given).read().headers
     assert headers.get_all("Set-Cookie") == ["a=1", "b=2"]
-    assert set(headers) == {"Set-Cookie", "Content-Length", "Content-Type", "Date", "Server"}
+    assert set(headers) == {
+        "Set-Cookie",
+        "Content-Length",
+        "Content-Type",
+        "Date",
+        "Server",
+        "Server-Timing",
+        "X-Request-ID",
+    }
 
 
 def test__head__has_the_length_without_the_body(pool):

@@ -7,7 +7,11 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 
-from quaestor_actors.adapters.records.cookie_file import ACCEPTED_COOKIES_FILE_NAME, is_cookie_incomplete
+from quaestor_actors.adapters.records.cookie_file import (
+    ACCEPTED_COOKIES_FILE_NAME,
+    COOKIE_FILE_NAME,
+    is_cookie_incomplete,
+)
 from quaestor_actors.adapters.records.keyring_file import KeyringFile
 from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_FILE_NAME
 from quaestor_actors.core.access.keyring import CookiePhase, Keyring
@@ -18,7 +22,7 @@ from quaestor_actors.daemon.launcher.tree.etcd_access import EtcdAccess
 from quaestor_actors.daemon.launcher.tree.runtime_files import RuntimeFiles
 from quaestor_actors.errors import OperationError
 from quaestor_actors.transport import settings
-from quaestor_actors.transport.host_endpoint import COOKIE_FILE_NAME, HostEndpoint
+from quaestor_actors.transport.host_endpoint import HostEndpoint
 from quaestor_actors.util.paths import require_answer
 
 
