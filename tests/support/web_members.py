@@ -18,6 +18,7 @@ from testbed.waiting import PATIENCE_S, wait_until
 
 from quaestor_actors.core.balancing.call_result import CallResult
 from quaestor_actors.core.balancing.tally import Row
+from quaestor_actors.core.pool_question import PoolQuestion
 from quaestor_actors.core.spec import ServiceSpec
 
 
@@ -72,8 +73,21 @@ class _Handler(BaseHTTPRequestHandler):
     def answer_drop(self):
         list(self.read_body())
 
+    def answer_crash(self):
+        """Like a member that ends at `released`, and whose successor is sound."""
+        if self.server.released.is_set():
+            self.answer_echo()
+        self.server.released.wait(PATIENCE_S)
+
     def answer_early(self):
         self.wfile.write(b"HTTP/1.1 401 Who\r\nContent-Length: 3\r\n\r\nwho")
+        self.reset()
+
+    def answer_reset(self):
+        self.answer_raw()
+        self.reset()
+
+    def reset(self):
         self.connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         os.close(self.connection.detach())
 
@@ -124,6 +138,26 @@ class WebPool(ExitStack):
         self.running.register(*registered)
         if spec.has_queue:
             self.running.expect_offered(*registered)
+
+    def find_overruns(self, *, max_call_s):
+        """Ask as the members' supervisor does. The balancer then also tells the callers of the stuck requests."""
+        question = PoolQuestion(
+            agent="Worker",
+            host="127.0.0.1",
+            services=("Worker",),
+            serving=tuple(registration(each.port).location.address for each in self.members),
+            closed=(),
+            shared=(),
+            max_call_s=max_call_s,
+            is_on_demand=False,
+            is_on_trial=False,
+            starting=0,
+            resting=0,
+            failure="",
+            has_given_up=False,
+        )
+        (answer,) = self.running.balancer.ask_pools(question)
+        return answer.overruns
 
     def expect_waiting(self, count):
         def count_waiting():

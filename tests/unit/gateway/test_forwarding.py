@@ -104,10 +104,17 @@ def test__caller_with_http_1_0__gets_a_stream_until_the_connection_ends(pool):
     assert len(pool.send("GET /zeros/1", version="1.0").read().body) == 1_000_000
 
 
-@pytest.mark.parametrize("cut", [b"Content-Length: 9\r\n\r\nshort", b"Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n"])
-def test__answer_that_breaks_off__does_not_look_complete(pool, cut):
+@pytest.mark.parametrize(
+    ("end", "cut"),
+    [
+        ("raw", b"Content-Length: 9\r\n\r\nshort"),
+        ("raw", b"Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n"),
+        ("reset", b"\r\nwithout a length"),
+    ],
+)
+def test__answer_that_breaks_off__does_not_look_complete(pool, end, cut):
     with pytest.raises((ConnectionError, http.client.IncompleteRead)):
-        pool.send("POST /raw", body=b"HTTP/1.1 200 OK\r\n" + cut).read()
+        pool.send(f"POST /{end}", body=b"HTTP/1.1 200 OK\r\n" + cut).read()
 
 
 @pytest.mark.parametrize(

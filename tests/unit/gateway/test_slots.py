@@ -54,6 +54,27 @@ def test__request_that_a_member_has_dropped__is_repeated_once__if_idempotent_and
     assert pool.members[0].requests.count(target) == tries
 
 
+def test__request_that_has_run_for_longer_than_it_may_wait__may_wait_anew_for_its_retry(make_pool):
+    pool = make_pool(max_wait_s=1)
+    (member,), caller = pool.members, pool.send("GET /crash")
+    wait_until(lambda: member.requests, what="the first try")
+    assert pool.send("GET /later").read().status == 504, "so the first one's time to wait is over, too"
+    member.released.set()
+    assert (caller.read().status, member.requests) == (200, ["/crash"] * 2)
+
+
+def test__stuck_request__is_not_repeated__even_if_idempotent(make_pool):
+    pool = make_pool(service={"request_capacity": 2})
+    (member,), caller = pool.members, pool.send("GET /crash")
+    wait_until(lambda: member.requests, what="the first try")
+    wait_until(lambda: pool.find_overruns(max_call_s=0.1), what="the overrun")
+    assert pool.send("GET /later").read().status == 200, "so the gateway has heard of the overrun, too"
+    member.released.set()
+    answer = caller.read()
+    assert (answer.status, answer.body) == (504, b"the request has run for longer than maxCallSeconds\n")
+    assert member.requests == ["/crash", "/later"]
+
+
 @pytest.mark.long
 def test__request_that_no_member_has_received__goes_to_another(make_pool):
     pool = make_pool(2)

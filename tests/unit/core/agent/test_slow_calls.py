@@ -175,8 +175,12 @@ def test__slow_first_call__fails_nothing():
     assert not trial.judge().failure
 
 
-@pytest.mark.parametrize(("after", "fails"), [(2, True), (8, False)])
-def test__further_members_of_the_same_change__count__also_for_other_hosts(after, fails):
+@pytest.mark.parametrize(
+    ("elsewhere", "after", "fails"),
+    [((), 4, True), ((), 16, False), (("old0", "old1"), 2, True), (("old0", "old1"), 8, False)],
+)
+def test__further_members_of_the_same_change__count__also_for_other_hosts(elsewhere, after, fails):
     trial = Trial(6, members=4).arrive(0.4)
-    trial.elsewhere, trial.after = ("old0", "old1"), after
-    assert bool(trial.judge().failure) == fails
+    trial.elsewhere, trial.after = elsewhere, after
+    comparison = trial.judge()
+    assert (comparison.slots, bool(comparison.failure)) == (4 if fails else 16, fails)
