@@ -13,7 +13,6 @@ from support.grpc_servers import registration
 from support.running_balancer import RunningBalancer
 
 from quaestor_actors.adapters.balancing import methods
-from quaestor_actors.core.balancing.calls import Call
 from quaestor_actors.core.spec import ServiceSpec, XdsSpec
 
 
@@ -22,8 +21,6 @@ def main() -> None:
     spec = json.loads(sys.argv[1])
     if not spec.pop("knows_grpc", True):
         methods.GRPC_INTERNALS = None
-    if "grant_s" in spec:
-        Call.__init__.__kwdefaults__["grant_s"] = spec.pop("grant_s")
     if "xds" in spec:
         spec["xds"] = XdsSpec(port=spec["xds"])
     spec["services"] = (ServiceSpec(name="Worker", **spec.pop("service", {})),)
