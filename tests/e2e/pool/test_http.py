@@ -3,20 +3,22 @@
 import http.client
 import json
 import os
+import re
+import shlex
 import signal
+import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
 import pytest
-from testbed.cluster import Cluster
+import yaml
+from testbed.cluster import QUAESTOR, ROOT, Cluster
 from testbed.ports import free_port
 from testbed.waiting import PATIENCE_S, wait_until
 
 from quaestor_actors.client import Balancers, OverrunError
-
-pytestmark = pytest.mark.long
 
 SERVER = """
 import os, sys, time
@@ -31,6 +33,14 @@ class Handler(BaseHTTPRequestHandler):
         time.sleep(float(self.path[1:]))
         self.do_GET(500 if release == "bad" else 200)
 HTTPServer(("localhost", int(port)), Handler).serve_forever()
+"""
+APP = """
+import asyncio, os
+async def app(scope, _receive, send):
+    if scope["type"] == "http":
+        await asyncio.sleep(float(scope["path"][1:]))
+        await send({"type": "http.response.start", "status": 200})
+        await send({"type": "http.response.body", "body": os.environ["RELEASE"].encode()})
 """
 
 
@@ -86,7 +96,7 @@ def call(cluster, seconds=0.0):
 
 
 @contextmanager
-def keep_calling(cluster):
+def keep_calling(cluster, *, count=3):
     """Yield the status and the release of each answer. No request is repeated."""
 
     def run():
@@ -95,12 +105,12 @@ def keep_calling(cluster):
             answers.append((status, text.split()[0]))
 
     def await_more():
-        count = len(answers)
-        wait_until(lambda: len(answers) > count + 10 or any(each.done() for each in callers), what="more answers")
+        so_far = len(answers)
+        wait_until(lambda: len(answers) > so_far + 10 or any(each.done() for each in callers), what="more answers")
 
     answers, is_over = [], threading.Event()
-    with ThreadPoolExecutor() as threads:
-        callers = [threads.submit(run) for _ in range(3)]
+    with ThreadPoolExecutor(count) as threads:
+        callers = [threads.submit(run) for _ in range(count)]
         try:
             await_more()
             yield answers
@@ -115,6 +125,31 @@ def list_pids(cluster):
     return {each["pid"] for each in cluster.status()["members"] if each["member"].startswith("W/") and each["pid"]}
 
 
+def test__first_example_of_the_readme__loses_no_request_to_a_deploy(cluster):
+    (command,) = re.findall(r"^quaestor (init --pool http .*)", (ROOT / "README.md").read_text(), re.MULTILINE)
+    app, file = cluster.directory / "app.py", cluster.directory / "quaestor.cluster.config.yml"
+    app.write_text(APP)
+    cluster.environment_extra["PATH"] = f"{QUAESTOR.parent}{os.pathsep}{os.environ['PATH']}"
+    subprocess.run([QUAESTOR, *shlex.split(command)], cwd=cluster.directory, env=cluster.environment, check=True)
+    configuration = yaml.safe_load(file.read_text())
+    cluster.name, balancer = configuration["clusterConfig"]["name"], configuration["loadBalancerConfig"]
+    balancer["port"], balancer["services"]["App"]["gateway"]["port"] = cluster.balancer_port, cluster.gateway_port
+
+    def release(name):
+        configuration["agents"][0].update(settleSeconds=1, environmentVariables={"RELEASE": name})
+        file.write_text(json.dumps(configuration))
+
+    release("first")
+    launch(cluster)
+    with keep_calling(cluster, count=5) as answers:
+        release("second")
+        applied = cluster.run("apply", "--yes")
+    assert applied.returncode == 0, applied.stdout + applied.stderr
+    assert set(answers) == {(200, "first"), (200, "second")}
+    assert {call(cluster)[1] for _ in range(6)} == {"second"}
+
+
+@pytest.mark.long
 def test__deploy__costs_no_request__and_a_release_that_answers_500_is_rolled_back(cluster):
     configure(cluster, "first")
     launch(cluster)
@@ -130,6 +165,7 @@ def test__deploy__costs_no_request__and_a_release_that_answers_500_is_rolled_bac
     assert {call(cluster)[1].split()[0] for _ in range(4)} == {"second"}
 
 
+@pytest.mark.long
 def test__restarts_of_the_balancer_the_gateway_and_quaestor__cost_no_request(cluster):
     configure(cluster, "first")
     launch(cluster)
@@ -146,6 +182,7 @@ def test__restarts_of_the_balancer_the_gateway_and_quaestor__cost_no_request(clu
     assert (set(answers), list_pids(cluster)) == ({(200, "first")}, pids)
 
 
+@pytest.mark.long
 def test__member__starts_for_a_request__outlives_its_checks_while_it_works__and_rests(cluster):
     checks = {"probeIntervalSeconds": 0.2, "probeTimeoutSeconds": 0.5, "failureThreshold": 1}
     configure(cluster, "first", minProcessCount=0, idleSeconds=1, **checks)
@@ -156,6 +193,7 @@ def test__member__starts_for_a_request__outlives_its_checks_while_it_works__and_
     assert "unhealthy" not in cluster.run("events", "W").stdout
 
 
+@pytest.mark.long
 def test__request_that_hangs__gets_504__and_costs_one_process(cluster):
     configure(cluster, "first", maxCallSeconds=1)
     launch(cluster)
