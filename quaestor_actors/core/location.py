@@ -10,6 +10,9 @@ from quaestor_actors.util.data_classes import dataclass
 QueueLength = tuple[str, int, float]
 """A service, the calls that wait in its queue, and the seconds for which the oldest has waited."""
 
+Label = tuple[str, str]
+"""The member that serves at a location, and its release."""
+
 UNIX_SOCKET_PREFIX = "unix:"
 """The prefix of a host name that is the path of a Unix socket."""
 
@@ -89,6 +92,18 @@ class Registration:
     """Whether the location stays registered even while it does not serve."""
     is_local: bool = False
     """Whether only this machine can reach the location. Such a location is not published in etcd."""
+    member: str = field(default="", compare=False)
+    """As commands name it. Like `release`, it is known only for a member of a service with a queue."""
+    release: str = field(default="", compare=False)
+
+    @property
+    def label(self) -> Label:
+        """It is no part of equality, because it may change while the location keeps its connections and its calls."""
+        return self.member, self.release
+
+    def repeats(self, other: Registration | None) -> bool:
+        """Return whether both are equal, and also have the same label."""
+        return other is not None and self == other and self.label == other.label
 
     def __hash__(self) -> int:
         return hash(self.location)

@@ -173,6 +173,8 @@ class WriteKeys:
     puts: tuple[tuple[str, str], ...]
     removals: tuple[tuple[str, int], ...]
     """Pairs of a key to delete and a lease id. The key is deleted only if it still has that lease."""
+    labels: str | None = None
+    """The new value of the lease's key of labels. If etcd's user may not write that key, the rest still succeeds."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -45,6 +45,7 @@ from quaestor_actors.core.balancing.objections import PublishedLocations, count_
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery, LocationCallCounts, ServiceAddress
+from quaestor_actors.core.pool_question import PoolAnswer, PoolQuestion
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.registry.registrar import Event
 from quaestor_actors.core.registry.store_keys import LeaseOwner
@@ -323,6 +324,7 @@ class RecordingBalancer:
         self._withholds: Callable[[Registration], bool] = lambda each: world.withholds(number, each)
         self.traffic = world.make_traffic()
         self.looks = 0
+        self.answer_pool: Callable[[PoolQuestion], PoolAnswer] = lambda _: PoolAnswer()
         self._clock = world.clock
         self._spec = spec
         self._on_notice = on_notice
@@ -339,6 +341,9 @@ class RecordingBalancer:
 
     def measure_queues(self) -> tuple[()]:
         return ()
+
+    def ask_pools(self, question: PoolQuestion) -> tuple[PoolAnswer, ...]:
+        return (self.answer_pool(question),)
 
     def report_services(self, **_: object) -> list[object]:
         return []

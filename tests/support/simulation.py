@@ -261,7 +261,7 @@ class Simulation:
 
     @property
     def release_of_files(self) -> str:
-        return load_cluster(self.file.parent, environ={}, host="a1").configuration.release
+        return load_cluster(self.file.parent, environ={}, host=self._machine.launcher.host).configuration.release
 
     @property
     def findings(self) -> list[str]:

@@ -8,7 +8,7 @@ from itertools import chain
 from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.actors.messages.agent import RegistryAvailable
 from quaestor_actors.actors.messages.registry import AnnounceRegistrations, DeregisterLocations, RegisterLocations
-from quaestor_actors.core.location import Registration
+from quaestor_actors.core.location import Label, Registration
 from quaestor_actors.core.member.state import to_successor_id
 from quaestor_actors.core.states import MemberState
 
@@ -45,7 +45,8 @@ class Registrations:
             self._registered.update({name: second, to_successor_id(name): self._registered.get(name, ())})
 
     def sync(self) -> None:
-        if (current := self._collect()) != self._registered:
+        current = self._collect()
+        if current != self._registered or _list_labels(current) != _list_labels(self._registered):
             self._announce(current)
 
     def refresh(self) -> None:
@@ -58,12 +59,10 @@ class Registrations:
     def _collect(self) -> dict[str, _Entries]:
         state = self._agent.state
         serving = [member for member in state.all_processes if member.state is MemberState.SERVING]
-        # A successor that shares its member's port has the same location, but a higher incarnation. If the registry got
-        # that number, the balancers would drop the location and check its health from scratch.
-        known = {each.location: each.incarnation for entries in self._registered.values() for each in entries}
+        known = {each.location: each for entries in self._registered.values() for each in entries}
         found = {member.member_id: self._agent.specs.list_registrations(member, state) for member in serving}
         return {
-            name: tuple(replace(each, incarnation=known.get(each.location, each.incarnation)) for each in entries)
+            name: tuple(_continue(known.get(each.location, each), each) for each in entries)
             for name, entries in found.items()
             if entries
         }
@@ -82,6 +81,8 @@ class Registrations:
         if known and {each.location for each in known} == current:
             # Its successor now has the port.
             self._registered[member_id] = known
+            if known[0].label != entries[0].label:
+                self.sync()
         elif entries:
             self._registered[member_id] = entries
             self._send(self._registry, RegisterLocations, entries)
@@ -89,3 +90,16 @@ class Registrations:
     def _send(self, to: RegistryAvailable, kind: type[_Message], entries: _Entries) -> None:
         owner = self._agent.plan.spec.agent_type
         self._agent.send(to.registry, kind(owner=owner, connection=to.connection, registrations=entries))
+
+
+def _continue(known: Registration, current: Registration) -> Registration:
+    """Keep the incarnation of a registered location, and the release of a process whose settings are outdated.
+
+    A successor that shares its member's port has a higher incarnation. If the registry got that number, the balancers
+    would drop the location and check its health from scratch.
+    """
+    return replace(current, incarnation=known.incarnation, release=current.release or known.release)
+
+
+def _list_labels(by_member: dict[str, _Entries]) -> dict[str, Label]:
+    return {name: entries[0].label for name, entries in by_member.items() if entries}

@@ -25,6 +25,7 @@ from quaestor_actors.core.agent.rules import (
     remember_specs,
 )
 from quaestor_actors.core.agent.state import AgentSpecChanged, AgentState
+from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Member, MemberRules, to_member_id
 from quaestor_actors.core.member_name import MemberName
@@ -115,7 +116,13 @@ class Specifications:
         is_successor = member.member_id != to_member_id(member.member_id)
         if self.plan.is_drained or member.port is None or (is_successor and state.shares_port(member)):
             return ()
-        return build_registrations(self.choose_running(member, state), member.port, member.incarnation)
+        registrations = build_registrations(self.choose_running(member, state), member.port, member.incarnation)
+        if not self.plan.member_rules.has_queue:
+            return registrations
+        name = to_member_id(member.member_id)
+        releases = {self._new.get(name): self.plan.release, self._last_good.get(name): self.plan.previous_release}
+        shown, release = append_host_to_member_name(name, self.plan.host), releases.get(member.fingerprint, "")
+        return tuple(replace(each, member=shown, release=release) for each in registrations)
 
     def find_holder_of_value(self, name: str, spec: AgentSpec, state: AgentState) -> Member | None:
         """Return the member whose process has the item of `memberValues` that the member `name` gets from `spec`.

@@ -61,6 +61,9 @@ class AgentPlan:
     xds_control_plane: ControlPlaneTarget | None = None
     """For the members' own gRPC clients."""
     host: str = ""
+    release: str = field(default="", compare=False)
+    """That of `spec`. A release that changes nothing else about the agent is not sent to its supervisor."""
+    previous_release: str = field(default="", compare=False)
     is_new: bool = False
     """The change on trial adds this agent."""
     is_rollback: bool = False

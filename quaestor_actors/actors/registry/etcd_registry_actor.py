@@ -23,7 +23,7 @@ from quaestor_actors.adapters.records.takeovers import may_keep_lease
 from quaestor_actors.core.etcd.space import DatabaseSpace, describe_space_warning
 from quaestor_actors.core.location import Location, Registration, join_address
 from quaestor_actors.core.registry import registrar
-from quaestor_actors.core.registry.store_keys import LOCATION_KEY_PREFIX, LeaseOwner
+from quaestor_actors.core.registry.store_keys import LABELS_KEY_PREFIX, LOCATION_KEY_PREFIX, LeaseOwner
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
 from quaestor_actors.core.store_requests import ClockAdvanced, renewal_interval_s
@@ -145,6 +145,7 @@ class EtcdRegistryActor(RegistryActor):
         self._store = self._create_store()
         self._store.start()
         self._store.spawn(self._watch_space)
+        self._store.spawn(self._watch_labels)
         self._tick()
 
     def _restore_state(self) -> registrar.RegistrarState:
@@ -176,6 +177,11 @@ class EtcdRegistryActor(RegistryActor):
         owner = LeaseOwner(cluster=self.identity.cluster, host=socket.gethostname(), pid=os.getpid())
         return self.env.create_adapter(
             StoreThread, stores, prefix=LOCATION_KEY_PREFIX, owner=owner, on_event=post, on_crash=post
+        )
+
+    async def _watch_labels(self) -> None:
+        await self._store.report_listings(
+            LABELS_KEY_PREFIX, lambda listing: self._mailbox.post(registrar.LabelsListed(listing))
         )
 
     async def _watch_space(self) -> None:

@@ -13,12 +13,13 @@ from typing import Any, Protocol, assert_never
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.core import follower
-from quaestor_actors.core.registry.store_keys import LeaseOwner, build_owner_key
+from quaestor_actors.core.registry.store_keys import LeaseOwner, build_labels_key, build_owner_key
 from quaestor_actors.core.store import (
     CompactedError,
     Delete,
     HasLease,
     LeaseNotFoundError,
+    Listing,
     Put,
     Store,
     StoreDeniedError,
@@ -48,6 +49,9 @@ from quaestor_actors.core.store_requests import (
     WriteKeys,
 )
 from quaestor_actors.util import records
+
+RELIST_DELAY_S = 1.0
+DENIED_RELIST_DELAY_S = 60.0
 
 
 class StoreThread:
@@ -86,6 +90,19 @@ class StoreThread:
             self._loop.spawn(work())
 
         self._loop.post(spawn_on_loop)
+
+    async def report_listings(self, prefix: str, report: Callable[[Listing], None]) -> None:
+        """List a few further keys after each of their changes. Pass this to `spawn`. Errors only delay the reports."""
+        while True:
+            store, delay_s = self._executor.store, RELIST_DELAY_S
+            try:
+                report(listing := await store.range(prefix))
+                async with aclosing(store.watch(prefix, from_revision=listing.revision + 1)) as batches:
+                    async for _ in batches:
+                        report(await store.range(prefix))
+            except StoreError as error:
+                delay_s = DENIED_RELIST_DELAY_S if isinstance(error, StoreDeniedError) else delay_s
+            await asyncio.sleep(delay_s)
 
     def stop(self) -> None:
         """Close the stores and end the thread, without waiting for requests. A second call does nothing."""
@@ -226,6 +243,9 @@ class StoreRequestExecutor:
         revision = 0
         try:
             await self._remove_keys(request)
+            if request.labels is not None:
+                with suppress(StoreDeniedError):
+                    await self.store.put(build_labels_key(request.lease), request.labels, lease=request.lease)
             if request.puts:
                 puts = [Put(key=key, value=value, lease=request.lease) for key, value in request.puts]
                 revision = (await self.store.transact(puts)).revision

@@ -316,13 +316,14 @@ def _change_list(view: LiveView, event: LocationsAddedOrRemoved) -> tuple[LiveVi
             effects += _disconnect(entry, is_replaced=False)
         changed[key] = copy_with(entries, {}, [entry.registration.location for entry in gone])
 
-    new = {each.location: each for each in event.added if view.find_registration(each.location) != each}
+    new = {each.location: each for each in event.added if not each.repeats(view.find_registration(each.location))}
     for key, locations in _group_by_service(new).items():
         entries = changed.get(key, view.services.get(key, _NO_ENTRIES))
-        for entry in filter(None, map(entries.get, locations)):
+        unknown = [location for location in locations if view.find_entry(new[location]) is None]
+        for entry in filter(None, map(entries.get, unknown)):
             effects += _disconnect(entry, is_replaced=True)
-        effects += [ConnectLocation(registration=new[location]) for location in locations]
-        changed[key] = copy_with(entries, {location: _create_entry(view, new[location]) for location in locations})
+        effects += [ConnectLocation(registration=new[location]) for location in unknown]
+        changed[key] = copy_with(entries, {location: _build_entry(view, new[location]) for location in locations})
 
     kept = {key: entries for key, entries in changed.items() if any(entries)}
     return replace(view, services=copy_with(view.services, kept, changed.keys() - kept.keys())), tuple(effects)
@@ -337,9 +338,9 @@ def _replace_list(view: LiveView, event: LocationListReplaced) -> tuple[LiveView
 
     listed: dict[ServiceKey, dict[Location, LiveLocation]] = {}
     for location, registration in wanted.items():
-        if (known := view.find_entry(registration)) is None:
+        if view.find_entry(registration) is None:
             effects.append(ConnectLocation(registration=registration))
-        listed.setdefault(get_service_key(location), {})[location] = known or _create_entry(view, registration)
+        listed.setdefault(get_service_key(location), {})[location] = _build_entry(view, registration)
 
     services: dict[ServiceKey, Entries] = {}
     for key, after in listed.items():
@@ -348,7 +349,9 @@ def _replace_list(view: LiveView, event: LocationListReplaced) -> tuple[LiveView
     return LiveView(services=services, has_complete_list=True), tuple(effects)
 
 
-def _create_entry(view: LiveView, registration: Registration) -> LiveLocation:
+def _build_entry(view: LiveView, registration: Registration) -> LiveLocation:
+    if (known := view.find_entry(registration)) is not None:
+        return known if registration.repeats(known.registration) else replace(known, registration=registration)
     is_new = view.has_complete_list and view.find_registration(registration.location) is None
     return LiveLocation(registration=registration, may_have_clients=not is_new)
 

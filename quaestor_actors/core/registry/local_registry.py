@@ -85,7 +85,7 @@ def compare(before: LocalRegistry, after: LocalRegistry) -> tuple[tuple[Registra
         old, new = before.entries.get(location), after.entries.get(location)
         if new is None:
             removed.append(location)
-        elif old is None or old.registration != new.registration:
+        elif old is None or not new.registration.repeats(old.registration):
             added.append(new.registration)
     return tuple(added), tuple(removed)
 

@@ -18,14 +18,15 @@ from types import MappingProxyType
 
 from quaestor_actors.core import follower
 from quaestor_actors.core.follower import Follower, GrantedLease, LeaseLoss, StoreOutage, Update
-from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, ClientTls, Location, Registration, split_address
+from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, ClientTls, Label, Location, Registration, split_address
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery
 from quaestor_actors.core.registry.local_registry import FIRST_SNAPSHOT_TIMEOUT_S
-from quaestor_actors.core.registry.store_keys import build_location_key, parse_location_key
+from quaestor_actors.core.registry.store_keys import build_location_key, decode_labels, parse_location_key
 from quaestor_actors.core.sharded_map import copy_with
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, KeyValue, Listing, WatchBatch
 from quaestor_actors.core.store_requests import KeyWriteFailed, KeyWriteSucceeded, RevokeLease, WriteKeys
+from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.drafts import draft, draftable, freeze
 
@@ -37,6 +38,7 @@ PROPAGATION_S = 0.5
 """What a balancer needs to read a new location and check it. Writes must be remembered at least so long."""
 
 _NO_TLS = ClientTls()
+_NO_LABEL = "", ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,6 +81,8 @@ class RegistrarState:
     """The predecessor's, which is revoked when no key is left under it."""
 
     own: Mapping[str, Registration] = field(default_factory=dict)
+    own_labels: Mapping[str, Label] = field(default_factory=dict)
+    written_labels: Mapping[str, Label] = field(default_factory=dict)
     has_all_own: bool = False
     """All agents have announced their registrations. Until then, only `deregistered` keys are deleted."""
     deregistered: frozenset[str] = frozenset()
@@ -86,6 +90,8 @@ class RegistrarState:
     """What subscribers get until the store answers for the first time."""
 
     stored: Mapping[str, StoredLocation] = field(default_factory=dict)
+    stored_labels: Mapping[int, Mapping[str, Label]] = field(default_factory=dict)
+    """By lease. They may come before or after their locations."""
     has_listed: bool = False
     kept_incarnations: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     """The `create_revision` and the incarnation where they differ: for a key that was created again after an outage.
@@ -145,7 +151,12 @@ class AllAnnounced:
     """All agents of this machine have announced their registrations."""
 
 
-Event = follower.Event | OwnRegistrationsChanged | AllAnnounced | KeyWriteSucceeded | KeyWriteFailed
+@dataclass(frozen=True, slots=True)
+class LabelsListed:
+    listing: Listing
+
+
+Event = follower.Event | OwnRegistrationsChanged | AllAnnounced | LabelsListed | KeyWriteSucceeded | KeyWriteFailed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -218,6 +229,9 @@ class _Transition:
                 state.has_all_own = True
                 state.dirty |= {key for key in state.stored if self.should_delete(key)}
                 self.touched = None
+            case LabelsListed():
+                state.stored_labels = {each.lease: decode_labels(each.value) for each in event.listing.entries}
+                self.touched = None
             case KeyWriteSucceeded():
                 self.on_written(event)
             case KeyWriteFailed():
@@ -232,6 +246,8 @@ class _Transition:
         added = {build_location_key(each.location): each for each in event.added}
         removed = [build_location_key(location) for location in event.removed]
         state.own = copy_with(state.own, added, removed)
+        labels = {key: each.label for key, each in added.items() if each.member and not each.is_local}
+        state.own_labels = copy_with(state.own_labels, labels, [*added, *removed])
         state.dirty = state.dirty.union(added, removed)
         if not state.has_all_own:
             state.deregistered = state.deregistered.union(removed)
@@ -265,10 +281,11 @@ class _Transition:
                     waiting.add(key)
         state.dirty = frozenset(waiting)
         state.rewrite_at = min(rewrite_times, default=None)
-        if puts or removals:
-            state.is_writing = True
+        labels = None if state.own_labels == state.written_labels else records.dumps(state.own_labels)
+        if puts or removals or labels:
+            state.is_writing, state.written_labels = True, state.own_labels
             state.deleting = {key: state.stored[key] for key, _ in removals}
-            self.effects.append(WriteKeys(lease=state.lease, puts=tuple(puts), removals=tuple(removals)))
+            self.effects.append(WriteKeys(lease=state.lease, puts=tuple(puts), removals=tuple(removals), labels=labels))
 
     def can_write(self) -> bool:
         state = self.state
@@ -330,7 +347,7 @@ class _Transition:
         state.follower = follower.record_outage(state.follower, event.reason, now)
         state.is_writing, state.has_write_failed = False, True
         state.retry_at = now + follower.compute_retry_delay_s(state.follower, now, is_refused=event.is_refused)
-        state.dirty |= frozenset(event.keys)
+        state.dirty, state.written_labels = state.dirty.union(event.keys, state.own_labels), {}
         self.on_update(*follower.lose_lease(state.follower, event.expired_lease, now))
 
     def revoke_previous_lease(self) -> None:
@@ -352,6 +369,7 @@ class _Transition:
         before, state.follower = state.follower, after
         if state.lease != NO_LEASE and state.lease not in state.leases:
             state.leases |= {state.lease}
+            state.written_labels = {}
         match update:
             case Listing():
                 self.on_listing(update, holds=update.revision < before.revision or self.is_in_grace())
@@ -442,12 +460,12 @@ class _Transition:
             return
         if self.touched is None:
             state.view = view = build_view(state, self.settings)
-            added = tuple(each for location, each in view.items() if before.get(location) != each)
+            added = tuple(each for location, each in view.items() if not each.repeats(before.get(location)))
             removed = tuple(location for location in before if location not in view)
         else:
-            changes = [(at, each) for at in self.touched if (each := self.look_up(at)) != before.get(at)]
-            added = tuple(each for _, each in changes if each is not None)
-            removed = tuple(location for location, each in changes if each is None)
+            found = {location: self.look_up(location) for location in self.touched}
+            added = tuple(each for at, each in found.items() if each is not None and not each.repeats(before.get(at)))
+            removed = tuple(location for location, each in found.items() if each is None and location in before)
             state.view = copy_with(before, {each.location: each for each in added}, removed)
         if added or removed:
             self.effects.append(NotifySubscribers(is_snapshot=False, added=added, removed=removed))
@@ -458,7 +476,7 @@ class _Transition:
         if (own := state.own.get(key)) is not None:
             return own
         if (stored := state.stored.get(key)) is not None and stored.lease not in state.leases:
-            return _to_registration(stored, self.settings)
+            return _to_registration(stored, state, self.settings)
         if (held := state.held.get(location)) is not None:
             return held.registration
         return None if state.has_listed else next((each for each in state.fallback if each.location == location), None)
@@ -472,7 +490,7 @@ class _Transition:
         return key not in self.state.own and stored.lease not in self.state.leases
 
     def hold(self, stored: StoredLocation) -> HeldLocation:
-        registration = _to_registration(stored, self.settings)
+        registration = _to_registration(stored, self.state, self.settings)
         return HeldLocation(registration=registration, expires_at=self.now + self.settings.grace_s)
 
     def renew_held(self) -> None:
@@ -505,15 +523,19 @@ def build_view(state: RegistrarState, settings: RegistrarSettings) -> dict[Locat
     view = {} if state.has_listed else {each.location: each for each in state.fallback}
     view |= {location: each.registration for location, each in state.held.items()}
     others = (each for each in state.stored.values() if each.lease not in state.leases)
-    view |= {each.location: _to_registration(each, settings) for each in others}
+    view |= {each.location: _to_registration(each, state, settings) for each in others}
     view |= {each.location: each for each in state.own.values()}
     return view
 
 
-def _to_registration(stored: StoredLocation, settings: RegistrarSettings) -> Registration:
+def _to_registration(stored: StoredLocation, state: RegistrarState, settings: RegistrarSettings) -> Registration:
     location = stored.location
     tls = settings.tls.get(location.service_name, _NO_TLS) if location.use_tls else _NO_TLS
-    return Registration(location=location, incarnation=stored.incarnation, tls=tls, is_static=stored.lease == NO_LEASE)
+    labels, is_static = state.stored_labels.get(stored.lease), stored.lease == NO_LEASE
+    member, release = labels.get(build_location_key(location), _NO_LABEL) if labels else _NO_LABEL
+    return Registration(
+        location=location, incarnation=stored.incarnation, tls=tls, is_static=is_static, member=member, release=release
+    )
 
 
 def _list_kept_incarnations(stored: Mapping[str, StoredLocation | None]) -> dict[str, tuple[int, int]]:

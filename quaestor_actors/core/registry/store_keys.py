@@ -1,22 +1,25 @@
-"""The registry's keys in the store: one for each location, and one that names the owner of their lease.
+"""The registry's keys in the store: one for each location, and for each lease its owner and its labels.
 
 A location is at `services/{scope}/{service}/{host}/{port}/{http|https}`, as in the C# original. `/` and `%` within a
 part are written as `%2F` and `%25`. Each location has exactly one key; no other spelling of it is parsed.
 
-The original needs the service's name as the value. So the owner is at `quaestor/owners/{lease}`, under that lease. If
-etcd's user may only use `services/`, a cluster of one host still works, but `registry list` shows no owners.
+The original needs the service's name as the value. So the owner is at `quaestor/owners/{lease}`, and the labels are at
+`quaestor/labels/{lease}`, both under that lease. If etcd's user may only use `services/`, a cluster of one host still
+works, but `registry list` shows no owners.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 
-from quaestor_actors.core.location import Location
+from quaestor_actors.core.location import Label, Location
 from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
 
 LOCATION_KEY_PREFIX = "services/"
 OWNER_KEY_PREFIX = "quaestor/owners/"
+LABELS_KEY_PREFIX = "quaestor/labels/"
 
 _HIGHEST_PORT = 65535
 _KEY_PART_COUNT = 5
@@ -75,6 +78,18 @@ def parse_owner_key(key: str) -> int | None:
     if not key.startswith(OWNER_KEY_PREFIX) or not digits or set(digits) - set("0123456789abcdef"):
         return None
     return int(digits, 16)
+
+
+def build_labels_key(lease: int) -> str:
+    return f"{LABELS_KEY_PREFIX}{lease:x}"
+
+
+def decode_labels(text: str) -> Mapping[str, Label]:
+    """Return the labels by the keys of their locations."""
+    try:
+        return records.loads(dict[str, Label], text)
+    except records.DAMAGED:
+        return {}
 
 
 def decode_owner(text: str) -> LeaseOwner | None:

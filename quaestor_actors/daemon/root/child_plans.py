@@ -337,6 +337,7 @@ class ChildPlans:
         if is_one_off:
             rules = replace(rules, is_one_off=True, is_rolled_back=self.release.is_rollback and changes.change is None)
         is_moving_job = agent.job is not None and Slot(name, 1) in self.moves
+        last_good = (changes.change and changes.change.previous_spec) or changes.desired
         plan = AgentPlan(
             spec=agent,
             member_rules=rules,
@@ -344,6 +345,7 @@ class ChildPlans:
             grant_number=0 if agent.floating is None else self.grant_number,
             xds_control_plane=self._control_plane,
             host=self.spec.host,
+            release=last_good.release,
             step_permission=self.step_permissions.get(name, OneOffRunPermission()),
             step_hold=self.step_hold if is_one_off else None,
             hold=changes.holds.get(name) or self.restart_holds.get(name, ""),
@@ -368,12 +370,17 @@ class ChildPlans:
         if previous is not None:
             rules = build_member_rules(previous, change.previous_spec, cpu_count=os.cpu_count() or 1)
             stopped = progress.released.intersection(previous.members)
+        # New secrets, or a switched link to a program, keep the name of the release.
+        release = self.changes.desired.release
+        suffix = f"#{change.number}" if release == plan.release else ""
         return replace(
             plan,
             change=change.number,
             max_members=canaries,
             previous_spec=previous,
             previous_rules=rules,
+            release=release + suffix,
+            previous_release=plan.release,
             released=stopped,
             is_new=previous is None,
             is_rollback=change.is_rollback,

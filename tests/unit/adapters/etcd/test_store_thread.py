@@ -14,9 +14,15 @@ from testbed.ports import free_port
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
 from quaestor_actors.core.registry.registrar import Event
-from quaestor_actors.core.registry.store_keys import OWNER_KEY_PREFIX, LeaseOwner, decode_owner, parse_owner_key
+from quaestor_actors.core.registry.store_keys import (
+    LABELS_KEY_PREFIX,
+    OWNER_KEY_PREFIX,
+    LeaseOwner,
+    decode_owner,
+    parse_owner_key,
+)
 from quaestor_actors.core.spec import StoreSpec
-from quaestor_actors.core.store import Deleted, HasRevision, KeyValue, Put, Store
+from quaestor_actors.core.store import Deleted, HasRevision, KeyValue, Listing, Put, Store, StoreDeniedError
 from quaestor_actors.core.store_requests import (
     ChangeStore,
     GrantLease,
@@ -97,6 +103,26 @@ def test__lease__is_granted_with_its_owners_record__kept_alive__and_revoked() ->
         story.thread.perform(RevokeLease(lease=lease))
         story.thread.perform(KeepLeaseAlive(lease=lease))
         assert story.next_event(LeaseGone).lease == lease
+
+
+def test__labels__are_written_and_followed__and_a_user_who_may_not_still_registers() -> None:
+    async def deny(*_: object, **__: object) -> None:
+        raise StoreDeniedError("permission denied")
+
+    listings: queue.Queue[Listing] = queue.Queue()
+    with running(store := MemoryStore()) as story:
+        write = WriteKeys(lease=story.grant(), puts=(("services/a", "Worker"),), removals=(), labels="{}")
+        story.thread.spawn(lambda: story.thread.report_listings(LABELS_KEY_PREFIX, listings.put))
+        assert listings.get(timeout=WAIT_S).entries == ()
+        story.thread.perform(write)
+        story.next_event(KeyWriteSucceeded)
+        while not (entries := listings.get(timeout=WAIT_S).entries):
+            pass
+        assert [(each.value, each.lease) for each in entries] == [("{}", write.lease)]
+
+        vars(store)["put"] = deny
+        story.thread.perform(write)
+        assert story.next_event(KeyWriteSucceeded).put_keys == ("services/a",)
 
 
 def test__written_keys__are_listed() -> None:

@@ -44,6 +44,19 @@ def test__new_location__is_connected_and_pending() -> None:
     assert [entry.status for entry in story.view.iter_entries()] == [OfferStatus.PENDING]
 
 
+@pytest.mark.parametrize("is_whole_list", [False, True])
+def test__new_label__costs_neither_the_connection_nor_the_offer(*, is_whole_list: bool) -> None:
+    story = Story(one := registration(1))
+    story.on(serving(one))
+    story.on(LoadReported(registration=one, report=IDLE))
+    new = (replace(one, member="Worker/1", release="v2"),)
+    assert not story.on(
+        LocationListReplaced(registrations=new) if is_whole_list else LocationsAddedOrRemoved(added=new)
+    )
+    assert story.all() == [1]
+    assert [entry.registration.label for entry in story.view.iter_entries()] == [("Worker/1", "v2")]
+
+
 def test__serving_without_report__is_asked_but_not_handed_out() -> None:
     one = registration(1)
     story = Story(one)

@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+import json
+from dataclasses import replace
+
 import pytest
 from unit.core.registry.registrar_world import FOLLOW, LEASE, WRITE, Host, World, at, key_at
 
 from quaestor_actors.core.follower import MAX_ETCD_RETRY_DELAY_S, MIN_ETCD_RETRY_DELAY_S
-from quaestor_actors.core.location import ClientTls
+from quaestor_actors.core.location import ClientTls, Label
 from quaestor_actors.core.registry.registrar import (
     OUTAGE_AFTER_S,
     AllAnnounced,
+    LabelsListed,
     NotifySubscribers,
     RegistrarSettings,
     classify_store_state,
 )
-from quaestor_actors.core.registry.store_keys import build_location_key
+from quaestor_actors.core.registry.store_keys import build_labels_key, build_location_key
 from quaestor_actors.core.states import StoreConnectionState
+from quaestor_actors.core.store import KeyValue, Listing
+from quaestor_actors.core.store_requests import WriteKeys
 
 RULES = RegistrarSettings()
 
@@ -54,6 +60,43 @@ def test__own_registrations__count_as_their_owners_announced_them(world: World) 
     outage(world, host)
     assert not host.all(NotifySubscribers)
     assert host.known == {at(1).location: at(1, incarnation=7)}
+
+
+def test__labels_of_others__follow_their_lease__whenever_they_come(world: World) -> None:
+    def list_labels(lease: int, value: str) -> None:
+        entry = KeyValue(key=build_labels_key(lease), value=value, create_revision=1, mod_revision=1, lease=lease)
+        host.on(LabelsListed(Listing(revision=1, entries=(entry,))))
+
+    def find_label() -> Label:
+        assert host.known is not None
+        return host.known[at(2).location].label
+
+    host, lease = world.start(), world.store.grant()
+    list_labels(lease, json.dumps({key_at(2): ["Worker/1@a2", "v1"]}))
+    world.store.put(key_at(2), lease=lease)
+    world.settle()
+    assert find_label() == ("Worker/1@a2", "v1")
+    before = host.known
+    list_labels(lease, json.dumps({key_at(2): ["Worker/1@a2", "v2"]}))
+    assert (find_label(), host.known) == (("Worker/1@a2", "v2"), before)
+    list_labels(lease + 1, json.dumps({key_at(2): ["Worker/1@a3", "v1"]}))
+    assert find_label() == ("", "")
+    list_labels(lease, "[damaged")
+    assert find_label() == ("", "")
+
+
+def test__own_labels__are_written_again__after_a_failure_and_under_a_new_lease(world: World) -> None:
+    host = world.start()
+    host.add(replace(at(1), member="Worker/1", release="v1"))
+    host.fail(WRITE)
+    world.pass_time(2)
+    world.settle()
+    world.store.revoke(first := host.state.lease)
+    for _ in range(2):
+        world.pass_time(2)
+        world.settle()
+    host.add(at(2))
+    assert [each.lease for each in host.all(WriteKeys) if each.labels] == [first, first, host.state.lease]
 
 
 def test__registrations_of_other_clusters_and_of_the_original__are_in_the_view(world: World) -> None:
