@@ -27,6 +27,8 @@ def test__old_and_new_processes_of_a_trial__have_different_releases(simulate, tm
     if changed == "secret":
         secrets.write_text("KEY=new")
         cluster.configure()
+        # The simulation loads a configuration again only if its own files differ.
+        cluster.file.write_text(f"{cluster.file.read_text()}# new secrets\n")
     else:
         cluster.configure(worker | {"commandLineArguments": "2"})
     cluster.command("apply --yes --canary 1")
