@@ -35,6 +35,7 @@ from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.util import ports
 from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.ports import ListeningProcess
+from quaestor_actors.util.printable import escape_unprintable
 
 AdapterParams = ParamSpec("AdapterParams")
 AdapterT = TypeVar("AdapterT")
@@ -86,6 +87,13 @@ class PortOperations(Protocol):
 LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 
 
+class _OneLineFormatter(logging.Formatter):
+    """A message may quote a member or a caller. Only a traceback follows on further lines."""
+
+    def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - logging's name
+        return escape_unprintable(super().formatMessage(record))
+
+
 def log_to_stderr(level: str = "info") -> None:
     """Write this process's log to standard error, which the launcher has redirected to the system's log file.
 
@@ -93,7 +101,7 @@ def log_to_stderr(level: str = "info") -> None:
     """
     root = logging.RootLogger(logging.getLevelNamesMapping()[level.upper()])
     handler = logging.StreamHandler(make_stream_nonblocking(sys.stderr))
-    handler.setFormatter(logging.Formatter(LOG_FORMAT))
+    handler.setFormatter(_OneLineFormatter(LOG_FORMAT))
     root.addHandler(handler)
     logging.root = root
     logging.Logger.root = root

@@ -31,6 +31,7 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.gateway import headers
 from quaestor_actors.gateway.member_connection import BrokenAnswerError, MemberConnection, reset
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
+from quaestor_actors.util.printable import escape_unprintable
 
 SMALL_BODY_BYTES = 256_000
 """Such a body is read before the request takes a slot, and can be sent twice."""
@@ -312,5 +313,4 @@ def _has_hung_up(transport: asyncio.Transport | None) -> bool:
 
 def _to_text(given: str) -> str:
     """Make a caller's bytes fit for a log and for the queue."""
-    text = given[:MAX_TEXT_CHARS]
-    return text if text.isprintable() else text.encode("unicode_escape").decode()[:MAX_TEXT_CHARS]
+    return escape_unprintable(given[:MAX_TEXT_CHARS])[:MAX_TEXT_CHARS]

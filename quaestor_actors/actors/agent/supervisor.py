@@ -206,6 +206,7 @@ class AgentSupervisor(AgentContext):
     def _decide(self, events: Sequence[Event], now: float) -> Sequence[Effect]:
         limiter = self.get_shared_part(StartLimiter) if self.rules.needs_start_slot else None
         draw = self.env.random_fraction()
+        self.pools.note_crashes(events, now)
         if self.job is not None:
             self.state, effects = self.job.decide(events, now, draw)
         else:

@@ -9,6 +9,7 @@ from functools import partial
 from quaestor_actors.core.agent.member_map import list_member_changes
 from quaestor_actors.core.agent.state import AgentState, Rollout
 from quaestor_actors.core.event import Event, EventKind
+from quaestor_actors.core.held_calls import find_held_calls
 from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, Member
 from quaestor_actors.core.states import AgentPhase, DisplayState, MemberState
 
@@ -16,11 +17,14 @@ from quaestor_actors.core.states import AgentPhase, DisplayState, MemberState
 def list_events(before: AgentState, after: AgentState, *, agent: str, at: float) -> list[Event]:
     """The members' events come first, in the members' order, and then those of the agent itself."""
     changed, removed = list_member_changes(before.members, after.members)
+    of_member = partial(Event, at=at, kind=EventKind.MEMBER)
     events = [_describe(old, new, at) for new in changed if _differs(old := before.members.get(new.member_id), new)]
+    named = (each for each in changed if _adds_calls(before.members.get(each.member_id, each), each))
+    events += [of_member(subject=each.member_id, before=None, after="held calls", reason=each.cause) for each in named]
     for name, new in after.successors.items():
         if name in after.members and _differs(old := before.successors.get(name), new):
             events.append(_describe_second(old, new, after.members[name], at))
-    gone = partial(Event, at=at, kind=EventKind.MEMBER, after=DisplayState.GONE.value)
+    gone = partial(of_member, after=DisplayState.GONE.value)
     events += [gone(subject=each.member_id, before=each.state.value, reason=each.reason) for each in removed]
     of_agent = partial(Event, at=at, kind=EventKind.AGENT, subject=agent)
     if before.rollout != after.rollout and (reason := _explain_rollout(before.rollout, after.rollout)):
@@ -44,6 +48,11 @@ def _differs(before: Member | None, after: Member) -> bool:
         return True
     # A busy member keeps serving. Its event tells when it became busy, and for how long it was.
     return after.state is MemberState.SERVING and (before.busy_since is None) != (after.busy_since is None)
+
+
+def _adds_calls(before: Member, after: Member) -> bool:
+    """The queues name the calls of a crash only after its own event."""
+    return before.failed_at == after.failed_at and before.cause != after.cause and bool(find_held_calls(after.cause))
 
 
 def _describe(before: Member | None, after: Member, at: float) -> Event:

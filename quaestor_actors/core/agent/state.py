@@ -339,6 +339,8 @@ class PoolsAnswered:
     """Those that waited for the end of their calls then."""
     answers: tuple[PoolAnswer, ...]
     """One for each balancer and service."""
+    crashed: Mapping[tuple[str, float], str] = field(default_factory=dict)
+    """The addresses of the processes that had just ended by themselves, by id and the time of their end."""
 
 
 @dataclass(frozen=True, slots=True)

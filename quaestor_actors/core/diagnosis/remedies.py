@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import re
 
+from quaestor_actors.core.held_calls import OVERRUN, remove_held_calls
+
 DISK_ERROR_REMEDY = "free some space, or mount the disk again; the cluster recovers by itself"
 
 _SLOW_START_REMEDY = "if {agent} only starts slowly, raise its `startupWaitSeconds`"
@@ -130,10 +132,6 @@ _FAILED_CHECK_REMEDIES = (
 """The remedies for the other failed health checks."""
 
 _CLUSTER_REMEDIES = (
-    (
-        r"for longer than maxCallSeconds",
-        "see in the output of {agent} where the call was stuck; if it only takes so long, raise `maxCallSeconds`",
-    ),
     (
         r"calls failed, and \d+ of \d+ on other members$",
         "other members of {agent} fail fewer calls: look for the errors in its output, and for what differs from them",
@@ -358,8 +356,12 @@ _EXIT = re.compile(r"; (?:exited with code|killed by) ")
 
 def suggest_remedy(reason: str, agent: str) -> str:
     """Return the advice for a member's failure. `reason` has the cause, how the process ended, and what followed."""
+    if OVERRUN.match(reason):
+        return (
+            f"see in the output of {agent} where the call was stuck; if it only takes so long, raise `maxCallSeconds`"
+        )
     # The last output is quoted only if it names no error, so its words are no evidence.
-    reason = reason.partition(" (last output: ")[0]
+    reason = remove_held_calls(reason).partition(" (last output: ")[0]
     ending = _EXIT.search(reason)
     # A process that the cluster has stopped for a failed check has an end, too.
     is_program_error = ending is not None and _FAILED_CHECK.search(reason, 0, ending.end()) is None

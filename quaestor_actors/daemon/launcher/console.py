@@ -26,6 +26,7 @@ from quaestor_actors.core.states import (
     StoreConnectionState,
 )
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.printable import escape_unprintable
 
 LOG_FORMAT_VARIABLE = "QUAESTOR_LOG_FORMAT"
 LOGGER_NAME = "quaestor"
@@ -78,8 +79,10 @@ class TextConsole:
     def __call__(self, line: ConsoleLine) -> None:
         state = f"{line.state.replace('_', ' '):{STATE_WIDTH}} " if line.state else ""
         subject = f"{time.strftime('%H:%M:%S')} {line.subject:{SUBJECT_WIDTH}} " if line.subject else ""
+        # The reason of a state may quote a member or a caller. Errors of the configuration have a line each.
+        text = "\n".join(map(escape_unprintable, [line.text] if line.state else line.text.split("\n")))
         with contextlib.suppress(OSError):
-            print(f"{subject}{state}{line.text}", file=self._stream, flush=True)
+            print(f"{subject}{state}{text}", file=self._stream, flush=True)
 
 
 def _print_json(stream: TextIO, line: ConsoleLine) -> None:

@@ -33,6 +33,7 @@ from quaestor_actors.core.states import (
 from quaestor_actors.core.tree.readiness import list_service_members
 from quaestor_actors.daemon.launcher.console import Console, ConsoleLine, TextConsole
 from quaestor_actors.transport.running_clusters import format_command
+from quaestor_actors.util.printable import escape_unprintable
 
 _CLEAR_LINE = "\r\x1b[K"
 
@@ -120,7 +121,7 @@ class Narrator:
         if self._terminal is None:
             return
         # Only a stop on a terminal needs these modules, and each actor would carry them.
-        from quaestor_actors.operations.views.text import escape_unprintable, truncate  # noqa: PLC0415
+        from quaestor_actors.operations.views.text import truncate  # noqa: PLC0415
         from quaestor_actors.operations.waiting.goals import find_shutdown_blockers, summarise_blocker_names  # noqa: PLC0415
 
         blockers = find_shutdown_blockers(self._members.values(), self._agents, time.time())

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Sequence
 
 from quaestor_actors.core.event import Event
+from quaestor_actors.core.held_calls import OVERRUN
 from quaestor_actors.util.data_classes import dataclass
 
 _DIGITS = re.compile(r"\d+")
@@ -33,7 +34,7 @@ def fold_failures(events: Iterable[Event]) -> list[FoldedEvent]:
     open_runs: dict[str, list[Event]] = {}
     for event in events:
         run = open_runs.get(event.subject)
-        if run is not None and _normalise_cause(run[0]) == _normalise_cause(event):
+        if run is not None and _normalise_cause(run[0].reason) == _normalise_cause(event.reason):
             run.append(event)
         else:
             open_runs[event.subject] = [event]
@@ -48,9 +49,9 @@ def fold_failures(events: Iterable[Event]) -> list[FoldedEvent]:
     return sorted(found, key=lambda one: one.newest.at, reverse=True)
 
 
-def _normalise_cause(event: Event) -> str:
-    """Return the cause of an event without ports, pids and times, which differ each time."""
-    return _DIGITS.sub("", extract_cause(event.reason))
+def _normalise_cause(reason: str) -> str:
+    """Return the cause without ports, pids, times and the paths of calls, which differ each time."""
+    return OVERRUN.pattern if OVERRUN.match(reason) else _DIGITS.sub("", extract_cause(reason))
 
 
 def count_repeated_tail(lines: Sequence[str]) -> int:

@@ -8,14 +8,13 @@ from collections.abc import Callable, Iterable
 from quaestor_actors.actors.messages.view import AgentView, JobView, MemberView
 from quaestor_actors.actors.problems import find_obstacle, is_withheld
 from quaestor_actors.core.dependencies import parse_awaited_agent
-from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.states import DisplayState, MemberState
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.folding import extract_cause
-from quaestor_actors.operations.views.problems import find_member_problems
+from quaestor_actors.operations.views.problems import advise_failure, find_member_problems
 from quaestor_actors.operations.views.text import MISSING
 from quaestor_actors.util.signal_names import SIGNAL_NUMBERS
 
@@ -123,7 +122,7 @@ def list_advice(
         return []
     name = append_host_to_member_name(member.member, host)
     reason = found[0].reason if found else extract_cause(member.last_failure)
-    fix = found[0].remedy if found else suggest_remedy(member.last_failure, agent.agent)
+    fix = found[0].remedy if found else advise_failure(member.last_failure, agent.agent, is_on_trial=member.is_changed)
     if member.display_state == MemberState.SERVING and not is_withheld(member, agent):
         fix = f"it serves again. About its last failure: {fix}"
     lines = [describe_fatal_signal(member.member, reason, events) or fix]

@@ -20,6 +20,7 @@ from quaestor_actors.actors.problems import (
 from quaestor_actors.actors.services import ServiceView
 from quaestor_actors.core.balancing.service_health import Cause
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy, suggest_start_remedy, suggest_withheld_remedy
+from quaestor_actors.core.held_calls import find_held_calls
 from quaestor_actors.core.hosts.selector import MAX_NAMED_MEMBERS, append_host_to_member_name, format_member_list
 from quaestor_actors.core.job.record import JobRunOutcome
 from quaestor_actors.core.member_name import MemberName
@@ -52,6 +53,8 @@ _DISTINCT_KINDS = frozenset({ProblemKind.GIVEN_UP, ProblemKind.RECOVERED, Proble
 """The kinds that are shown apart from others with the same cause."""
 _NUMBERS = re.compile(r"\d+")
 """Ports, pids and the like are ignored when reasons are compared."""
+_PLAIN_ID = re.compile(r"\(id (\w[\w.:+/=-]*)\)", re.ASCII)
+"""Only such an id is put into a command, which an operator may paste into a shell."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -233,7 +236,17 @@ def _suggest_remedy(problem: Problem, agent: AgentView | None, host: str) -> str
         return f"see why {other} is not ready: {explain}; {problem.agent} follows by itself{own}"
     if problem.kind is ProblemKind.LATE:
         return suggest_start_remedy(problem.reason, problem.agent)
-    return suggest_remedy(problem.reason, problem.agent)
+    return advise_failure(problem.reason, problem.agent, is_on_trial=bool(problem.member and problem.member.is_changed))
+
+
+def advise_failure(reason: str, agent: str, *, is_on_trial: bool) -> str:
+    """A call that the member held is the first suspect, unless the member has a new configuration."""
+    remedy = suggest_remedy(reason, agent)
+    if not (held := find_held_calls(reason)):
+        return remedy
+    command = format_advised_command("calls", "--id", found[1] if (found := _PLAIN_ID.search(held)) else "ID")
+    suspect = f"it held {held}, whose input may be the cause: see `{command}`"
+    return f"{remedy}. Otherwise: {suspect}" if is_on_trial else f"{suspect}. Otherwise: {remedy}"
 
 
 def _advise_service(cause: Cause, agent: str) -> str:

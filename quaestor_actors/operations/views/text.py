@@ -12,18 +12,13 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from functools import lru_cache
 
+from quaestor_actors.util.printable import escape_unprintable as escape_unprintable  # noqa: PLC0414 - for all views
+
 MISSING = "-"
 ELLIPSIS = "…"
 
 _COLOUR = re.compile(r"(\x1b\[[0-9;]*m)")
 _COLOUR_RESETS = frozenset({"\x1b[m", "\x1b[0m"})
-
-
-def escape_unprintable(text: str) -> str:
-    """Replace unprintable characters and terminal control codes in a text with backslash escapes."""
-    if text.isprintable():
-        return text
-    return "".join(each if each.isprintable() else each.encode("unicode_escape").decode("ascii") for each in text)
 
 
 def sanitize_for_terminal(text: str) -> str:

@@ -14,6 +14,7 @@ from quaestor_actors.daemon.launcher.callbacks import Callbacks
 from quaestor_actors.daemon.launcher.changes.deploys import Deploys
 from quaestor_actors.daemon.launcher.narrator import Narrator
 from quaestor_actors.daemon.launcher.tree.service_manager import ServiceManager
+from quaestor_actors.util.printable import escape_unprintable
 
 SHUTDOWN_MARGIN_S = 15.0
 """The tree gets this on top of the members' stop timeouts, and of an allowance that grows with their number."""
@@ -64,7 +65,7 @@ class Shutdown:
             self._hurry()
 
     def _begin(self, reason: str) -> None:
-        self._narrator.say(reason)
+        self._narrator.say(escape_unprintable(reason))
         self.is_begun = True
         self._allow(readiness.compute_max_shutdown_s(self._deploys.running_spec))
         self._deploys.stop()

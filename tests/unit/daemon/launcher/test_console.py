@@ -39,6 +39,18 @@ def told(change: TreeChanged) -> list[dict[str, Any]]:
     return [json.loads(line) for line in stream.getvalue().splitlines()]
 
 
+def test__reason__stays_on_its_line__in_the_launchers_log_and_in_the_systems() -> None:
+    forged, escaped = "x\x1b[31m\nFORGED\r", "x\\x1b[31m\\nFORGED\\r\n"
+    console = create_console(LogFormat.CONSOLE, stream := io.StringIO())
+    console(ConsoleLine(subject="Worker/1", state="starting", text=forged))
+    console(ConsoleLine(text="first error\nsecond\x1b"))
+    assert stream.getvalue().endswith(f"{escaped}first error\nsecond\\x1b\n")
+
+    program = "import logging, quaestor_actors.actors.environment as e; e.log_to_stderr(); logging.warning('%s', {!r})"
+    ended = subprocess.run([sys.executable, "-c", program.format(forged)], capture_output=True, text=True, check=True)
+    assert ended.stderr.endswith(escaped)
+
+
 def test__member__has_its_fields_beside_the_message() -> None:
     (line,) = told(TreeChanged(members=(MEMBER,)))
     assert line.pop("time")[-5:-4] == "."
