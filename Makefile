@@ -65,11 +65,11 @@ test-lowest:
 
 # The guide and gevent need the group `programs`, which does not fit the lowest versions. tests/e2e/pool takes the
 # guide's steps.
-# The clients in Node.js and Go, the model of a pool and the core show nothing of these libraries. The tests of
+# The clients in Node.js and Go, the models of a pool and the core show nothing of these libraries. The tests of
 # tests/e2e/pool that are left out show nothing more of them than the others there.
 test-libraries: $(TEST_READY) $(GRPCURL)
 	$(BIN)/python -m $(PYTEST) -n $(shell expr $(CPUS) + 1) @tests/main_job.txt --deselect tests/e2e/guides \
-	  --deselect tests/unit/core $(patsubst %,--deselect tests/unit/client/test_%.py,node_client go_client pool_model gevent) \
+	  --deselect tests/unit/core $(patsubst %,--deselect tests/unit/client/test_%.py,node_client go_client pool_model supervised_pool_model gevent) \
 	  $(addprefix --deselect tests/e2e/pool/test_,demand.py health.py lost_paths.py http.py::test__first_example)
 	$(BIN)/python -m $(PYTEST_WITH_PROCESSES) -m "not long" $(LIBRARY_TESTS)
 
