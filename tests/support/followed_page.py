@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from testbed.cluster import ROOT
-from testbed.waiting import PATIENCE_S, wait_until
+from testbed.waiting import LONGEST_PAUSE_S, PATIENCE_S, wait_until
 
 GUIDES = ROOT / "docs" / "guides"
 LINES, COLUMNS = 50, 160
@@ -255,6 +255,8 @@ def _compared(in_shell: Shell, commands: list[str], outputs: list[str], *, expec
     deadline = time.monotonic() + PATIENCE_S
     while (numbers := numbers_in("\n".join(outputs), expected)) is None:
         assert time.monotonic() < deadline, f"{commands}: expected {expected}\nfound {chr(10).join(outputs)}"
+        # Without a pause, the commands take the processor from what they wait for.
+        time.sleep(LONGEST_PAUSE_S)
         outputs[:] = [
             type_in(in_shell, command) if READING.match(command) else output
             for command, output in zip(commands, outputs, strict=True)

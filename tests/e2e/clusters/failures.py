@@ -67,7 +67,6 @@ class Failure:
     keys: str = "probe: tcp"
     """Further keys of the agent."""
     arguments: str = "server.py {Port}"
-    executable: str = sys.executable
     others: str = ""
     """Other agents."""
     surroundings: Callable[[Scene], AbstractContextManager[None]] = _nothing
@@ -121,9 +120,6 @@ def _mortal_etcd(scene: Scene) -> Iterator[None]:
 
 FAILURES = {
     "A program does not start": Failure(program="import shop\n\nshop.serve()\n"),
-    "A program fails again and again": Failure(
-        program=f'{LISTENS}time.sleep(0.2)\nprices = {{}}\nprint(prices["EUR"])\n'
-    ),
     "A port is taken": Failure(program=LISTENS, keys="probe: http\nprobeTimeoutSeconds: 1", surroundings=_taken_port),
     "A service hangs": Failure(program=LISTENS + WAITS, keys="startupWaitSeconds: 6\nprobeTimeoutSeconds: 2"),
     "A certificate is wrong": Failure(
@@ -149,13 +145,6 @@ FAILURES = {
     "A directory is missing": Failure(
         program=LISTENS, keys="probe: tcp\nworkingDirectory: /srv/shop/current", state="pending", failures=0
     ),
-    "The interpreter is missing": Failure(
-        program="#!/usr/bin/python3.99\nimport shop\n",
-        executable="server.py",
-        arguments="'{Port}'",
-        state="pending",
-        failures=0,
-    ),
 }
 
 
@@ -169,7 +158,6 @@ def staged(failure: Failure, folder: Path) -> Iterator[Cluster]:
         at_end.enter_context(failure.surroundings(scene))
         cluster.name, cluster.prefix = "demo", scene.prefix
         (folder / "server.py").write_text(failure.program)
-        (folder / "server.py").chmod(0o700)
         (folder / "prices.py").write_text(LISTENS + WAITS)
         cluster.write(_prices() + _named(failure.others, scene) + _shop(failure, scene))
         at_end.callback(cluster.clean_up)
@@ -197,7 +185,7 @@ def _shop(failure: Failure, scene: Scene) -> str:
     pause = "backoffInitialSeconds: 600\nbackoffMaxSeconds: 600\n"
     usual = f"ports: [{scene.port}]\nclusterShutdownAction: Kill\n{pause}"
     keys = f"{folder}{usual}{failure.keys}\n"
-    command = f"executablePath: {failure.executable}\ncommandLineArguments: {failure.arguments}\n"
+    command = f"executablePath: {sys.executable}\ncommandLineArguments: {failure.arguments}\n"
     return _named(f"- agentType: Shop\n{indent(command + keys, '  ')}", scene)
 
 

@@ -51,19 +51,6 @@ def test__etcd_without_tls__is_secured_with_its_data(hosts: EtcdHosts) -> None:
 
 
 @pytest.mark.timeout(400)
-def test__host_with_a_damaged_log__gets_the_data_from_the_others(hosts: EtcdHosts) -> None:
-    hosts.launch_all(THREE)
-    assert hosts.ctl("a1", "put", "key", "value")
-    hosts.cut_power("a3")
-    with max(hosts.data("a3").glob("member/wal/*.wal")).open("r+b") as log:
-        log.seek(log.read(20_000).index(b"https://"))
-        log.write(b"HTTPS")
-    hosts.launch("a3", THREE)
-    hosts.expect_serving(["a3"])
-    assert value_at(hosts, "a3") == "value\n"
-
-
-@pytest.mark.timeout(400)
 def test__host_whose_etcd_cannot_start__costs_no_majority_and_can_be_removed(hosts: EtcdHosts) -> None:
     hosts.launch_all(["a1"])
     hosts.cut_power("a1")

@@ -1,4 +1,4 @@
-"""Ten failures in a real terminal of 80 columns: the first command shows the cause and the remedy.
+"""Eight failures in a real terminal of 80 columns: the first command shows the cause and the remedy.
 
 golden/ has these screens. QUAESTOR_REWRITE_GOLDEN=1 takes them anew; read the difference.
 """

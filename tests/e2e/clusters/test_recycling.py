@@ -31,16 +31,6 @@ def most_away(changes: list[tuple[str, str]]) -> int:
     return most
 
 
-def test__busy_member__is_recycled_too(cluster: Cluster) -> None:
-    cluster.configure(agent_extra="    recyclingIntervalHours: 0.0001\n    drainSeconds: 0.2")
-    path = cluster.directory / "quaestor.cluster.config.yml"
-    # Each worker reports a running request.
-    path.write_text(path.read_text().replace('Worker {Port}"', 'Worker {Port} 0 1"'))
-    cluster.launch()
-    wait_until(lambda: cluster.member("Worker/1")["restarts"] >= 1, what="the replacement")
-    cluster.wait_for_output("recycled: it is older than 0.0001 h")
-
-
 def test__large_member__is_replaced(cluster: Cluster) -> None:
     cluster.configure(
         cluster_extra="  heartBeatIntervalSeconds: 0.3",

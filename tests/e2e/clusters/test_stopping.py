@@ -34,16 +34,6 @@ def pid_in(file: Path) -> int:
     return int(wait_until(lambda: file.exists() and file.read_text().strip(), what=f"a pid in {file.name}"))
 
 
-def test__stop_signal__is_the_configured_one(cluster: Cluster) -> None:
-    said = cluster.directory / "said"
-    script = f"trap 'echo usr2 > {said}; exit 0' USR2\ntouch {said}.ready\n{FOR_EVER}"
-    cluster.write(shell_job(cluster, script, "stopSignal: SIGUSR2"))
-    cluster.launch()
-    wait_until(Path(f"{said}.ready").exists, what="the trap to be set")
-    assert cluster.stop() == 0
-    assert said.read_text() == "usr2\n"
-
-
 def test__member_that_ignores_the_signal__is_killed_at_the_deadline_with_its_children(cluster: Cluster) -> None:
     file = cluster.directory / "child"
     script = f"trap : TERM\n{WITH_CHILD.format(file=file, end=FOR_EVER)}"

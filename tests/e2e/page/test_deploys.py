@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from e2e.page.browser import confirm, opened, press
 from playwright.sync_api import Browser, Page, expect
-from testbed.shop import Shop, running_shop, service, sleepers
+from testbed.shop import Shop, running_shop, service
 
 pytestmark = pytest.mark.long
 
@@ -118,21 +118,3 @@ def test__several_hosts__change_one_after_the_other_and_all_go_back(page: Page, 
     confirm(page, "Roll back")
     expect(page.locator("#notices")).to_contain_text("Roll back: done")
     assert [number for number, _ in in_force(shop)] == [3, 3]
-
-
-def test__difference__has_release_links_and_tells_headers_from_lines(browser: Browser, tmp_path: Path) -> None:
-    first = {"number": 1, "former": None, "files": ["/srv/current/a.yml"], "links": {"/srv/current": "one"}}
-    second = first | {"number": 2, "former": 1, "links": {"/srv/current": "two"}}
-    lines = ["--- /srv/current/old.yml", "+++ /dev/null", "@@ -1,2 +0,0 @@", "--- a comment", "-a: 1"]
-    script = """async ([document, entries]) => {
-      const { buildDifference } = await import("./page/difference.js");
-      const views = [buildDifference(document, entries)].flat().filter(Boolean);
-      return views.map((each) => [each.props.class, ...each.children]);
-    }"""
-    with running_shop(tmp_path, sleepers(1)) as shop, opened(browser, shop.url) as page:
-        document = {"difference": lines, "entries": [second]}
-        assert page.evaluate(script, [document, [first, second]]) == [
-            *(["file", "/srv/current"], ["removed", "-one"], ["added", "+two"]),
-            *(["file", "old.yml"], ["muted", lines[2]], ["removed", lines[3]], ["removed", lines[4]]),
-        ]
-        assert page.evaluate(script, [document, [second]]) == [["empty", "The history no longer has configuration 1."]]

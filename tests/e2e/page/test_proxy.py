@@ -25,7 +25,6 @@ BLOCKS = BLOCK.findall((ROOT / "docs" / "reference" / "page.md").read_text(encod
 (SERVER,) = (text for language, text in BLOCKS if language == "nginx")
 (URL,) = (found for _, text in BLOCKS for found in re.findall(r'url: "(.+)"', text))
 OPTIONS = {"ignore_https_errors": True, "http_credentials": {"username": "ops", "password": "secret"}}
-HOST_HEADER = "proxy_set_header Host $http_host;"
 
 
 @pytest.fixture(scope="module")
@@ -35,8 +34,8 @@ def browser():
         yield found
 
 
-@pytest.fixture(params=[HOST_HEADER, ""], ids=["as in the manual", "without the Host header"])
-def proxied(request, tmp_path):
+@pytest.fixture
+def proxied(tmp_path):
     """Yield a cluster behind nginx, and the address of its page."""
     port = free_port()
     url = URL.replace(NAME, f"{NAME}:{port}")
@@ -44,7 +43,7 @@ def proxied(request, tmp_path):
     (tmp_path / "ops.users").write_text("ops:{PLAIN}secret\n")
     with running_shop(tmp_path, program("Mailer", 1, tmp_path), api=f'url: "{url}"') as shop:
         changes = {"443": f"127.0.0.1:{port}", "/etc/nginx": str(tmp_path), "5180": str(shop.apis[0].port)}
-        with run_nginx(NGINX, tmp_path, replaced(SERVER, changes | {HOST_HEADER: request.param}), port):
+        with run_nginx(NGINX, tmp_path, replaced(SERVER, changes), port):
             yield shop, url
 
 

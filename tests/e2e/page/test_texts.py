@@ -163,3 +163,20 @@ def test__browser__refuses_markup_from_a_text(browser: Browser, shop: Shop) -> N
         page.goto(shop.url)
         refusal = page.evaluate("() => { try { document.body.innerHTML = '<b>' } catch (error) { return error.name } }")
         assert refusal == "TypeError"
+
+
+def test__difference__has_release_links_and_tells_headers_from_lines(page: Page) -> None:
+    first = {"number": 1, "former": None, "files": ["/srv/current/a.yml"], "links": {"/srv/current": "one"}}
+    second = first | {"number": 2, "former": 1, "links": {"/srv/current": "two"}}
+    lines = ["--- /srv/current/old.yml", "+++ /dev/null", "@@ -1,2 +0,0 @@", "--- a comment", "-a: 1"]
+    script = """async ([document, entries]) => {
+      const { buildDifference } = await import("./page/difference.js");
+      const views = [buildDifference(document, entries)].flat().filter(Boolean);
+      return views.map((each) => [each.props.class, ...each.children]);
+    }"""
+    document = {"difference": lines, "entries": [second]}
+    assert page.evaluate(script, [document, [first, second]]) == [
+        *(["file", "/srv/current"], ["removed", "-one"], ["added", "+two"]),
+        *(["file", "old.yml"], ["muted", lines[2]], ["removed", lines[3]], ["removed", lines[4]]),
+    ]
+    assert page.evaluate(script, [document, [second]]) == [["empty", "The history no longer has configuration 1."]]

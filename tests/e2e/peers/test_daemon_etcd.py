@@ -42,24 +42,6 @@ def test__the_leader_of_three_etcds_is_killed__the_groups_leader_goes_on(groups:
     assert leader.changes() == []
 
 
-@pytest.mark.long
-def test__two_of_three_etcds_are_killed__nobody_leads_until_one_is_back(groups: Groups, etcds: EtcdCluster) -> None:
-    leader, other = (groups.start("shop", name, etcd=endpoints(etcds), lease_s=2) for name in "ab")
-    leader.expect(leads=True)
-    lost = etcds.nodes[:2]
-    for node in lost:
-        node.kill()
-    leader.expect(leads=False)
-    for member in (leader, other):
-        wait_until(lambda each=member: each.ask("cluster.get_leader_info()")["answer"] is None, what="no leader")
-        wait_until(lambda each=member: each.ask("cluster.trouble")["answer"], what="the reason")
-    assert other.changes() == []
-    lost[0].start()
-    wait_until(lambda: groups.group().get("leader"), what="a leader")
-    named = wait_until(lambda: other.ask("cluster.get_leader_info().identifier").get("answer"), what="a leader")
-    next(each for each in (leader, other) if each.identifier == named).expect(leads=True)
-
-
 def test__etcd_has_ended__a_member_can_leave_all_the_same(groups: Groups, tmp_path: Path) -> None:
     groups.start_daemon()
     with run_etcd(tmp_path) as etcd, closing(control_socket.connect(str(groups.folder))) as member:

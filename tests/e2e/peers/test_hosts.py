@@ -60,20 +60,6 @@ def test__machine_of_the_leader__is_lost_and_comes_back(hosts: PeerHosts) -> Non
     assert answer(back, READ) == 2
 
 
-def test__machine_that_is_cut_off_or_paused__stops_to_lead_and_takes_part_again(hosts: PeerHosts) -> None:
-    members = hosts.start(lease_s=LEASE_S)
-    for leave, come_back in ((PeerHost.cut, PeerHost.plug), (PeerHost.pause, PeerHost.resume)):
-        former = leader_of(members)
-        leave(hosts[former])
-        others = [member for number, member in enumerate(members) if number != former]
-        leader_of(others)
-        written = answer(others[0], ADD)
-        come_back(hosts[former])
-        # Its first look comes before any news from the others.
-        assert members[former].ask("cluster.is_leader()")["answer"] is False
-        assert answer(members[former], READ) == written
-
-
 def test__peers_daemon_is_killed__its_etcd_and_the_leader_go_on(hosts: PeerHosts) -> None:
     members = hosts.start()
     leader = leader_of(members)

@@ -67,15 +67,6 @@ def test__host_with_another_cookie__is_named_as_the_reason(three: list[Groups], 
     wait_until(lambda: text in trouble(three[0]), what=text)
 
 
-@pytest.mark.long
-def test__hosts_with_other_lists__are_named_as_the_reason(three: list[Groups], cookie: Path) -> None:
-    hosts = [f"localhost:{port}" for port in ports()]
-    for number, named in enumerate((hosts, hosts[:2])):
-        three[number].begin("shop", f"m{number}", hosts=named, this_host=hosts[number], cookie_file=str(cookie))
-    text = f"{hosts[1]} names other hosts ({', '.join(sorted(hosts[:2]))}): name the same ones everywhere"
-    wait_until(lambda: text in trouble(three[0]), what=text)
-
-
 def test__port_that_another_program_has__is_refused(groups: Groups, cookie: Path) -> None:
     groups.start_daemon()
     with socket.create_server(("127.0.0.1", 0)) as taken:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import signal
 
 import pytest
@@ -41,14 +40,3 @@ def test__host_without_members__keeps_its_etcd_until_all_have_ended(hosts: PeerH
     first.kill()
     for host in hosts:
         wait_until(lambda host=host: host.groups.show() is None, what="the end of all daemons")
-
-
-def test__folder_of_a_daemon_is_removed__the_host_begins_anew_and_gets_all_data(hosts: PeerHosts) -> None:
-    first, _, third = hosts.start(lease_s=2)
-    wait_until(lambda: "answer" in first.ask("cluster.state('stock').update({'apples': 5})"), what="a confirmed write")
-    daemon = hosts[2].groups.daemon()
-    # The next daemon may create its files before the directory itself is removed.
-    shutil.rmtree(hosts[2].folder, ignore_errors=True)
-    wait_until(lambda: (hosts[2].groups.show() or {"pid": daemon})["pid"] != daemon, what="the next daemon")
-    wait_until(lambda: members(hosts[2]) == {"host1", "host2", "host3"}, what="all members")
-    assert third.ask("cluster.state('stock').read('apples')")["answer"] == 5

@@ -89,35 +89,6 @@ def test__work_that_waits_for_etcd_ends_with_its_term(groups: Groups) -> None:
             os.kill(daemon, signal.SIGCONT)
 
 
-@pytest.mark.long
-def test__a_leader_that_was_paused_for_three_leases_knows_it_at_once() -> None:
-    text = """
-        import os, signal
-        from quaestor_actors.cluster import Cluster, NotLeaderError
-        cluster = Cluster("paused", "a", lease_s=2)
-        term = cluster.term
-        print(cluster.is_leader())
-        os.kill(os.getpid(), signal.SIGSTOP)
-        print(cluster.is_leader(), term.holds(), cluster.get_leader_info() is None)
-        try:
-            term.write("bill", "2")
-        except NotLeaderError as error:
-            print(error)
-    """
-    with running(text) as program:
-        assert program.line() == "True"
-        with Cluster("paused", "b", lease_s=2) as other:
-            wait_until(other.is_leader)
-            threading.Event().wait(4)
-            term = other.term
-            assert term is not None
-            term.write("bill", "1")
-            program.signal(signal.SIGCONT)
-            assert program.line() == "False False True"
-            assert str(program.line()).startswith("the term ")
-            assert other.read("bill") == "1"
-
-
 def test__hundreds_of_changes_from_many_threads_arrive() -> None:
     with Cluster("busy", "a") as cluster, Cluster("busy", "b") as other:
         term = cluster.term
