@@ -62,6 +62,7 @@ COMMANDS = {
     "logs": Subcommand("logs:logs", "Show or search the output of members.", HelpSection.INSPECT),
     "explain": Subcommand("explain:explain", "Show why a member is in its state, and what to do.", HelpSection.INSPECT),
     "events": Subcommand("events:events", "Show the events of a running or stopped cluster.", HelpSection.INSPECT),
+    "calls": Subcommand("calls:calls", "Show the ended, running and waiting calls of services.", HelpSection.INSPECT),
     "top": Subcommand("top:top", "Watch the members, with CPU, memory and load.", HelpSection.INSPECT),
     "tree": Subcommand("status:tree", "Show the actors and members as a tree.", HelpSection.INSPECT),
     "hosts": Subcommand("hosts:hosts", "Show the hosts of a cluster.", HelpSection.INSPECT),

@@ -19,7 +19,7 @@ from quaestor_actors.util.process_stat import TICKS_PER_S, read_stat
 HANDOVER_COMMANDS = frozenset(
     {
         *("api", "drain", "events", "explain", "history", "hosts", "logs", "restart", "scale", "start", "status"),
-        *("signal", "silence", "stop", "tree", "xds"),
+        *("calls", "signal", "silence", "stop", "tree", "xds"),
     }
 )
 """The commands that can be delegated to a launcher, because they finish soon and never prompt."""

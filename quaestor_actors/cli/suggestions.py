@@ -91,6 +91,7 @@ OTHER_TOOLS_COMMANDS_BY_HINT = {
     "logs are rotated without a command: `logMaxMegabytes` sets their size": (
         "clear flush logrotate reloadlogs reloadlogssilently rotate clean prune truncate"
     ),
+    "`quaestor calls` shows single calls": "requests queue slowlog",
     "`quaestor events` shows what has happened": "journal journalctl event audit changes",
     "`quaestor explain MEMBER` shows the state of a member, the reason, and what to do": (
         "inspect why reason detail details desc"

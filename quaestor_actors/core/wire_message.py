@@ -18,7 +18,7 @@ from quaestor_actors.util.data_classes import dataclass
 PROTOCOL_VERSIONS_CAPABILITY = "Quaestor Protocol"
 """The name of the Thespian capability in which a host announces its range of protocol versions."""
 
-OLDEST_PROTOCOL_VERSION, NEWEST_PROTOCOL_VERSION = 3, 3
+OLDEST_PROTOCOL_VERSION, NEWEST_PROTOCOL_VERSION = 3, 4
 """The oldest and the newest version of the protocol between hosts that this code understands.
 
 Increase the newest version for any change to a message, except for adding a field that has a default.

@@ -12,6 +12,7 @@ from types import ModuleType, UnionType
 from typing import Any, Union, get_args, get_origin, is_typeddict
 
 from quaestor_actors.operations.views import (
+    calls,
     command_documents,
     events,
     history,
@@ -49,6 +50,7 @@ DOCUMENTS: Mapping[str, type] = {
     "silence": status_documents.SilenceCommandDocument,
     "status": report_documents.StatusDocument,
     "top": top.TopDocument,
+    "call-log": calls.CallLogDocument,
     "calls": documents.CallHistoryDocument,
     "usage": documents.UsageHistoryDocument,
     "version": command_documents.VersionsDocument,

@@ -13,6 +13,7 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.messages.balancer import BalancerChanged, ListXdsClients, StartBalancer
+from quaestor_actors.actors.messages.calls import CallsReply, LiveCallsRequest
 from quaestor_actors.actors.messages.hosts import ForwardedRequest
 from quaestor_actors.actors.messages.loads import ALL_EJECTED_ADDRESSES, LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.offers import AskPools, OffersReply, OffersRequest
@@ -28,6 +29,7 @@ from quaestor_actors.adapters.balancing.balancer import (
     Notice,
 )
 from quaestor_actors.adapters.machine.descriptors import PollableQueue
+from quaestor_actors.adapters.records.call_log import encode_call
 from quaestor_actors.core.balancing.live_view import LocationOffered, LocationWithheld, OfferStatus
 from quaestor_actors.core.balancing.traffic import LocationEjected, LocationRestored
 from quaestor_actors.core.location import Registration, join_address
@@ -70,6 +72,8 @@ class BalancerActor(ProcessActor):
                 self._on_registry_changed(message)
             case ForwardedRequest(request=LoadsRequest() as request):
                 self.send(message.reply_to, self._build_loads_reply(request))
+            case ForwardedRequest(request=LiveCallsRequest() as request):
+                self.send(message.reply_to, self._build_calls_reply(request))
             case ListXdsClients():
                 self._list_xds_clients(message)
             case OffersRequest():
@@ -93,6 +97,7 @@ class BalancerActor(ProcessActor):
             message.spec,
             number=message.frontend_number,
             directory=message.directory,
+            log_directory=message.log_directory,
             on_notice=self._post_notice,
             on_crash=self._notices.post,
             queue_balancers=message.queue_balancers,
@@ -154,6 +159,17 @@ class BalancerActor(ProcessActor):
             loads=self._list_loads(request),
             queues=self._balancer.measure_queues(),
             services=tuple(each for each in services if each["trouble"] or not request.needs_only_ejected),
+        )
+
+    def _build_calls_reply(self, request: LiveCallsRequest) -> CallsReply:
+        query = request.query
+        services = (query.services or self._queued) if query.count else ()
+        calls = query.select(call for service in set(services) for call in self._balancer.list_calls(service))
+        return CallsReply(
+            request_id=request.request_id,
+            lines=tuple(map(encode_call, calls)),
+            queued_services=tuple(self._queued),
+            losses=self._balancer.list_log_losses(),
         )
 
     def _list_loads(self, request: LoadsRequest) -> tuple[LoadView, ...]:

@@ -17,6 +17,7 @@ from thespian.actors import ActorAddress, ActorSystemConventionUpdate
 from quaestor_actors.actors.base import Mailbox, ProcessActor, TreeActor
 from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.actors.hosts import record_replies
+from quaestor_actors.actors.messages.calls import CallsReply, EndedCallsRequest
 from quaestor_actors.actors.messages.configuration import ConfigurationReply
 from quaestor_actors.actors.messages.hosts import (
     ALL_HOSTS_WILDCARD,
@@ -105,7 +106,7 @@ class HostsActor(ProcessActor):
         self._held: list[tuple[HostsRequest, ActorAddress, float]] = []
         """The requests that wait for a change, each with the address for its reply, and its deadline."""
 
-    def receive(self, message: Any, sender: ActorAddress) -> None:  # noqa: C901 - a table
+    def receive(self, message: Any, sender: ActorAddress) -> None:  # noqa: C901, PLR0912 - a table
         match message:
             case StartHosts():
                 self._start(message, sender)
@@ -117,6 +118,8 @@ class HostsActor(ProcessActor):
                 self._forward(request, message.reply_to)
             case ForwardedRequest(request=EventsRequest() | OutputRequest() as request):
                 self._send_records(request, message.reply_to)
+            case ForwardedRequest(request=EndedCallsRequest() as request):
+                self._searches.start(request, message.reply_to)
             case ForwardedRequest(request=FindActorOnOtherHosts() as request):
                 self._find_actor(request, message.reply_to)
             case ForwardedRequest(request=OffersRequest() as request):
@@ -135,6 +138,7 @@ class HostsActor(ProcessActor):
                 | OffersReply()
                 | EventsReply()
                 | OutputReply()
+                | CallsReply()
                 | FindActorReply()
                 | XdsClientsReply()
                 | ObservationReply()
@@ -431,14 +435,14 @@ class HostsActor(ProcessActor):
 
 
 class _Searches:
-    """Searches the members' output for other hosts, on threads, so that the actor never waits for one."""
+    """Searches the members' output and the log of calls for other hosts, on threads, so the actor never waits."""
 
     def __init__(self, actor: TreeActor, runtime_directory: Path, log_directory: Path) -> None:
         self._actor, self._runtime_directory, self._log_directory = actor, runtime_directory, log_directory
         self._running_count = 0
         self._replies = Mailbox(actor, self._send_reply)
 
-    def start(self, request: OutputRequest, reply_to: ActorAddress) -> None:
+    def start(self, request: OutputRequest | EndedCallsRequest, reply_to: ActorAddress) -> None:
         if self._running_count >= MAX_CONCURRENT_SEARCHES:
             busy = f"{MAX_CONCURRENT_SEARCHES} searches are running there; try again when one has ended"
             self._actor.send(reply_to, _build_refusal(request, busy))
@@ -453,8 +457,10 @@ class _Searches:
         else:
             self._running_count += 1
 
-    def _answer(self, request: OutputRequest, secrets: frozenset[str]) -> OutputReply:
+    def _answer(self, request: OutputRequest | EndedCallsRequest, secrets: frozenset[str]) -> OutputReply | CallsReply:
         try:
+            if isinstance(request, EndedCallsRequest):
+                return record_replies.search_call_log(self._log_directory, request)
             return record_replies.search_output(self._log_directory, request, secrets)
         except (QuaestorError, OSError) as error:
             return _build_refusal(request, str(error))
@@ -462,12 +468,14 @@ class _Searches:
             self._actor.log.exception("a search has failed")
             return _build_refusal(request, f"this is a bug in quaestor: {type(error).__name__}")
 
-    def _send_reply(self, addressed: tuple[ActorAddress, OutputReply]) -> None:
+    def _send_reply(self, addressed: tuple[ActorAddress, OutputReply | CallsReply]) -> None:
         self._running_count -= 1
         self._actor.send(*addressed)
 
 
-def _build_refusal(request: OutputRequest, reason: str) -> OutputReply:
+def _build_refusal(request: OutputRequest | EndedCallsRequest, reason: str) -> OutputReply | CallsReply:
+    if isinstance(request, EndedCallsRequest):
+        return CallsReply(request_id=request.request_id, refusal=reason)
     return OutputReply(request_id=request.request_id, outputs=(), unknown=(), is_selected=True, refusal=reason)
 
 

@@ -1,4 +1,4 @@
-"""Answers requests for a host's events and for the log output of its members.
+"""Answers requests for a host's events, its ended calls, and the log output of its members.
 
 A request names members, agents and actors, but never a file, so only the cluster's own files can be read.
 `MAX_REPLY_PAGE_BYTES` limits the events and the output in one reply.
@@ -13,11 +13,13 @@ from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
+from quaestor_actors.actors.messages.calls import CallsReply, EndedCallsRequest
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, MemberOutput, OutputReply, OutputRequest
 from quaestor_actors.adapters.output.log_parts import LogLineQuery, read_lines_in_order
 from quaestor_actors.adapters.output.member_output import LogTailReader, OutputPosition, TimedLine, find_log_paths
 from quaestor_actors.adapters.output.newest_output import OutputSelection, collect_newest_output, find_unread_files
 from quaestor_actors.adapters.output.search_process import SearchProcess
+from quaestor_actors.adapters.records.call_log import encode_call, search_calls
 from quaestor_actors.adapters.records.event_log import EventLogReader, list_logs_written_since
 from quaestor_actors.adapters.records.event_selection import select_new_events
 from quaestor_actors.core.hosts import selector
@@ -94,6 +96,14 @@ def search_output(directory: Path, request: OutputRequest, secrets: frozenset[st
     return OutputReply(
         request_id=request.request_id, outputs=outputs, unknown=chosen.unknown_selectors, is_selected=True
     )
+
+
+def search_call_log(directory: Path, request: EndedCallsRequest) -> CallsReply:
+    """This may take seconds, and raises an `OSError` if the log cannot be read."""
+    offset_s = _clock_offset_s(request.asked_at)
+    calls, positions = search_calls(directory, request.query.shift(-offset_s), dict(request.positions))
+    lines = tuple(encode_call(each._replace(at=each.at + offset_s)) for each in calls)
+    return CallsReply(request_id=request.request_id, lines=lines, positions=tuple(positions.items()))
 
 
 def mask_output(reply: OutputReply, secrets: Iterable[str]) -> OutputReply:

@@ -23,6 +23,7 @@ class StartBalancer:
     """From 1 to `spec.frontends`."""
     directory: Path
     """Where the frontends find each other."""
+    log_directory: Path | None = None
     is_alone: bool = False
     """There is no store, so no other balancer has its members."""
     queue_balancers: tuple[str, ...] = ()

@@ -39,7 +39,9 @@ from quaestor_actors.adapters.connections.server_connection import Credentials
 from quaestor_actors.adapters.connections.tls import load_channel_credentials
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming
 from quaestor_actors.adapters.health.location_watch import LocationWatch
+from quaestor_actors.adapters.records.call_log import CallLogWriter, Loss
 from quaestor_actors.adapters.records.counter_file import MetricCounterFile
+from quaestor_actors.core.balancing.call_record import CallRecord
 from quaestor_actors.core.balancing.ejection import MemberErrorStats
 from quaestor_actors.core.balancing.live_view import (
     ConnectLocation,
@@ -127,6 +129,7 @@ class BalancerServer:
     Args:
         number: Among the `spec.frontends` that share the port, from 1.
         directory: Where those find each other, and count their requests and calls. Only the user may enter it.
+        log_directory: Where the log of calls is written.
         on_notice: Called on the loop; must not block.
         on_crash: Called on the loop. The owner must then end its process.
         ranking: Replaces the one that `spec` names.
@@ -139,6 +142,7 @@ class BalancerServer:
         *,
         number: int = 1,
         directory: Path | None = None,
+        log_directory: Path | None = None,
         on_notice: Callable[[Notice], None],
         on_crash: Callable[[BaseException], None],
         ranking: Ranking | None = None,
@@ -151,6 +155,7 @@ class BalancerServer:
             exchange = HandOutExchange(directory, number=number, count=spec.frontends)
         ranking = ranking or load_ranking_or_default(spec, seed=number - 1)
         counter = MetricCounterFile(directory / name_discovery_file(number) if directory else None)
+        self._call_log = CallLogWriter(log_directory) if log_directory and spec.queued_services else None
         self._engine = _Engine(
             spec,
             self._loop,
@@ -160,6 +165,7 @@ class BalancerServer:
             counter=counter,
             # All frontends know the same calls.
             tally_directory=directory if number == 1 else None,
+            call_log=self._call_log,
             queue_balancers=queue_balancers,
         )
 
@@ -177,6 +183,8 @@ class BalancerServer:
         except BaseException:
             self._loop.stop()
             raise
+        if self._call_log is not None:
+            self._call_log.start()
         return self._port
 
     def set_registrations(self, registrations: Iterable[Registration]) -> None:
@@ -201,6 +209,8 @@ class BalancerServer:
         if self._loop.is_running:
             self._loop.call(self._engine.close()).result()
             self._loop.stop()
+        if self._call_log is not None:
+            self._call_log.close()
 
     # These do not wait for the loop
 
@@ -218,6 +228,12 @@ class BalancerServer:
 
     def report_services(self, *, with_holders: bool = False, history_of: str = "") -> list[ServiceReport]:
         return self._engine.tallies.report(self._engine.queues, with_holders=with_holders, history_of=history_of)
+
+    def list_calls(self, service: str) -> list[CallRecord]:
+        return self._engine.queues.list_calls(service)
+
+    def list_log_losses(self) -> tuple[Loss, ...]:
+        return () if self._call_log is None else self._call_log.list_losses()
 
     def list_unused_addresses(self) -> frozenset[str]:
         """Return those of the locations that are ejected or withheld."""
@@ -241,7 +257,7 @@ class BalancerServer:
 class _Engine:
     """The frontend's `Discovery`, and the `LoadListener` of the load watch."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - its owner makes the parts that have files
         self,
         spec: BalancerSpec,
         loop: LoopThread,
@@ -251,6 +267,7 @@ class _Engine:
         exchange: HandOutExchange | None,
         counter: MetricCounterFile,
         tally_directory: Path | None,
+        call_log: CallLogWriter | None,
         queue_balancers: Sequence[str],
     ) -> None:
         self._spec, self._loop, self._exchange, self._on_notice = spec, loop, exchange, on_notice
@@ -264,6 +281,7 @@ class _Engine:
         self._share_timer: asyncio.TimerHandle | None = None
         queued = spec.queued_services
         self.tallies = ServiceTallies(tally_directory, queued=queued, view=lambda: self.view, traffic=self.traffic)
+        self._call_log = call_log
         self._sample_timer: asyncio.TimerHandle | None = None
         self._has_registrations = False
         self._unchecked: set[Registration] = set()
@@ -306,7 +324,7 @@ class _Engine:
             traffic=self.traffic,
             on_client=self._start_ticks,
             on_traffic=self._publish_shares,
-            on_ended=self.tallies.count_calls,
+            on_ended=self._on_calls_ended,
             on_demand=lambda service: on_notice(MembersWanted(service)),
             poll_load=self._load_watch.poll_now,
             post=loop.post,
@@ -512,6 +530,11 @@ class _Engine:
         else:
             effects = self.traffic.forget_member(registration, now=now)
         self._publish_shares(effects)
+
+    def _on_calls_ended(self, service: str, calls: Sequence[CallRecord]) -> None:
+        self.tallies.count_calls(service, calls)
+        if self._call_log is not None:
+            self._call_log.add(service, calls)
 
     def _on_polled_report(self, report: ClientReport) -> None:
         # Channels of 0.4.0 report the same calls to the queue.

@@ -61,7 +61,10 @@ class EventLog:
         """Append all of them, or none and raise an OSError."""
         boot, booted_at = _read_boot_tag(), round(_read_boot_time(), 1)
         documents = ({**encode_event(event), "boot": boot, "booted": booted_at} for event in events)
-        data = "".join(json.dumps(document, separators=(",", ":")) + "\n" for document in documents).encode()
+        self.append_lines("".join(json.dumps(each, separators=(",", ":")) + "\n" for each in documents).encode())
+
+    def append_lines(self, data: bytes) -> None:
+        """Append all these whole lines, or none and raise an OSError."""
         if not data:
             return
         flags = os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC

@@ -141,6 +141,11 @@ class TokenResponseFilter:
         is_own = any(map(self._owns_agent, _as_texts(document["agents"])))
         return self._filter_response(document, "service", "samples", agents=self._select_agents) if is_own else None
 
+    def _filter_call_log(self, document: Document) -> Document:
+        # Only the services of the token's agents were searched. Another agent may offer one of them, too.
+        calls = (each for each in _as_objects(document["calls"]) if self._may_see_call(each))
+        return self._filter_response(document, calls=lambda _: list(map(self._redact_fields, calls)))
+
     def _filter_outcome(self, document: Document) -> Document:
         return self._filter_response(document, "progress", members=self._select_by("member", self._owns_member))
 
@@ -154,6 +159,7 @@ class TokenResponseFilter:
         return _keep_fields(document, *_COMMON_FIELDS, *kept, error=self._cut, remarks=self._redact, **rules)
 
     FILTERS: ClassVar[Mapping[str, Callable[[TokenResponseFilter, Document], Document | None]]] = {
+        "call-log": _filter_call_log,
         "calls": _filter_calls,
         "change": _filter_outcome,
         "error": _filter_response,
@@ -276,6 +282,9 @@ class TokenResponseFilter:
 
     def _owns_actor(self, name: str) -> bool:
         return (found := _ACTOR_NAME.fullmatch(name)) is not None and self._owns_agent(found[1])
+
+    def _may_see_call(self, call: Document) -> bool:
+        return call["member"] is None or self._owns_member(_get_text(call, "member"))
 
     def _owns_event(self, event: Document) -> bool:
         # The cluster, a host or a group may have the name of an agent.

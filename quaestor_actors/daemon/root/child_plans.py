@@ -444,6 +444,7 @@ class ChildPlans:
             is_alone=not self.spec.stores,
             queue_balancers=actor_settings.list_queue_balancers(self.spec),
             directory=self.start.state_directory,
+            log_directory=self.start.log_directory,
         )
 
     def _start_metrics(self, identity: ActorIdentity) -> StartMetrics:

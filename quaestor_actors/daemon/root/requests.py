@@ -8,6 +8,7 @@ from dataclasses import replace
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.messages.balancer import ListXdsClients
+from quaestor_actors.actors.messages.calls import CallsReply, EndedCallsRequest, LiveCallsRequest
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
 from quaestor_actors.actors.messages.hosts import (
     ForwardedRequest,
@@ -73,13 +74,15 @@ def forward_to_launcher(
 
 
 def forward_to_hosts(
-    root: RootContext, request: HostsRequest | EventsRequest | OutputRequest, sender: ActorAddress
+    root: RootContext, request: HostsRequest | EventsRequest | OutputRequest | EndedCallsRequest, sender: ActorAddress
 ) -> None:
     """Forward a request that concerns other hosts, or comes from one."""
     if (hosts := root.children.find_address(HOSTS)) is not None:
         root.send(hosts, ForwardedRequest(request=request, reply_to=sender))
     elif isinstance(request, HostsRequest):
         root.send(sender, HostsReply(request_id=request.request_id))
+    elif isinstance(request, EndedCallsRequest):
+        root.send(sender, CallsReply(request_id=request.request_id, refusal="the actor that reads them is restarting"))
 
 
 def forward_to_observer(root: RootContext, request: ObservationRequest | UsageRequest, sender: ActorAddress) -> None:
@@ -102,6 +105,15 @@ def ask_for_xds_clients(root: RootContext, request: XdsClientsRequest, sender: A
         root.send(first, ask)
     else:
         root.send(sender, XdsClientsReply(request_id=request.request_id, clients=()))
+
+
+def ask_for_live_calls(root: RootContext, request: LiveCallsRequest, sender: ActorAddress) -> None:
+    # A balancer with queues has one frontend.
+    if running := root.children.list_addresses(root.plans.balancers):
+        root.send(running[0], ForwardedRequest(request=request, reply_to=sender))
+    else:
+        refusal = "the balancer does not run" if root.plans.balancers else ""
+        root.send(sender, CallsReply(request_id=request.request_id, refusal=refusal))
 
 
 def ask_for_loads(root: RootContext, request: LoadsRequest, sender: ActorAddress) -> None:

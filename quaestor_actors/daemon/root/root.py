@@ -24,6 +24,7 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentChanged, ConfigureAgent, RegistryAvailable
 from quaestor_actors.actors.messages.balancer import BalancerChanged
+from quaestor_actors.actors.messages.calls import EndedCallsRequest, LiveCallsRequest
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest, DeployClaim, RecordDeployRequest
 from quaestor_actors.actors.messages.hosts import (
     ConfigureHosts,
@@ -204,7 +205,9 @@ class RootSupervisor(RootContext):
                 requests.ask_for_loads(self, message, sender)
             case XdsClientsRequest():
                 requests.ask_for_xds_clients(self, message, sender)
-            case HostsRequest() | EventsRequest() | OutputRequest():
+            case LiveCallsRequest():
+                requests.ask_for_live_calls(self, message, sender)
+            case HostsRequest() | EventsRequest() | OutputRequest() | EndedCallsRequest():
                 requests.forward_to_hosts(self, message, sender)
             case ObservationRequest() | UsageRequest():
                 requests.forward_to_observer(self, message, sender)

@@ -24,6 +24,7 @@ from quaestor_actors.core.hosts.near_names import find_nearest_name
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, QuaestorError
 from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.remarks import collect_remarks
+from quaestor_actors.web.api.call_operations import OPERATIONS as CALLS
 from quaestor_actors.web.api.guards import RequestGuard, authenticate
 from quaestor_actors.web.api.host_operations import OPERATIONS as MAINTENANCE
 from quaestor_actors.web.api.openapi import OPERATIONS as DESCRIPTION
@@ -49,6 +50,7 @@ OPERATIONS: tuple[ApiOperation, ...] = (
     *SILENCES,
     *STREAMS,
     *OVERVIEW,
+    *CALLS,
     *DESCRIPTION,
 )
 

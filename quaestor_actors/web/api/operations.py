@@ -62,6 +62,7 @@ class ParameterValues(TypedDict, total=False):
     """The parsed or default values of a request. It has exactly the parameters of its operation, but for `select`."""
 
     agent: str
+    caller: str
     canary: str
     comment: str
     count: int
@@ -75,15 +76,19 @@ class ParameterValues(TypedDict, total=False):
     health: bool
     host: str
     hosts: tuple[str, ...]
+    id: str
     ignore_case: bool
     limit: int | None
     lines: int | None
+    min_duration: float
     number: int | None
+    result: tuple[str, ...]
     rollback: bool
     rolling: bool
     service: tuple[str, ...]
     signal: str
     since: ParsedTime | None
+    slowest: bool
     style: OutputStyle
     until: ParsedTime | None
     wait: float

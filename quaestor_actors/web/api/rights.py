@@ -73,6 +73,19 @@ def limit_to_logs(request: ApiRequest) -> tuple[str, ...]:
     return limit_selectors_to_token(request.token, request.selectors, request.hosts, list_allowed)
 
 
+def limit_to_services(request: ApiRequest) -> tuple[str, ...]:
+    """Return the parameter `service`, with none narrowed to the services that the token's agents offer."""
+    named = request.values["service"]
+    if not request.token.agents:
+        return named
+    own = {each.lower() for each in request.token.agents}
+    agents = (agent for host in request.cluster.fetch_hosts().values() if host.tree for agent in host.tree.agents)
+    allowed = {service for agent in agents if agent.agent.lower() in own for service in agent.services}
+    if not allowed or not allowed.issuperset(named):
+        raise _forbid(request.token)
+    return named or tuple(allowed)
+
+
 @overload
 async def filter_response(request: ApiRequest, schema: str, answer: Response) -> Response: ...
 @overload

@@ -103,12 +103,12 @@ def _get_poller(cluster: RunningCluster) -> RemoteOutputPoller:
 
 
 async def _get_events(request: ApiRequest) -> Mapping[str, object] | StreamResult:
-    period, count = _parse_period(request), request.values["lines"]
+    period, count = parse_period(request), request.values["lines"]
     if count is None:
         count = MAX_EVENTS if period else DEFAULT_EVENT_COUNT
     count = min(count, MAX_EVENTS)
     if request.values["follow"]:
-        known = _parse_resume_point(request, parse_received_events)
+        known = parse_resume_point(request, parse_received_events)
         return StreamResult(_stream_events(request, period, count, known))
     source = await run_in_threadpool(_open_reader, request)
     found = await run_in_threadpool(_read_newest, source, period, count)
@@ -180,12 +180,12 @@ def _encode_events(found: Iterable[HostEvent], cluster: str, remarks: Iterable[s
 
 
 def _get_logs(request: ApiRequest) -> StreamResult:
-    period, count = _parse_period(request), request.values["lines"]
+    period, count = parse_period(request), request.values["lines"]
     selectors = limit_to_logs(request)
     pattern = _parse_pattern(request)
     if count is None and request.values["limit"] is None:
         count = choose_line_count(selectors, period, is_search=pattern is not None)
-    known = _parse_resume_point(request, _decode_positions) if request.values["follow"] else None
+    known = parse_resume_point(request, _decode_positions) if request.values["follow"] else None
     stream = partial(_stream_output, request, selectors, period, count, known)
     return StreamResult(stream(None) if pattern is None else _stream_search(pattern, request.token.name, stream))
 
@@ -356,14 +356,14 @@ def _decode_positions(text: str) -> dict[str, OutputPosition]:
     try:
         found = json.loads(zlib.decompressobj().decompress(b64decode(text, validate=True), _MAX_TOKEN_BYTES))
         return {
-            member: OutputPosition(offset=_parse_offset(offset), rotated=rotated)
+            member: OutputPosition(offset=parse_offset(offset), rotated=rotated)
             for member, (offset, rotated, _) in found.items()
         }
     except (AttributeError, OverflowError, TypeError, ValueError, zlib.error) as error:
         raise ValueError(f"{text[:100]!r} is no id of a line") from error
 
 
-def _parse_offset(value: float) -> int:
+def parse_offset(value: float) -> int:
     if not 0 <= value < 1 << 62:
         raise ValueError(f"{value!r} is no offset in a file")
     return int(value)
@@ -372,7 +372,7 @@ def _parse_offset(value: float) -> int:
 # Shared by events and output
 
 
-def _parse_period(request: ApiRequest) -> Period:
+def parse_period(request: ApiRequest) -> Period:
     since, until = request.values["since"], request.values["until"]
     if until is not None and request.values["follow"]:
         raise HTTPException(400, "follow and until exclude each other: give only one of them")
@@ -382,7 +382,7 @@ def _parse_period(request: ApiRequest) -> Period:
         raise HTTPException(400, str(error).replace("--", "")) from error
 
 
-def _parse_resume_point(request: ApiRequest, read: Callable[[str], T]) -> T | None:
+def parse_resume_point(request: ApiRequest, read: Callable[[str], T]) -> T | None:
     """Parse the Last-Event-ID header of a reconnecting client, or return None for a new client."""
     text = request.headers.get("Last-Event-ID")
     if not text or not request.values["follow"]:
@@ -444,7 +444,7 @@ def _format_event(chunk: StreamChunk) -> str:
 # The operations
 
 
-def _parse_count(value: Json) -> int:
+def parse_count(value: Json) -> int:
     if not str(value).isdecimal():
         raise ValueError(f"{value!r} is no number of lines")
     return int(str(value))
@@ -457,7 +457,7 @@ def _parse_style(value: Json) -> OutputStyle:
 
 
 FOLLOW_PARAMETER = define_flag("follow", "Keep sending new data until the client closes the connection.")
-_TIME_PARAMETERS = (
+TIME_PARAMETERS = (
     ApiParameter(
         name="since",
         description="Send nothing before this time: `10m` (ago), `03:15`, `yesterday`, `2026-12-22 03:15`.",
@@ -482,9 +482,9 @@ OPERATIONS = (
                 description=f"Send only this many of the newest events. Default: {DEFAULT_EVENT_COUNT}. "
                 f"With `since` or `until`, the default is the maximum, {MAX_EVENTS}.",
                 schema={"type": "integer", "minimum": 0},
-                parse=_parse_count,
+                parse=parse_count,
             ),
-            *_TIME_PARAMETERS,
+            *TIME_PARAMETERS,
         ),
         schema_name="events",
         media_types=(JSON_MEDIA_TYPE, *STREAM_MEDIA_TYPES),
@@ -501,14 +501,14 @@ OPERATIONS = (
                 description=f"Send only this many of each member's last lines. Default: {DEFAULT_LINE_COUNT}, or "
                 f"{LINE_COUNT_WITHOUT_SELECTOR} without `select` and `grep`, or all with `since`, `until` or `limit`.",
                 schema={"type": "integer", "minimum": 0},
-                parse=_parse_count,
+                parse=parse_count,
             ),
             ApiParameter(
                 name="limit",
                 description="Send only this many of the newest lines of all members together. "
                 "With `follow`, it limits only the first lines.",
                 schema={"type": "integer", "minimum": 0},
-                parse=_parse_count,
+                parse=parse_count,
             ),
             ApiParameter(
                 name="grep",
@@ -527,7 +527,7 @@ OPERATIONS = (
                 parse=_parse_style,
                 default=OutputStyle.RAW,
             ),
-            *_TIME_PARAMETERS,
+            *TIME_PARAMETERS,
         ),
         schema_name="logs",
         media_types=STREAM_MEDIA_TYPES,

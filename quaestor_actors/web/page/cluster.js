@@ -31,7 +31,7 @@ import { compareNames, getServerTime, setClock } from "./text.js";
  * @typedef {{group: string, leader: string | null, member: string | null, since: string | null, why: string,
  *   members: string[]}} Group
  * @typedef {{service: string, agents: string[], summary: string, problem: string | null, slots: number | null,
- *   waiting: number | null}} Service
+ *   used_slots: number | null, waiting: number | null, last_minute: Record<string, number>}} Service
  * @typedef {"bad" | "unknown" | "warn" | "busy" | "idle" | "ok"} Tone
  */
 

@@ -11,10 +11,10 @@ import { compareNames, formatAge, formatCount, formatNumber, formatState, MISSIN
  * @typedef {{name: string, location?: Location}} Endpoint A member of a service; without a location unless it serves.
  */
 
-/** The largest total of locations at which all services are expanded at first. */
+/** The largest total of locations at which a few services are expanded at first. */
 const FEW_LOCATIONS = 16;
-/** So many services have their charts at first. Each takes two requests. */
-const FEW_SERVICES = 6;
+/** With more services, only the first has its charts at first. Others would push busy ones out of sight. */
+const FEW_SERVICES = 2;
 /** A queue gives a call to the first free member, whatever these say. */
 const RANKING_COLUMN = /^(load|weight|share) /;
 const REGISTERED_STATES = ["serving", "degraded"];
@@ -67,12 +67,18 @@ function listServices() {
   return found.filter(([, endpoints]) => !endpoints.every(isGone)).sort(([one], [other]) => compareNames(one, other));
 }
 
+/** @param {import("./cluster.js").Service | undefined} service */
+function hasCalls(service) {
+  return Boolean(service && (service.used_slots || service.waiting || sum(Object.values(service.last_minute))));
+}
+
 export function showServices() {
   const endpointsByService = new Map(listServices());
   const services = new Map(cluster.services.map((each) => [each.service, each]));
   const hasProblem = (/** @type {string} */ name) => Number(Boolean(services.get(name)?.problem));
+  const isBusy = (/** @type {string} */ name) => Number(hasCalls(services.get(name)));
   const names = [...new Set([...services.keys(), ...endpointsByService.keys()])].sort(
-    (one, other) => hasProblem(other) - hasProblem(one) || compareNames(one, other),
+    (one, other) => hasProblem(other) - hasProblem(one) || isBusy(other) - isBusy(one) || compareNames(one, other),
   );
   const endpoints = [...endpointsByService.values()].flat();
   getElement("services-panel").hidden = !names.length;
@@ -81,11 +87,12 @@ export function showServices() {
     endpoints.map((each) => each.name),
   );
   getElement("services-panel").style.setProperty("--service", `${width}px`);
+  const areFew = names.length <= FEW_SERVICES;
   render(
     getElement("services"),
     names.map((name, index) => {
-      const isOpen = isOpenByService.get(name) ?? (endpoints.length <= FEW_LOCATIONS && index < FEW_SERVICES);
-      const hasCharts = isOpen || index < FEW_SERVICES;
+      const isOpen = isOpenByService.get(name) ?? (endpoints.length <= FEW_LOCATIONS && areFew);
+      const hasCharts = isOpen || areFew || index === 0;
       return buildService(name, services.get(name), endpointsByService.get(name) ?? [], { isOpen, hasCharts });
     }),
   );

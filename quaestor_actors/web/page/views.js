@@ -1,6 +1,7 @@
 // Shows the view that the address names, and the links to the others.
 
 import { buildUrl, getAddress } from "./address.js";
+import { listQueuedServices, showCallLog } from "./call_log.js";
 import { chooseTone, cluster, isTokenLimited, listFailingActors, qualifyAgent } from "./cluster.js";
 import { findUndecidedChange, showConfiguration } from "./deploy.js";
 import { getElement, h, render } from "./dom.js";
@@ -37,6 +38,7 @@ const VIEWS = [
     close: closeTree,
     getTone: () => (listFailingActors().length ? "bad" : undefined),
   },
+  { name: "calls", title: "Calls", show: showCallLog, isListed: () => listQueuedServices().length },
   { name: "logs", title: "Logs", show: showLogs, close: closeLogs, searchField: "grep" },
   { name: "events", title: "Events", show: showEvents, close: closeEvents, searchField: "subjects" },
   {

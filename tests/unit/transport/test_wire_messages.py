@@ -18,6 +18,7 @@ import pytest
 from support.golden import expect_golden
 from thespian.actors import ActorAddress
 
+from quaestor_actors.actors.messages import calls as calls_messages
 from quaestor_actors.actors.messages import configuration as configuration_messages
 from quaestor_actors.actors.messages import loads as loads_messages
 from quaestor_actors.actors.messages import observer as observer_messages
@@ -67,6 +68,9 @@ BETWEEN_HOSTS = (
     operator_messages.SignalReply,
     loads_messages.LoadsRequest,
     loads_messages.LoadsReply,
+    calls_messages.LiveCallsRequest,
+    calls_messages.EndedCallsRequest,
+    calls_messages.CallsReply,
     operator_messages.XdsClientsRequest,
     operator_messages.XdsClientsReply,
     records_messages.EventsRequest,
