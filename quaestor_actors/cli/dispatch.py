@@ -281,7 +281,6 @@ class LazyGroup(click.Group):
         """Write the help without importing the commands. It fits a terminal of 80 x 40 characters."""
         self.format_usage(ctx, formatter)
         formatter.write_text(str(self.help))
-        formatter.write_paragraph()
         width = max(len(name) for name, each in COMMANDS.items() if each.section is not None)
         for section in HelpSection:
             formatter.write_heading(section)

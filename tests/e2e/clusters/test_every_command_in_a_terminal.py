@@ -65,6 +65,7 @@ def reading_verbs(cluster: Cluster) -> list[tuple[tuple[str, ...], str]]:
         (("explain", "Worker/1"), "Worker/1: serving for"),
         (("explain", "Worker"), "2/2 members serving"),
         (("events", "--since", "1h"), "cluster start"),
+        (("calls",), "no calls"),
         (("history",), "RESULT"),
         (("registry", "list"), "Worker of test"),
         (("silence",), ""),

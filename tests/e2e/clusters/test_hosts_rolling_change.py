@@ -43,6 +43,8 @@ def test__host_of_an_earlier_release__works_with_the_others(tmp_path, two, versi
         assert host.run("events", member).stdout.count("Sleeper/1") >= 2
         assert "here is pid" in host.run("logs", member).stdout
         assert host.run("scale", f"Sleeper@{member[-2:]}", "2").returncode == 0
+    answer = first.run("calls")
+    assert (answer.returncode, "left out: a2, whose version" in answer.stderr) == (0, True), answer.stderr
     log = second.directory / "log" / second.name / "Sleeper-1.log"
     log.write_text("hit 0\n" + "other\n" * 50_000 + "hit 1\nother\n")
     answer = first.run("logs", "Sleeper/1@a2", "--grep", "hit")

@@ -74,7 +74,7 @@ def test__no_cluster__is_4(command: str) -> None:
     assert len(answer.err.splitlines()) == 1
 
 
-@pytest.mark.parametrize("command", ["events", "logs W/1"])
+@pytest.mark.parametrize("command", ["events", "logs W/1", "calls"])
 @pytest.mark.usefixtures("nowhere")
 def test__no_cluster_has_ever_run__is_4(command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("QUAESTOR_LOG_DIR", str(tmp_path / "log"))

@@ -305,10 +305,10 @@ def test__unreadable_message__is_refused_with_a_line(payload: bytes, why: str) -
     [
         ((1, 3), ""),
         ((3, 4), ""),
-        (None, "speaks version 1 of the messages between hosts, this one 3"),
-        ("nonsense", "speaks version 1 of the messages between hosts, this one 3"),
-        ((1, 2), "speaks versions 1 to 2 of the messages between hosts, this one 3"),
-        ((4, 5), "speaks versions 4 to 5 of the messages between hosts, this one 3"),
+        (None, "speaks version 1 of the messages between hosts, this one 3 to 4"),
+        ("nonsense", "speaks version 1 of the messages between hosts, this one 3 to 4"),
+        ((1, 2), "speaks versions 1 to 2 of the messages between hosts, this one 3 to 4"),
+        ((5, 6), "speaks versions 5 to 6 of the messages between hosts, this one 3 to 4"),
     ],
 )
 def test__host_of_another_version(spoken: object, trouble: str) -> None:

@@ -332,7 +332,7 @@ def test__host_that_speaks_another_version__is_reported_and_gets_no_requests(wor
     world.heard("a3", **{PROTOCOL_VERSIONS_CAPABILITY: (7, 8)})
     Root.asked.clear()
     views = world.views(world.ask((ALL_HOSTS_WILDCARD, STATUS)))
-    reason = "speaks versions 7 to 8 of the messages between hosts, this one 3"
+    reason = "speaks versions 7 to 8 of the messages between hosts, this one 3 to 4"
     assert (views["a3"].state, views["a3"].is_current, views["a3"].reason) == ("joined", False, reason)
     assert {name for name, _ in Root.asked} == {"a1", "a2"}
     assert views["a2"].is_current

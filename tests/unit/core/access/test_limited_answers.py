@@ -60,6 +60,12 @@ def test__events_of_other_things_with_the_name_of_an_own_agent__are_left_out() -
     assert limit("events", {"events": events}) == [{"events": events[: len(own)]}]
 
 
+def test__calls__at_members_of_other_agents_are_left_out__and_such_callers_hidden() -> None:
+    calls = [{"member": member, "caller": "Pay roll (pid 7)"} for member in ("Web/1@a1", None, "Web-Admin/1")]
+    shown = [{**each, "caller": HIDDEN_PLACEHOLDER} for each in calls[:2]]
+    assert limit("call-log", {"calls": calls}) == [{"calls": shown}]
+
+
 def test__explanation_of_a_service_or_another_agent__is_left_out() -> None:
     assert limit("explain", {"subject": "Web", "agent": None, "supervisor": None}) == []
     assert limit("explain", {"subject": "We", "agent": {"agent": "We"}, "supervisor": None}) == []

@@ -120,6 +120,7 @@ def test__every_schema__belongs_to_a_list() -> None:
         *NAMES,
         "version",
         "registry-watch",
+        "call-log",
         "explain",
     } - LIKE.keys()
 
