@@ -14,29 +14,34 @@ groups:
             `quaestor cluster` starts it again, and adopts members that still run.
 
       - alert: QuaestorCallsLost
-        expr: >-
-          sum by (job, instance, service) (rate(quaestor_queue_calls_total{result!~"answered|cancelled"}[2m]))
-          / sum by (job, instance, service) (rate(quaestor_queue_calls_total[2m])) > 0.25
+        # The problem may change between these three while the calls stay lost.
+        expr: max without (problem) (quaestor_service_problem{problem=~"failing|too_slow|overloaded"}) == 1
         for: 3m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.service }} at {{ $labels.instance }} loses {{ $value | humanizePercentage }} of its calls"
+          summary: "{{ $labels.service }} at {{ $labels.instance }} loses calls"
           description: >-
-            They fail, expire or are refused. `quaestor explain {{ $labels.service }}` shows which of these, who holds the
-            slots, and what to do.
+            They fail, expire or wait too long. `quaestor explain {{ $labels.service }}` shows which of these, who holds
+            the slots, and what to do.
 
       - alert: QuaestorCallsStalled
-        # Raise the window if a single call may take longer.
-        expr: >-
-          quaestor_queue_waiting_calls > 0
-          and on (job, instance, service) increase(quaestor_queue_calls_total{result="answered"}[10m]) == 0
-        for: 5m
+        expr: max without (problem) (quaestor_service_problem{problem=~"stalled|no_member"}) == 1
+        for: 3m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.service }} at {{ $labels.instance }} answers no calls"
           description: >-
-            Calls have waited for 5 minutes, and none was answered for 10. `quaestor explain {{ $labels.service }}` shows
-            which calls hold the slots. If they are stuck, restart their members.
+            It has no member, or none is free. `quaestor explain {{ $labels.service }}` shows which calls hold the slots.
+            If they are stuck, restart their members.
+
+      - alert: QuaestorBadInput
+        expr: quaestor_service_problem{problem="bad_input"} == 1
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service }} at {{ $labels.instance }} gets bad input from one caller"
+          description: >-
+            That caller's calls fail, and those of others are answered. `quaestor explain {{ $labels.service }}` names it.
 
       - alert: QuaestorMemberGivenUp
         expr: quaestor_member_state{state="failed"} == 1

@@ -58,7 +58,8 @@ class Problem:
     @property
     def is_mild(self) -> bool:
         """Whether it is a warning, and not an error."""
-        return self.is_harmless or self.kind in {ProblemKind.LATE, ProblemKind.RECOVERED}
+        is_passing = self.kind in {ProblemKind.LATE, ProblemKind.RECOVERED}
+        return self.is_harmless or is_passing or self.cause is Cause.BAD_INPUT
 
 
 def find_problems(

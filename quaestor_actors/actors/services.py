@@ -8,7 +8,7 @@ from quaestor_actors.actors.messages.view import AgentView
 from quaestor_actors.core.balancing.service_health import Cause, Trouble
 from quaestor_actors.core.balancing.tally import Row, add_rows
 from quaestor_actors.core.location import QueueLength
-from quaestor_actors.core.service_report import Holder, ServiceReport
+from quaestor_actors.core.service_report import Holder, ServiceReport, read_trouble
 from quaestor_actors.util.data_classes import dataclass
 
 
@@ -71,7 +71,7 @@ def _merge(
     groups = group_by_members(reports)
     counting = [each for group in groups for each in select_counting(group)]
     slots = list(filter(None, ([each["slots"] for each in group if each["slots"] is not None] for group in groups)))
-    troubles = [Trouble(Cause(found[0]), *found[1:]) for each in reports if (found := each["trouble"]) is not None]
+    troubles = [Trouble(Cause(found[0]), *found[1:]) for each in reports if (found := read_trouble(each)) is not None]
     holders = [holder for each in reports for holder in each["holders"]]
     # A balancer without the queue's clients knows only that the members have calls.
     known = {address for address, _, _, seconds, _ in holders if seconds is not None}
@@ -86,7 +86,7 @@ def _merge(
         longest_wait_s=max((wait_s for _, _, wait_s in queues), default=None),
         totals=add_rows(Row(each["totals"]) for each in counting),
         recent=add_rows(Row(each["recent"]) for each in counting),
-        trouble=min(troubles, key=lambda each: each.since, default=None),
+        trouble=min(troubles, key=lambda each: (each.cause is Cause.BAD_INPUT, each.since), default=None),
         holders=[
             *unknown,
             *sorted((each for each in holders if each[3] is not None), key=lambda each: -(each[3] or 0)),

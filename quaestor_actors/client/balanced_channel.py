@@ -140,6 +140,7 @@ class _Call:
     ) -> None:
         self.method, self.request, self.deserializer = method, request, method.deserializer
         self._serializer: Codec = None
+        data = None
         self._options = {"credentials": credentials, "compression": compression}
         if method.streams_requests:
             self.request = serialize_stream(
@@ -154,6 +155,7 @@ class _Call:
         if self._is_untraced:
             metadata = add_trace_metadata(metadata)
         self.tries = method.begin(method.name, timeout, metadata, waits=wait_for_ready, tries=max_tries)
+        self.tries.size = len(data) if isinstance(data, bytes) else None
 
     def send(self, way: str, attempt: Attempt[grpc.Channel]) -> Any:
         """Make gRPC's own call by a method of its multi-callable, such as `future`."""

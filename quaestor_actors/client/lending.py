@@ -18,10 +18,9 @@ from quaestor_actors.client.errors import BalancersUnavailableError, OverrunErro
 from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, CallTries
 from quaestor_actors.client.routing import BaseRouter, Waits
 from quaestor_actors.client.service_watch import WatchState
-from quaestor_actors.client.slots import Ticket
+from quaestor_actors.client.ticket import Ticket
 from quaestor_actors.client.waiting import Wait, block, wait_for_future, wait_on_loop
-from quaestor_actors.core.balancing.call_result import REPEATED, CallResult
-from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
+from quaestor_actors.core.balancing.call_result import End
 
 _NO_QUEUE = "the service has none; check its name, and set `queue: true` for it in loadBalancerConfig.services"
 
@@ -66,13 +65,12 @@ class Lender(BaseRouter):
             except StopIteration as stop:
                 return Loan(*stop.value)
 
-    def take_back(self, loan: Loan, end: SlotRequest.End.ValueType, result: str) -> None:
-        """With UNUSED and REPEATED, the member was not reached, and all calls avoid it for a moment."""
-        now, is_unreached = time.monotonic(), end == SlotRequest.UNUSED and result == REPEATED
-        if is_unreached:
-            self._preference.avoid(loan.member.location, now)
-        self.watch.end_call(loan.member, has_failed=None, lag=None, now=now)
-        self.watch.slots.leave(loan.ticket, end, result, is_unreached=is_unreached)
+    def take_back(self, loan: Loan, end: End, *, is_repeated: bool = False) -> None:
+        """All calls avoid a member for a moment that was not reached."""
+        if end is End.UNREACHED:
+            self._preference.avoid(loan.member.location, time.monotonic())
+        self.watch.end_call(loan.member, has_failed=None, lag=None, now=time.monotonic())
+        self.watch.slots.leave(loan.ticket, end, is_repeated=is_repeated)
 
     def _find_slot(self, tries: CallTries, *, is_background: bool) -> Waits[Loan]:
         try:
@@ -84,7 +82,7 @@ class Lender(BaseRouter):
                     self.watch.slots.confirm(loan.ticket)
                     return loan
                 # Nothing better is known, but a successor may be in a moment.
-                self.take_back(loan, SlotRequest.UNUSED, REPEATED)
+                self.take_back(loan, End.WITHDRAWN, is_repeated=True)
                 del tries.failed[location]
                 yield Wait(tries.clamp(REDISCOVERY_DELAY_S, time.monotonic()))
         except BaseException:
@@ -139,14 +137,14 @@ class BaseSlot:
             return
         is_error = isinstance(error, Exception)
         if is_error and loan.ticket.overrun:
-            self._lender.take_back(loan, SlotRequest.ABANDONED, CallResult.EXPIRED_RUNNING)
+            self._lender.take_back(loan, End.EXPIRED_RUNNING)
             raise OverrunError(loan.ticket.overrun) from error
         if self.failed or (self.failed is None and is_error):
-            self._lender.take_back(loan, SlotRequest.FAILED, CallResult.FAILED)
+            self._lender.take_back(loan, End.FAILED)
         elif error is None or is_error:
-            self._lender.take_back(loan, SlotRequest.ANSWERED, CallResult.ANSWERED)
+            self._lender.take_back(loan, End.ANSWERED)
         else:
-            self._lender.take_back(loan, SlotRequest.ABANDONED, CallResult.CANCELLED)
+            self._lender.take_back(loan, End.CANCELLED)
 
 
 class Slot(BaseSlot):

@@ -22,7 +22,8 @@ from quaestor_actors.client.errors import (
     NotReadyError,
 )
 from quaestor_actors.client.service_location import ServiceLocation
-from quaestor_actors.client.status import Cause, Status
+from quaestor_actors.client.status import Status
+from quaestor_actors.core.balancing.call_result import End
 from quaestor_actors.util.server_errors import DEADLINE_REFUSAL
 
 REDISCOVERY_DELAY_S = 0.15
@@ -97,8 +98,8 @@ class CallTries:
         self.size = size
         self.limits_work = limits_work
         """False if the deadline ends only the wait for a slot."""
-        self.worked_s = 0.0
-        """The time that its ended tries with a slot have spent at members."""
+        self.sent, self.worked_s, self.last_address = 0, 0.0, ""
+        """How many of its ended tries have used a slot, their time at members, and the member of the last one."""
         self.is_uncounted = False
         """A queue was told that another try follows, and has not heard of the call since."""
         self.can_repeat = can_repeat
@@ -111,6 +112,9 @@ class CallTries:
         """In the order of the failures."""
         self.wait_reason: ClientError | str = ""
         """Why the call last had to wait or retry."""
+
+    def record_sent(self, address: str, worked_s: float) -> None:
+        self.sent, self.worked_s, self.last_address = self.sent + 1, worked_s, address
 
     def remaining_s(self, now: float) -> float | None:
         return None if math.isinf(self.deadline) else max(0.0, self.deadline - now)
@@ -140,11 +144,8 @@ class CallTries:
 
     def should_retry(self, status: Status, location: ServiceLocation) -> bool:
         """Record an attempt that failed before any response, and return whether to retry."""
-        cause, code, details = status
-        if code not in _RETRIED_CODES or not self.can_repeat:
-            return False
-        if cause in {Cause.ANSWER, Cause.LONG_ERROR}:
-            # It would be too large anywhere.
+        end, code, details, is_too_large = status
+        if code not in _RETRIED_CODES or is_too_large or not self.can_repeat:
             return False
         if (code, details) == DEADLINE_REFUSAL and self.wait_reason == details:
             # Its other tries would only add to the overload.
@@ -153,14 +154,14 @@ class CallTries:
         self.failed.pop(location, None)
         self.failed[location] = None
         self.wait_reason = details or code.name
-        if cause is Cause.NO_CONNECTION and self.wait_for_ready:
+        if end is End.UNREACHED and self.wait_for_ready:
             return True
-        if cause in {Cause.NO_CONNECTION, Cause.REFUSAL}:
+        if end in {End.UNREACHED, End.REFUSED}:
             # A queue gives the same member again only when it expects that to be free.
-            is_free = self._free_repeats > 0 and (is_new or (self.is_queued and cause is Cause.REFUSAL))
+            is_free = self._free_repeats > 0 and (is_new or (self.is_queued and end is End.REFUSED))
             self._free_repeats -= is_free
             self._left -= not is_free
-        elif cause is Cause.LOST_CONNECTION:
+        elif end is End.LOST:
             # The call itself may end each server that gets it. The other calls of a server that has ended come all at
             # once and only once, so they need no budget.
             self._left -= 2 if self._has_lost_server else 1

@@ -185,7 +185,7 @@ class ServiceWatch:
 
     def interrupt(self) -> threading.Thread | None:
         """Wake the watch's thread so that it notices the shutdown, and return that thread."""
-        self.slots.finish(FINAL_REPORT_TIMEOUT_S)
+        self.slots.link.finish(FINAL_REPORT_TIMEOUT_S)
         self._wake.set()
         self.slots.stop()
         return self._thread

@@ -19,8 +19,8 @@ class SlotStream:
     def __init__(
         self,
         balancer: tuple[Any, Any],
-        on_response: Callable[[SlotResponse], None],
-        on_end: Callable[[grpc.StatusCode], None],
+        on_response: Callable[[SlotStream, SlotResponse], None],
+        on_end: Callable[[SlotStream, grpc.StatusCode], None],
     ) -> None:
         """`balancer` is a channel with its stub."""
         self._outbox, self._bell = deque[SlotRequest | None](), Bell()
@@ -50,10 +50,14 @@ class SlotStream:
                 return
             yield request
 
-    def _read(self, on_response: Callable[[SlotResponse], None], on_end: Callable[[grpc.StatusCode], None]) -> None:
+    def _read(
+        self,
+        on_response: Callable[[SlotStream, SlotResponse], None],
+        on_end: Callable[[SlotStream, grpc.StatusCode], None],
+    ) -> None:
         with suppress(grpc.RpcError):
             for response in self._call:
-                on_response(response)
+                on_response(self, response)
         # gRPC's thread would wait for the next request for ever.
         self.send(None)
-        on_end(self._call.code())
+        on_end(self, self._call.code())

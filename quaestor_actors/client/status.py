@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from enum import Enum, auto
 from typing import Any, NamedTuple
 
 import grpc
 
 from quaestor_actors.client.connections import Connection, read_state
 from quaestor_actors.client.service_location import ServiceLocation
+from quaestor_actors.core.balancing.call_result import End
 from quaestor_actors.util.server_errors import REFUSAL_TRAILER, SDK_REFUSALS, SERVER_ERROR_CODES
 
 MAX_METADATA_BYTES = 8_000
@@ -34,27 +34,17 @@ _BAD_ARGUMENTS = {
 """The statuses with which the client's own gRPC ends a call for what its caller has given it."""
 
 
-class Cause(Enum):
-    ANSWER = auto()
-    """The call has succeeded, or the mistake is the caller's."""
-    FAILURE = auto()
-    LONG_ERROR = auto()
-    """The member's error is too long for gRPC, which puts RESOURCE_EXHAUSTED in its place."""
-    GIVEN_UP = auto()
-    """The call was cancelled, or has reached its deadline."""
-    LOST_CONNECTION = auto()
-    NO_CONNECTION = auto()
-    REFUSAL = auto()
-
-
 class Status(NamedTuple):
-    cause: Cause
+    end: End
+    """ANSWERED also if the mistake is the caller's."""
     code: grpc.StatusCode | None = None
     details: str = ""
+    is_too_large: bool = False
+    """A message, the metadata or the member's error is too large for gRPC, and would be at any member."""
 
 
-SUCCEEDED = Status(Cause.ANSWER, grpc.StatusCode.OK)
-CANCELLED = Status(Cause.GIVEN_UP)
+SUCCEEDED = Status(End.ANSWERED, grpc.StatusCode.OK)
+CANCELLED = Status(End.CANCELLED)
 """Also for a try that the caller's own code has ended."""
 
 
@@ -63,30 +53,33 @@ def read_status(
 ) -> Status:
     """`ended` is gRPC's error or synchronous call, and `metadata` those that were sent."""
     code, details = ended.code(), ended.details() or ""
-    if code in {grpc.StatusCode.CANCELLED, grpc.StatusCode.DEADLINE_EXCEEDED} or (code, details) in _BAD_ARGUMENTS:
-        cause = Cause.GIVEN_UP
+    if code is grpc.StatusCode.DEADLINE_EXCEEDED:
+        end = End.EXPIRED_RUNNING
+    elif code is grpc.StatusCode.CANCELLED or (code, details) in _BAD_ARGUMENTS:
+        end = End.CANCELLED
     elif code not in SERVER_ERROR_CODES:
-        cause = Cause.ANSWER
+        end = End.ANSWERED
     elif (code, details) in SDK_REFUSALS and REFUSAL_TRAILER in tuple(ended.trailing_metadata() or ()):
-        cause = Cause.REFUSAL
+        end = End.REFUSED
     elif code is grpc.StatusCode.UNAVAILABLE:
-        cause = _explain_unavailable(details, connection)
+        end = _explain_unavailable(details, connection)
     elif code is grpc.StatusCode.RESOURCE_EXHAUSTED and "metadata size exceeds" in details:
         is_own = sum(len(key) + len(value) for key, value in metadata or ()) > MAX_METADATA_BYTES
-        cause = Cause.ANSWER if is_own else Cause.LONG_ERROR
+        return Status(End.ANSWERED if is_own else End.FAILED, code, details, is_too_large=True)
+    elif code is grpc.StatusCode.RESOURCE_EXHAUSTED and _LARGE_MESSAGE.search(details):
+        return Status(End.ANSWERED, code, details, is_too_large=True)
     else:
-        is_large = code is grpc.StatusCode.RESOURCE_EXHAUSTED and _LARGE_MESSAGE.search(details)
-        cause = Cause.ANSWER if is_large else Cause.FAILURE
-    return Status(cause, code, details)
+        end = End.FAILED
+    return Status(end, code, details)
 
 
-def _explain_unavailable(details: str, connection: Connection[ServiceLocation, Any]) -> Cause:
+def _explain_unavailable(details: str, connection: Connection[ServiceLocation, Any]) -> End:
     try:
         state = read_state(connection.channel, connects=False)
     except ValueError:
         state = grpc.ChannelConnectivity.SHUTDOWN
     # After this call has lost the connection, another one may have failed to renew it.
     if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE and details.startswith(_NOT_CONNECTED):
-        return Cause.NO_CONNECTION
+        return End.UNREACHED
     is_lost = state is not grpc.ChannelConnectivity.READY or _BROKEN_CONNECTION.search(details)
-    return Cause.LOST_CONNECTION if is_lost else Cause.FAILURE
+    return End.LOST if is_lost else End.FAILED

@@ -33,6 +33,9 @@ REMOVED_MEMBERS = ""
 OTHER_HOSTS = "elsewhere"
 """The dummy address that also asks for the counts of some members on other hosts than those of the real addresses."""
 
+KindCounts = tuple[str, tuple[int, int], tuple[float, ...], tuple[float, ...]]
+"""The name of a kind of calls, with their `total`, `pace` and `running` as below. The empty name is for all calls."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocationCallCounts(WireMessage):
@@ -62,3 +65,7 @@ class LocationCallCounts(WireMessage):
     stuck_s: float = 0.0
     slots: tuple[int, int] = (0, 0)
     """With a queue: its own, and those of the whole service."""
+    kinds: tuple[KindCounts, ...] = ()
+    """With a queue: its own calls by method or path, without bad input."""
+    has_bad_input: bool = False
+    """A caller has lately sent some to the service, so `total` may count failures that are not the members'."""

@@ -5,7 +5,7 @@ It is plain data, because it travels in messages that hosts of 0.4.0 read, too. 
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 Holder = tuple[str, str, str, float | None, bool]
 """A member's address, the client, method and seconds of a call there, and whether it has been given up.
@@ -31,7 +31,13 @@ class ServiceReport(TypedDict):
     recent: tuple[float, ...]
     trouble: tuple[str, float, str] | None
     """A `Trouble` of `core.balancing.service_health`."""
+    bad_input: NotRequired[tuple[str, float, str]]
+    """In the place of `trouble` for that cause, which hosts of 0.5.0 could not read."""
     holders: tuple[Holder, ...]
     """Only on request, like the next."""
     history: bytes
     """Rows, by `pack_rows`."""
+
+
+def read_trouble(report: ServiceReport) -> tuple[str, float, str] | None:
+    return report["trouble"] or report.get("bad_input")

@@ -24,14 +24,13 @@ from quaestor_actors.client.errors import ClientError
 from quaestor_actors.client.lending import Lender, Loan
 from quaestor_actors.client.retries import CallTries
 from quaestor_actors.client.routing import BACKGROUND
-from quaestor_actors.core.balancing.call_result import REPEATED, CallResult
+from quaestor_actors.core.balancing.call_result import End
 from quaestor_actors.core.gateway import GatewaySpec
 from quaestor_actors.core.spec import BYTES_PER_MEGABYTE
 from quaestor_actors.errors import OperationError
 from quaestor_actors.gateway import headers
 from quaestor_actors.gateway.member_connection import BrokenAnswerError, MemberConnection, reset
-from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
-from quaestor_actors.util.printable import escape_unprintable
+from quaestor_actors.util.printable import make_printable
 
 SMALL_BODY_BYTES = 256_000
 """Such a body is read before the request takes a slot, and can be sent twice."""
@@ -43,8 +42,6 @@ CALLER_SHARE = 0.5
 """Of `maxCallSeconds`, for which a member may wait for its caller. At the whole, the member would be ended."""
 MAX_WIND_DOWN_S = 10.0
 """The longest that a slot is held for a member to notice that its stream has no reader."""
-MAX_TEXT_CHARS = 200
-"""The queue keeps no more of a path, a caller's name or an id."""
 
 _IDEMPOTENT_METHODS = frozenset({"GET", "HEAD", "PUT", "DELETE", "OPTIONS", "TRACE"})
 
@@ -74,8 +71,8 @@ class Exchange:
         # A target in absolute form names a host, which must not count.
         self._target = request.raw_path if request.raw_path[:1] in "/*" else request.rel_url.raw_path_qs or "/"
         path = self._target.partition("?")[0].partition("#")[0]
-        self._name, self._caller = _to_text(f"{request.method} {path}"), _to_text(caller)
-        self._id = _to_text(headers.name_request(request))
+        self._name, self._caller = make_printable(f"{request.method} {path}"), make_printable(caller)
+        self._id = make_printable(headers.name_request(request))
 
     @property
     def is_at_member(self) -> bool:
@@ -106,7 +103,7 @@ class Exchange:
                 raise
             return self._refuse(_Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "the gateway stops"))
         finally:
-            self._give_back(SlotRequest.ABANDONED, CallResult.CANCELLED)
+            self._give_back(End.CANCELLED)
 
     # The request
 
@@ -175,7 +172,7 @@ class Exchange:
             context = None if tls is None else load_client_context(**asdict(tls))
             member = await MemberConnection.open(request.method, location, context)
         except (OSError, OperationError) as error:
-            end = SlotRequest.UNUSED
+            end = End.UNREACHED if self.has_caller else End.WITHDRAWN
             tries.wait_reason = f"no connection to {location.address}: {str(error) or 'timeout'}"
         else:
             with closing(member):
@@ -184,7 +181,7 @@ class Exchange:
                 try:
                     await member.read_head()
                 except BrokenAnswerError as error:
-                    end, tries.wait_reason = SlotRequest.FAILED, f"{location.address}: {error}"
+                    end, tries.wait_reason = End.FAILED, f"{location.address}: {error}"
                 else:
                     return await self._relay(loan, member)
             if not (self._may_repeat and body is not None and self.has_caller) or loan.ticket.overrun:
@@ -192,7 +189,7 @@ class Exchange:
             # The request itself may end each member that gets it.
             self._may_repeat, tries.deadline = False, monotonic() + self._spec.max_wait_s
         tries.failed[location] = None
-        self._give_back(end, REPEATED if self.has_caller else CallResult.CANCELLED)
+        self._give_back(end, is_repeated=self.has_caller)
         return None if self.has_caller else web.Response()
 
     async def _relay(self, loan: Loan, member: MemberConnection) -> web.StreamResponse:
@@ -245,23 +242,23 @@ class Exchange:
 
     def _count_answer(self, member: MemberConnection) -> None:
         if member.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
-            self._give_back(SlotRequest.FAILED, CallResult.FAILED)
+            self._give_back(End.FAILED)
         else:
-            self._give_back(SlotRequest.ANSWERED, CallResult.ANSWERED if self.has_caller else CallResult.CANCELLED)
+            self._give_back(End.ANSWERED if self.has_caller else End.UNREAD)
 
     def _blame(self, loan: Loan, detail: str) -> _Refusal:
         if self._upload_fault is not None:
             return self._upload_fault
         if overrun := loan.ticket.overrun:
-            self._give_back(SlotRequest.ABANDONED, CallResult.EXPIRED_RUNNING)
+            self._give_back(End.EXPIRED_RUNNING)
             return _Refusal(HTTPStatus.GATEWAY_TIMEOUT, "the request has run for longer than maxCallSeconds", overrun)
-        self._give_back(SlotRequest.FAILED, CallResult.FAILED)
+        self._give_back(End.FAILED)
         return _Refusal(HTTPStatus.BAD_GATEWAY, "the member has given no complete answer", detail)
 
-    def _give_back(self, end: SlotRequest.End.ValueType, result: str) -> None:
+    def _give_back(self, end: End, *, is_repeated: bool = False) -> None:
         loan, self._loan = self._loan, None
         if loan is not None:
-            self._lender.take_back(loan, end, result)
+            self._lender.take_back(loan, end, is_repeated=is_repeated)
 
     # The gateway's own answers
 
@@ -309,8 +306,3 @@ def _has_hung_up(transport: asyncio.Transport | None) -> bool:
         return True
     (poll := select.poll()).register(transport.get_extra_info("socket"), select.POLLRDHUP)
     return bool(poll.poll(0))
-
-
-def _to_text(given: str) -> str:
-    """Make a caller's bytes fit for a log and for the queue."""
-    return escape_unprintable(given[:MAX_TEXT_CHARS])[:MAX_TEXT_CHARS]

@@ -413,7 +413,8 @@ class SlotRequest(google.protobuf.message.Message):
     """With `end`: `repeated` if another try follows, so that the call counts once. Otherwise its result: `answered`,
     `failed`, `expired_waiting`, `expired_running`, `refused` or `cancelled`. Without it, `end` and the timeout decide,
     and a lost connection counts as cancelled.
-    With `call` 0 and the two times: a call has ended between two tries, or while no balancer answered.
+    With `call` 0 and the two times: a call has ended between two tries, or while no balancer answered. The fields that
+    describe the call may come with it, and `runs_at` is then the member of its last try.
     """
     is_moving: builtins.bool
     """With `call` 0: the client goes on with its calls on another stream, so they are not cancelled. This one then ends."""
@@ -489,7 +490,7 @@ class SlotResponse(google.protobuf.message.Message):
     `runs_at`. The slot then no longer lapses.
     """
     wants_ping: builtins.bool
-    """With `call` 0: a slot of this client has lapsed, so it gets no further one until it has sent something."""
+    """With `call` 0: this client has lost a slot, so it gets no further one until it has sent something."""
     takes_receipts: builtins.bool
     """In the answer to a ping: the balancer knows `sends_receipts`. One of version 0.4.0 does not."""
     pass_on_ms: builtins.int

@@ -99,8 +99,8 @@ class ServiceDiscoveryGrpcServicer(object):
         number of calls of one service, and its end frees all their slots.
 
         A client that has calls must send something each second; if it has nothing else, a ping. After 3 silent seconds, or
-        60 without calls, the stream ends with UNAVAILABLE. If it sends receipts, and the balancer takes them, the 60 s
-        also apply while all its calls only wait. FAILED_PRECONDITION: the service has no queue.
+        60 without calls, the stream ends with UNAVAILABLE. If it sends receipts, and the balancer takes them, it loses only
+        its slots after 3 s, and needs no pings while all its calls wait. FAILED_PRECONDITION: the service has no queue.
 
         All clients must use the same balancer: the first that answers, when their addresses are sorted as text. They
         pass over one that says `is_cut_off`, for as long as another offers more members by `PollService`.

@@ -30,6 +30,11 @@ def examples(count: int) -> int:
             return min(count, max(FEWEST, count // QUICK_PART))
 
 
+def story_counts(quick: int) -> list[object]:
+    """Return the numbers of stories for a model's parameter: a few for `make test`, and a thousand for CI."""
+    return [quick, pytest.param(1000 * (NIGHTLY_FACTOR if PROFILE == "nightly" else 1), marks=pytest.mark.long)]
+
+
 def seeds(count: int) -> list[object]:
     """Return the seeds for a parameter: all but the first are `long`."""
     return [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, count))]

@@ -1,11 +1,12 @@
 """Clients, balancers and members of a pool, on a fake clock and fake connections.
 
-Real are the client's router, tries and slots, the balancer's queues with their pools, and the member's load, gate and
-pace of reports. This module stands in for gRPC and for the threads.
+Real are the client's router, lender and slots, the balancer's queues with their pools, and the member's load, gate and
+pace of reports. This module stands in for gRPC, for the gateway's HTTP, and for the threads.
 """
 
 import heapq
 import math
+import random
 from collections import Counter, deque
 from concurrent.futures import Future
 from contextlib import contextmanager
@@ -18,9 +19,20 @@ import grpc
 import pytest
 
 from quaestor_actors.adapters.balancing import queues
-from quaestor_actors.client import BACKGROUND, ClientError, host_calls, retries, routing, service_watch, slots
+from quaestor_actors.client import (
+    BACKGROUND,
+    ClientError,
+    host_calls,
+    lending,
+    queue_link,
+    retries,
+    routing,
+    service_watch,
+    slots,
+)
 from quaestor_actors.client.connections import ChannelPool
 from quaestor_actors.core.balancing import live_view
+from quaestor_actors.core.balancing.call_result import End
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.load_schedule import DEFAULT_REPORT_INTERVAL_MS
 from quaestor_actors.core.balancing.timing import TICK_S
@@ -36,6 +48,7 @@ from quaestor_actors.worker.load import get_gate
 WAY_S = 0.001
 """The time of each message."""
 MAX_TRIES = 3
+WORK, POLL = "/A/Work", "/A/Poll"
 
 Code, State = grpc.StatusCode, grpc.ChannelConnectivity
 
@@ -76,6 +89,7 @@ class Member:
         self.gate.queued_services.update(world.services)
         self.running, self.present = [], []
         self.began_at, self.is_broken = -math.inf, False
+        """A broken member fails the real work at once, and answers polls."""
         self.failures_in_a_row = Counter()
         """By service, as the callers see them: a deadline is one, and the answer to a cancelled call is unknown."""
 
@@ -92,7 +106,7 @@ class Member:
         if not self.world.has_sdk or self.gate.enter(visit.wake):
             self._begin(visit)
         else:
-            self.world.gated.append(call)
+            self.world.gated.append((self.world.now, call))
 
     def forget(self, call):
         """Learn that a client has left. Only a call that waits at the gate ends by that."""
@@ -102,6 +116,7 @@ class Member:
     def kill(self):
         self.lane.is_dead = True
         for visit in self.present:
+            visit.call.lost_members += 1
             visit.reply(Code.UNAVAILABLE, "Socket closed")
 
     def _begin(self, visit):
@@ -109,13 +124,13 @@ class Member:
         self.began_at = self.world.now
         visit.call.starts.append(self.began_at)
         if len(self.running) > self.capacity:
-            self.world.overfilled.append(visit.call)
-        visit.call.has_met_broken |= self.is_broken
-        self.lane.call_later(0 if self.is_broken else visit.call.work_s, self._finish, visit)
+            self.world.overfilled.append((self.began_at, [each.call for each in self.running]))
+        visit.call.has_met_broken = visit.is_broken = self.is_broken and visit.call.method == WORK
+        self.lane.call_later(0 if visit.is_broken else visit.call.work_s, self._finish, visit)
 
     def _finish(self, visit):
         self.running.remove(visit)
-        has_failed = visit.call.fails or visit.call.has_met_broken
+        has_failed = visit.call.fails or visit.is_broken
         (self.load.add_failure if has_failed else self.load.add_answer)()
         self._end(visit)
         visit.reply(Code.INTERNAL if has_failed else Code.OK, "")
@@ -275,12 +290,12 @@ class Wire:
 
     def send(self, raw):
         if not self.has_ended:
-            self._to_client(self._on_response, SlotResponse.FromString(raw))
+            self._to_client(self._on_response, self.client_end, SlotResponse.FromString(raw))
 
     def end(self, code, _details):
         if not self.has_ended:
             self.has_ended = True
-            self._to_client(self._on_end, code)
+            self._to_client(self._on_end, self.client_end, code)
 
 
 class Channel(SimpleNamespace):
@@ -345,11 +360,8 @@ class Client:
             each: routing.Router(each, watches, members, stick_s=0, may_skip_balancer=True, is_background=False)
             for each in world.services
         }
+        self.lenders = {each: lending.Lender(each, watches) for each in world.services}
         self.learn_members()
-
-    @property
-    def troubled_until(self):
-        return max(self.loop.held_until, self.cut_until)
 
     def learn_members(self):
         answer = PollServiceResponse(has_queue=True)
@@ -361,30 +373,50 @@ class Client:
 
 
 class Call:
-    """A unary call, which takes the steps of a channel."""
+    """A call that takes the steps of a channel.
 
-    def __init__(self, client, service, *, work_s, timeout_s=None, fails=False, is_background=False):
+    With `reads_s` it is a stream: it is not repeated once it has begun, and its caller reads for so long after its end.
+    """
+
+    caller = ""
+
+    def __init__(self, client, service, *, work_s, timeout_s=None, fails=False, is_background=False, **options):
         self.client, self.service, self.work_s, self.fails = client, service, work_s, fails
-        self.world, self.router = client.world, client.routers[service]
-        self.is_background, self.has_met_broken, metadata = is_background, False, [BACKGROUND] * is_background
-        self.tries = retries.CallTries(self.router.budget, max_tries=MAX_TRIES, timeout_s=timeout_s, metadata=metadata)
+        self.world, self.router, self.is_background = client.world, client.routers[service], is_background
+        self.method, self.reads_s = options.pop("method", WORK), options.pop("reads_s", None)
+        self.has_met_broken, self.is_cancelled, self.lost_members = False, False, 0
+        self.tries = self._begin(timeout_s, **options)
         self.began_at, self.deadline = self.tries.began_at, self.tries.deadline
         self.starts, self.ends, self.error = [], [], ""
         self._attempt = self._turn = None
         self.world.calls.append(self)
         self._route()
 
+    def _begin(self, timeout_s):
+        metadata = [BACKGROUND] * self.is_background
+        return retries.CallTries(
+            self.router.budget, max_tries=MAX_TRIES, timeout_s=timeout_s, method=self.method, metadata=metadata
+        )
+
+    @property
+    def may_repeat(self):
+        return self.reads_s is None
+
     def __repr__(self):
         client = self.world.clients.index(self.client)
         return f"<call of client {client} at {self.began_at:.3f}: began {self.starts}, ended {self.ends}>"
 
     def cancel(self):
+        self.is_cancelled |= not self.ends
         if self._attempt is not None:
-            self._on_status(self._attempt, Code.CANCELLED, "")
+            self._leave_member()
         elif not self.ends:
             self._turn = None
             self._steps.close()
             self.ends.append((self.world.now, Code.CANCELLED))
+
+    def _leave_member(self):
+        self._on_status(self._attempt, Code.CANCELLED, "")
 
     def _route(self):
         self._steps = self.router.route(self.tries)
@@ -408,7 +440,7 @@ class Call:
 
     def _send(self, attempt):
         self._attempt, location = attempt, attempt.connection.location
-        reply = partial(self.client.loop.call_later, WAY_S, self._on_status, attempt)
+        reply = partial(self.client.loop.call_later, WAY_S + (self.reads_s or 0), self._on_status, attempt)
         self.client.loop.call_later(
             self.deadline - self.world.now, self._on_status, attempt, Code.DEADLINE_EXCEEDED, ""
         )
@@ -427,16 +459,70 @@ class Call:
         self._attempt, location = None, attempt.connection.location
         if member := self.world.find_member(location.address):
             member.lane.call_later(WAY_S, member.forget, self)
-            member.failures_in_a_row[self.service] += code in {Code.INTERNAL, Code.DEADLINE_EXCEEDED}
-            if code is Code.OK:
-                del member.failures_in_a_row[self.service]
+        self._count_at(location, code)
         status = attempt.read_status(SimpleNamespace(code=lambda: code, details=lambda: details))
-        self.error = status.details
+        self.error, self.tries.can_repeat = status.details, self.may_repeat or not self.starts
         self.router.end(attempt, status, is_repeated=(is_repeated := self.tries.should_retry(status, location)))
         if is_repeated:
             self._route()
         else:
             self.ends.append((self.world.now, status.code))
+
+    def _count_at(self, location, code):
+        if member := self.world.find_member(location.address):
+            member.failures_in_a_row[self.service] += code in {Code.INTERNAL, Code.DEADLINE_EXCEEDED}
+            if code is Code.OK and self.method == WORK:
+                del member.failures_in_a_row[self.service]
+
+
+class Request(Call):
+    """A POST of one of a gateway's callers, or without `caller` the block of a `slot`.
+
+    Its timeout ends only the wait, and it keeps its slot until the member is done.
+    """
+
+    may_repeat = False
+
+    def _begin(self, timeout_s, caller=""):
+        self.caller, self.lender = caller, self.client.lenders[self.service]
+        return self.lender.begin(timeout_s, method=self.method, caller=caller)
+
+    def _route(self):
+        self._steps = self.lender._find_slot(self.tries, is_background=self.is_background)
+        self._advance(self._turn)
+
+    def _leave_member(self):
+        """The caller is gone, but the gateway stays."""
+
+    def _send(self, loan):
+        self._attempt, location = loan, loan.member.location
+        reply = partial(self.client.loop.call_later, WAY_S, self._on_status, loan)
+
+        def arrive():
+            if (member := self.world.find_member(location.address)) is None or self.world.now < self.client.cut_until:
+                reply(None, "no connection")
+            else:
+                member.receive(self, reply)
+
+        self.world.at(self.world.now + WAY_S, arrive)
+
+    def _on_status(self, loan, code, _details):
+        self._attempt, location = None, loan.member.location
+        self._count_at(location, code)
+        if code is None and not self.is_cancelled:
+            self.tries.failed[location] = None
+            self.lender.take_back(loan, End.UNREACHED, is_repeated=True)
+            self._route()
+            return
+        if code is None:
+            end, code = End.WITHDRAWN, Code.CANCELLED
+        elif code is Code.OK:
+            end, code = (End.UNREAD, Code.CANCELLED) if self.is_cancelled else (End.ANSWERED, code)
+        else:
+            end, code = (End.EXPIRED_RUNNING, Code.DEADLINE_EXCEEDED) if loan.ticket.overrun else (End.FAILED, code)
+        self.error = loan.ticket.overrun
+        self.lender.take_back(loan, end)
+        self.ends.append((self.world.now, code))
 
 
 class World:
@@ -454,11 +540,12 @@ class World:
     def running(self):
         members, balancers, clients = self._sizes
         with pytest.MonkeyPatch.context() as patch:
-            for module in (queues, retries, routing, slots):
+            for module in (lending, queue_link, queues, retries, routing, slots):
                 patch.setattr(module, "time", SimpleNamespace(monotonic=lambda: self.now, time=lambda: self.now))
             for module in (gate, reporter):
                 patch.setattr(module, "monotonic", lambda: self.now)
-            patch.setattr(slots, "SlotStream", lambda *arguments: Wire(*arguments).client_end)
+            patch.setattr(queue_link, "SlotStream", lambda *arguments: Wire(*arguments).client_end)
+            patch.setattr(queues, "random", random.Random(0))
             patch.setattr(host_calls, "SHARED_MEMORY_DIRECTORY", Path("/dev/null"))
             self.members = [Member(self, next(self._ports), self.capacity) for _ in range(members)]
             self.balancers = {f"b:{number}": Balancer(self) for number in range(balancers)}

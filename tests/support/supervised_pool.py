@@ -6,13 +6,15 @@ processes that end at once at their stop signal.
 
 import math
 from functools import partial
+from itertools import chain
 from types import SimpleNamespace
 
 from support.agent_story import by_name
 from support.simple_pool import WAY_S, Member, World
 
+from quaestor_actors.actors.agent.offer_requests import OfferRequests
 from quaestor_actors.actors.agent.pool_requests import PoolRequests
-from quaestor_actors.actors.messages.offers import OffersReply
+from quaestor_actors.actors.messages.offers import OffersReply, merge_not_offered_reasons
 from quaestor_actors.core.agent.state import (
     AgentSpecChanged,
     AgentStartRequested,
@@ -21,6 +23,7 @@ from quaestor_actors.core.agent.state import (
     ToMember,
 )
 from quaestor_actors.core.agent.supervision import decide_agent, resume_agent
+from quaestor_actors.core.balancing.objections import PublishedLocations, count_calls, find_objection
 from quaestor_actors.core.member import state as facts
 from quaestor_actors.core.pool_question import NO_ANSWER
 from quaestor_actors.core.process_id import ProcessId
@@ -39,7 +42,7 @@ class Process(Member):
 
 
 class Supervisor:
-    """It is also the `AgentContext` of its `PoolRequests`."""
+    """It is also the `AgentContext` of its requests."""
 
     parent, identity = None, SimpleNamespace(name="W", incarnation=1)
 
@@ -47,18 +50,22 @@ class Supervisor:
         self.world, self.rules, self.state, self.reasons = world, rules, AgentState(), set()
         spec = SimpleNamespace(agent_type="W", host_name="m", service_names=tuple(world.services))
         self.plan, self.env = SimpleNamespace(spec=spec, is_drained=False), SimpleNamespace(clock=lambda: world.now)
-        self._timers, self.pools = {}, PoolRequests(self)
+        self.specs = SimpleNamespace(list_registrations=lambda each, _: [world.processes[each.port].register("A")])
+        self._timers, self.pools, self.offers = {}, PoolRequests(self), OfferRequests(self)
         self.feed(AgentSpecChanged(configured=by_name("first", count)), AgentStartRequested())
         self.pools.enable()
+        self.offers.enable()
 
     def restart(self):
         alive = [each.member_id for each in self.state.all_processes if each.process]
         self.identity = SimpleNamespace(name="W", incarnation=self.identity.incarnation + 1)
-        self._timers, self.pools = {}, PoolRequests(self)
+        self._timers, self.pools, self.offers = {}, PoolRequests(self), OfferRequests(self)
         self._follow(*resume_agent(self.state, alive, self.world.now, self.rules, 0.5))
         self.pools.enable()
+        self.offers.enable()
 
     def feed(self, *events):
+        self.pools.note_crashes(events, self.world.now)
         self._follow(*decide_agent(self.state, events, self.world.now, self.rules, 0.5))
 
     def tell(self, process, make_event, **fields):
@@ -85,13 +92,25 @@ class Supervisor:
         world, answers = self.world, {}
 
         def ask(address, balancer):
-            answers[address] = balancer.queues.answer(request.pool)
+            view, traffic, queues = balancer.view, balancer.traffic, balancer.queues
+            answers[address] = OffersReply(
+                request_id=request.request_id,
+                objections=tuple(find_objection(view, each, PublishedLocations()) for each in request.offer_queries),
+                counted=count_calls(view, request.watched_addresses, traffic, queues.add_figures),
+                pools=() if request.pool is None else queues.answer(request.pool),
+            )
             if len(answers) == len(world.balancers):
                 reply()
 
         def reply():
-            pools = tuple(answer for each in world.balancers for answer in answers.get(each, (NO_ANSWER,)))
-            message = OffersReply(request_id=request.request_id, objections=(), pools=pools)
+            pools = (answers[at].pools if at in answers else (NO_ANSWER,) for at in world.balancers)
+            objections = (("", each.objections) for each in answers.values())
+            message = OffersReply(
+                request_id=request.request_id,
+                objections=merge_not_offered_reasons(len(request.offer_queries), objections),
+                counted=tuple(one for at, each in answers.items() for one in each.label_counts_with_source(at)),
+                pools=tuple(chain.from_iterable(pools)),
+            )
             world.at(world.now + WAY_S, self._read, message)
 
         for address, balancer in world.balancers.items():
@@ -101,6 +120,8 @@ class Supervisor:
     def _read(self, reply):
         if answered := self.pools.read_reply(reply):
             self.feed(answered)
+        elif events := self.offers.read_reply(reply):
+            self.feed(*events)
 
     def _follow(self, state, effects):
         self.state = state
@@ -109,6 +130,7 @@ class Supervisor:
             self._perform(effect)
         self.call_at(self._check_deadlines, state.next_deadline)
         self.pools.ask_if_due()
+        self.offers.ask_if_due()
 
     def _check_deadlines(self):
         self.feed(DeadlineCheckDue())
@@ -118,6 +140,7 @@ class Supervisor:
         match effect:
             case facts.SpawnProcess():
                 process = world.spawn()
+                process.is_broken = self.state.find_process(effect.member_id).fingerprint in world.broken_releases
                 spawned = facts.ProcessSpawned(incarnation=effect.incarnation, process=process.id, port=process.port)
                 world.at(world.now, self.feed, ToMember(effect.member_id, spawned))
                 world.at(process.ready_at, self._finish_loading, process)
@@ -146,6 +169,9 @@ class Supervisor:
         else:
             self.tell(process, facts.ProcessBecameIdle, detail="no request", is_observed=self.world.has_sdk)
 
+    def crash(self, process):
+        self._end(process, "killed by SIGSEGV")
+
     def _end(self, process, reason):
         if process.ended_at == math.inf:
             process.ended_at, process.cut = self.world.now, [each.call for each in process.present]
@@ -158,7 +184,7 @@ class SupervisedWorld(World):
     def __init__(self, *, load_s, **shape):
         super().__init__(members=0, services=1, **shape)
         self.load_s, self.load_error, self.processes, self.supervisor = load_s, "", {}, None
-        self._registered = []
+        self._registered, self.broken_releases = [], set()
 
     @property
     def registered(self):

@@ -33,6 +33,7 @@ from quaestor_actors.adapters.records.call_log import encode_call
 from quaestor_actors.core.balancing.live_view import LocationOffered, LocationWithheld, OfferStatus
 from quaestor_actors.core.balancing.traffic import LocationEjected, LocationRestored
 from quaestor_actors.core.location import Registration, join_address
+from quaestor_actors.core.service_report import read_trouble
 from quaestor_actors.core.states import LocationEventState
 
 if TYPE_CHECKING:
@@ -158,13 +159,14 @@ class BalancerActor(ProcessActor):
             request_id=request.request_id,
             loads=self._list_loads(request),
             queues=self._balancer.measure_queues(),
-            services=tuple(each for each in services if each["trouble"] or not request.needs_only_ejected),
+            services=tuple(each for each in services if read_trouble(each) or not request.needs_only_ejected),
         )
 
     def _build_calls_reply(self, request: LiveCallsRequest) -> CallsReply:
         query = request.query
         services = (query.services or self._queued) if query.count else ()
-        calls = query.select(call for service in set(services) for call in self._balancer.list_calls(service))
+        listed = (self._balancer.list_calls(each, call_id=query.id, caller=query.caller) for each in set(services))
+        calls = query.select(call for each in listed for call in each)
         return CallsReply(
             request_id=request.request_id,
             lines=tuple(map(encode_call, calls)),

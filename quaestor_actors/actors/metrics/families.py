@@ -16,6 +16,7 @@ from quaestor_actors.adapters.machine.host_usage import HostUsage
 from quaestor_actors.adapters.members.usage import Usage
 from quaestor_actors.core.agent.events import RESTART_KINDS
 from quaestor_actors.core.balancing.call_result import CallResult
+from quaestor_actors.core.balancing.service_health import Cause
 from quaestor_actors.core.balancing.tally import Row
 from quaestor_actors.core.etcd.space import SPACE_METRIC_DESCRIPTIONS
 from quaestor_actors.core.job.record import JobRunOutcome
@@ -33,7 +34,7 @@ from quaestor_actors.core.metrics.counter_files import (
     name_restart_file,
 )
 from quaestor_actors.core.metrics.exposition import Labels, MetricFamily, MetricType, counter, gauge, list_samples
-from quaestor_actors.core.service_report import ServiceReport
+from quaestor_actors.core.service_report import ServiceReport, read_trouble
 from quaestor_actors.core.states import ConfigurationOutcome, HostConnectionState, MemberState, StoreConnectionState
 from quaestor_actors.util.data_classes import dataclass
 
@@ -225,7 +226,21 @@ def _build_usage(tree: TreeView, measurements: HostMeasurements) -> Iterator[Met
         )
 
 
+def _build_service_problems(reports: Sequence[ServiceReport]) -> MetricFamily:
+    causes = {each["service"]: found[0] if (found := read_trouble(each)) else "" for each in reports}
+    return gauge(
+        "quaestor_service_problem",
+        "1 for the problem that this host's balancer finds with a service's calls, as `quaestor status` shows it.",
+        [
+            ((("service", name), ("problem", each.value)), each == cause)
+            for name, cause in causes.items()
+            for each in Cause
+        ],
+    )
+
+
 def _build_queues(measurements: HostMeasurements) -> Iterator[MetricFamily]:
+    yield _build_service_problems(measurements.services)
     yield gauge(
         "quaestor_queue_waiting_calls",
         "Calls that wait for a slot at this host's balancer.",

@@ -215,7 +215,7 @@ class BalancerServer:
     # These do not wait for the loop
 
     def count_calls(self, places: Sequence[ServiceAddress]) -> tuple[LocationCallCounts, ...]:
-        return count_calls(self._engine.view, places, self._engine.traffic, self._engine.queues.measure_member)
+        return count_calls(self._engine.view, places, self._engine.traffic, self._engine.queues.add_figures)
 
     def ask_pools(self, question: PoolQuestion) -> tuple[PoolAnswer, ...]:
         return self._engine.queues.answer(question)
@@ -229,8 +229,8 @@ class BalancerServer:
     def report_services(self, *, with_holders: bool = False, history_of: str = "") -> list[ServiceReport]:
         return self._engine.tallies.report(self._engine.queues, with_holders=with_holders, history_of=history_of)
 
-    def list_calls(self, service: str) -> list[CallRecord]:
-        return self._engine.queues.list_calls(service)
+    def list_calls(self, service: str, *, call_id: str, caller: str) -> list[CallRecord]:
+        return self._engine.queues.list_calls(service, call_id=call_id, caller=caller)
 
     def list_log_losses(self) -> tuple[Loss, ...]:
         return () if self._call_log is None else self._call_log.list_losses()

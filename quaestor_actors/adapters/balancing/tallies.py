@@ -12,7 +12,7 @@ from quaestor_actors.adapters.records.counter_file import MetricCounterFile
 from quaestor_actors.core.balancing.call_record import CallRecord
 from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.balancing.live_view import LiveView, ServiceKey, list_usable
-from quaestor_actors.core.balancing.service_health import find_trouble
+from quaestor_actors.core.balancing.service_health import Cause, KindTallies, find_trouble
 from quaestor_actors.core.balancing.tally import RECENT_S, Tally, add_rows, pack_rows
 from quaestor_actors.core.balancing.traffic import TrafficTracker
 from quaestor_actors.core.metrics.counter_files import name_call_file
@@ -34,13 +34,17 @@ class ServiceTallies:
         self._directory, self._queued, self._view, self._traffic = directory, frozenset(queued), view, traffic
         self._lock = threading.Lock()
         self._tallies: dict[str, Tally] = {}
+        self._kinds = {
+            each: KindTallies(lambda: Tally(MetricCounterFile(None), has_queue=False)) for each in self._queued
+        }
         self._reported_at: dict[ServiceKey, float] = {}
         """The services without a queue that have had calls lately."""
 
     def count_calls(self, service: str, calls: Iterable[CallRecord]) -> None:
         with self._lock:
             for call in calls:
-                self._open(service).count_call(call, now=time.time())
+                self._open(service).count_call(call, now=call.at)
+                self._kinds[service].count_call(call)
 
     def count_reported(self, counts: Mapping[ServiceKey, CallCounts]) -> None:
         for key, (ended, failed) in counts.items():
@@ -87,10 +91,14 @@ class ServiceTallies:
             with self._lock:
                 if pool or service in self._tallies or history_of:
                     tally = self._open(service)
-                    trouble = find_trouble(tally, pool, all_fail=self._traffic.is_failing(key), now=now)
+                    kinds, all_fail = self._kinds.get(service), self._traffic.is_failing(key)
+                    trouble = find_trouble(tally, pool, kinds, all_fail=all_fail, now=now)
                     report["totals"] = tuple(tally.totals.values)
                     report["recent"] = tuple(add_rows(tally.iter_rows(now, RECENT_S)).values)
-                    report["trouble"] = trouble and (trouble.cause.value, trouble.since, trouble.reason)
+                    if trouble is not None and trouble.cause is Cause.BAD_INPUT:
+                        report["bad_input"] = trouble.cause.value, trouble.since, trouble.reason
+                    elif trouble is not None:
+                        report["trouble"] = trouble.cause.value, trouble.since, trouble.reason
                     report["history"] = pack_rows(tally.iter_rows(now)) if history_of else b""
             if usable or pool or report["recent"] or report["history"]:
                 reports.append(report)

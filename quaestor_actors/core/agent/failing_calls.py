@@ -7,10 +7,10 @@ new process with the old ones of all hosts over the same period, so errors that 
 A new process whose error rate looks higher becomes *suspect*, and the rollout waits. If the process keeps failing, the
 change fails.
 
-Each service is compared separately, and this host's other agents of that service do not count. A renamed agent is
-compared with its old members, unless they had to stop first. With session affinity, the new process must fail three
-quarters of the calls that succeed elsewhere, because one broken session fails at one member. If a balancer hangs or
-restarts, the counts of the others decide.
+Each service is compared separately, and with a queue also each method or path. This host's other agents of that
+service do not count. A renamed agent is compared with its old members, unless they had to stop first. With session
+affinity, the new process must fail three quarters of the calls that succeed elsewhere, because one broken session fails
+at one member. If a balancer hangs or restarts, the counts of the others decide.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ from quaestor_actors.core.balancing.ejection import (
     CallCounts,
     is_clearly_worse,
 )
+from quaestor_actors.core.balancing.pace import Pace
 from quaestor_actors.core.member.state import Member, to_member_id
 from quaestor_actors.core.offer_question import (
     MAX_OLD_ADDRESSES,
@@ -204,6 +205,43 @@ def list_processes_to_compare(trial: Trial, processes: list[Member]) -> list[tup
     ]
 
 
+def split_by_kind(poll: CallPoll) -> CallPoll:
+    """Add each kind of a queue's calls as a service of its own, such as `Model (POST /predict)`.
+
+    Only the kind that takes most work counts as offered, so the others get no remarks.
+    """
+    counts, locations = list[LocationCallCounts](), list(poll.locations)
+    for service in dict.fromkeys(each.service for each in poll.counts):
+        own = [each for each in poll.counts if each.service == service]
+        has_bad_input = any(each.has_bad_input for each in own)
+        counts += map(_drop_bad_input, own) if has_bad_input else own
+        calls, work_s = Counter[str](), defaultdict[str, float](float)
+        for name, (ended, _), pace, _ in (kind for each in own for kind in each.kinds[1:]):
+            calls[name], work_s[name] = calls[name] + ended, work_s[name] + Pace(*pace).work_s
+        # The first call of a path is a kind of its own.
+        kinds = [name for name, ended in calls.items() if ended > 1]
+        for kind in kinds if len(kinds) > 1 else ():
+            name, is_main = f"{service} ({kind})", work_s[kind] == max(work_s.values())
+            counts += [found for each in own for found in _select_kind(each, kind, name, is_main=is_main)]
+            locations += [
+                at._replace(address=(name, at.address[1])) for at in poll.locations if at.address[0] == service
+            ]
+    return CallPoll(tuple(locations), tuple(counts))
+
+
+def _drop_bad_input(counts: LocationCallCounts) -> LocationCallCounts:
+    """A server cannot tell bad input from other failures, so only the calls of the queue are left."""
+    total = counts.kinds[0][1] if counts.kinds else (0, 0)
+    return replace(counts, source=f"{counts.source} queue", total=total, is_from_server=False)
+
+
+def _select_kind(counts: LocationCallCounts, kind: str, name: str, *, is_main: bool) -> Iterator[LocationCallCounts]:
+    for _, total, pace, running in (each for each in counts.kinds if each[0] == kind):
+        own = replace(counts, service=name, total=total, pace=pace, running=running, is_from_server=False)
+        # An ejection and a stuck call are judged once, with all calls.
+        yield replace(own, is_offered=is_main and counts.is_offered, ejected_for=None, stuck_s=0.0)
+
+
 def compare(
     before: CallMonitor, poll: CallPoll, now: float, *, has_stopped_old: bool, may_rest: bool = False
 ) -> tuple[CallMonitor, dict[MonitoredLocation, str]]:
@@ -277,10 +315,11 @@ def _wait_for_calls(monitor: CallMonitor, new: list[MonitoredLocation], now: flo
     shares_calls = any(monitor.recent_old.values()) and any(each.version is LocationVersion.NEW_SOON for each in new)
     if monitor.has_lost_counts or shares_calls:
         monitor.first_calls_until, monitor.has_lost_counts = now + FIRST_CALLS_WAIT_S, False
-    has_enough = any(each.new.ended >= MIN_CALLS for each in monitor.comparisons.values())
-    monitor.has_waited |= has_enough or 0 < monitor.first_calls_until <= now
+    comparisons = [(service, each) for ((service, _), _), each in monitor.comparisons.items()]
+    with_enough = {service for service, each in comparisons if each.new.ended >= MIN_CALLS}
+    monitor.has_waited |= bool(with_enough) or 0 < monitor.first_calls_until <= now
     monitor.has_few_calls = False
-    if not has_enough and any(map(_needs_more_calls, monitor.comparisons.values())):
+    if any(_needs_more_calls(each) for service, each in comparisons if service not in with_enough):
         if monitor.few_calls_since is None:
             monitor.few_calls_since = now
         monitor.has_few_calls = now < monitor.few_calls_since + MORE_CALLS_WAIT_S

@@ -208,11 +208,12 @@ def judge_calls(step: Transition, event: CallsCounted) -> None:
     if event.change_number != trial.change_number or not trial.compares_error_rates:
         return
     may_rest = bool(trial.last_good) and step.rules.min_members is not None
+    poll = failing_calls.split_by_kind(event.poll)
     state.calls, failures = failing_calls.compare(
-        state.calls, event.poll, step.now, has_stopped_old=bool(trial.served), may_rest=may_rest
+        state.calls, poll, step.now, has_stopped_old=bool(trial.served), may_rest=may_rest
     )
     growth, settle_s = Growth(len(trial.last_good or ()), len(trial.new)), step.rules.settle_time_s
-    state.calls, slow = failing_calls.compare_paces(state.calls, event.poll, step.now, growth=growth, settle_s=settle_s)
+    state.calls, slow = failing_calls.compare_paces(state.calls, poll, step.now, growth=growth, settle_s=settle_s)
     failures, state.trial_remarks = slow | failures, (trial.change_number, tuple(state.calls.list_remarks()))
     for location, reason in failures.items():
         successor = step.successors.get(location.member)

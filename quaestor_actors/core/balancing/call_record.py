@@ -43,3 +43,7 @@ class CallRecord(NamedTuple):
     is_background: bool = False
     waits_for: str = ""
     """Why a waiting call gets no member."""
+    kind: str = ""
+    """The method without the ids in its path, as `kinds.py` names it."""
+    is_bad_input: bool = False
+    """The call has failed like the earlier ones of its caller, while those of other callers were answered."""

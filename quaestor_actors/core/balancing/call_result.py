@@ -1,11 +1,13 @@
-"""How a call has ended for its caller. Metrics, documents and `TakeSlots` use these words."""
+"""How a try of a call has ended. Clients, the gateway and the pool all use `End`, and users see its `result`."""
 
 from __future__ import annotations
 
-from enum import StrEnum
+from enum import Enum, StrEnum, auto
 
 
 class CallResult(StrEnum):
+    """The groups in which metrics, documents and the log count the last tries of calls."""
+
     ANSWERED = "answered"
     FAILED = "failed"
     EXPIRED_WAITING = "expired_waiting"
@@ -15,6 +17,51 @@ class CallResult(StrEnum):
 
 
 FAILURES = CallResult.FAILED, CallResult.EXPIRED_RUNNING
-"""The results that count against the members."""
-REPEATED = "repeated"
-"""In the place of a result: only a try has ended, and the call goes on."""
+"""The results that count against a service."""
+
+
+class End(Enum):
+    # The member is done with the call.
+    ANSWERED = auto()
+    """Perhaps with an error that the caller has caused."""
+    UNREAD = auto()
+    """The member has answered, but the caller had left."""
+    FAILED = auto()
+    """The member has answered with an error of its own."""
+    REFUSED = auto()
+    """The member has not begun the call, because it is full or ending. Or the queue has not let the call wait."""
+
+    # The member may still work on the call.
+    CANCELLED = auto()
+    EXPIRED_RUNNING = auto()
+    """The call has reached its deadline, or `maxCallSeconds`."""
+    LOST = auto()
+    """The connection has broken."""
+
+    # The call was not sent.
+    WITHDRAWN = auto()
+    EXPIRED_WAITING = auto()
+    UNREACHED = auto()
+    """There was no connection to the member."""
+
+    @property
+    def result(self) -> CallResult:
+        return _RESULTS[self]
+
+
+ANSWERS = End.ANSWERED, End.UNREAD
+GIVEN_UP = End.CANCELLED, End.EXPIRED_RUNNING, End.LOST
+UNSENT = End.WITHDRAWN, End.EXPIRED_WAITING, End.UNREACHED
+
+_RESULTS = {
+    End.ANSWERED: CallResult.ANSWERED,
+    End.UNREAD: CallResult.CANCELLED,
+    End.FAILED: CallResult.FAILED,
+    End.REFUSED: CallResult.REFUSED,
+    End.CANCELLED: CallResult.CANCELLED,
+    End.EXPIRED_RUNNING: CallResult.EXPIRED_RUNNING,
+    End.LOST: CallResult.FAILED,
+    End.WITHDRAWN: CallResult.CANCELLED,
+    End.EXPIRED_WAITING: CallResult.EXPIRED_WAITING,
+    End.UNREACHED: CallResult.FAILED,
+}

@@ -1,166 +1,177 @@
-"""The clients of a pool and their calls, as the balancer knows them. Times are seconds of a monotonic clock."""
+"""The clients, callers and calls of a pool, and the slots of these. Times are seconds of a monotonic clock.
+
+A *client* is one stream to the balancer. It can hang, owe receipts, and fail to reach members. A *caller* is whom a
+call is for. It has turns and failures. Most clients are their own caller, and a gateway has many.
+"""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
-from enum import Enum, auto
+from weakref import WeakValueDictionary
 
-from quaestor_actors.core.balancing.call_result import CallResult
+from quaestor_actors.core.balancing.call_result import End
 from quaestor_actors.core.balancing.ejection import FIRST_EJECTION_S, MAX_EJECTION_S, MIN_FAILURES_TO_EJECT
-from quaestor_actors.core.balancing.timing import CLIENT_ARRIVAL_S
+from quaestor_actors.core.balancing.kinds import Kind
+from quaestor_actors.core.balancing.slot import SlotState
+from quaestor_actors.core.balancing.timing import CLIENT_ARRIVAL_S, TICK_S
+from quaestor_actors.core.balancing.turn import Turn
 from quaestor_actors.util.backoff import grow_delay
+from quaestor_actors.util.recent_durations import RecentDurations
+from quaestor_actors.util.recently_used import RecentlyUsed
 
-
-class Outcome(Enum):
-    ANSWERED = auto()
-    FAILED = auto()
-    """The member has answered with an error of its own."""
-    REFUSED = auto()
-    """The member has not begun the call, because it is full or ending."""
-    ABANDONED = auto()
-    """There was no answer, so the member may still work on the call."""
-    UNUSED = auto()
-    """The call was not sent, or had no connection."""
-
-
-_RESULTS = {
-    Outcome.ANSWERED: CallResult.ANSWERED,
-    Outcome.FAILED: CallResult.FAILED,
-    Outcome.REFUSED: CallResult.REFUSED,
-}
+MAX_IDLE_CALLERS = 1_000
+YIELD_FACTOR = 10
+"""A client that has left a slot unused lets others go first, until the pool has worked so many times as much."""
+MAX_YIELD_S = 3.0
 
 
 @dataclass(slots=True)
-class _Failures:
-    in_a_row: int = 0
-    unconfirmed_since: float = math.inf
-    avoided_until: float = -math.inf
+class _Detour:
+    """A member has failed a caller's last call there."""
+
+    failed_at: float
+    until: float = -math.inf
+    steps: int = 1 - MIN_FAILURES_TO_EJECT
+    """How often the length of the detour has doubled, once this is positive."""
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, eq=False, weakref_slot=True)
 class Caller:
-    """Whose turn it is. A client is one caller, unless it calls for others, as a gateway does."""
-
+    name: str = ""
     calls: int = 0
+    held: int = 0
+    """The slots of those calls."""
     freed_at: float = -math.inf
+    """When it has last given a slot back."""
+    durations: RecentDurations = field(default_factory=RecentDurations)
+    used_s: float = 0.0
+    """The work of its recent calls as of `used_at`. `waiting.py` lets it fade."""
+    used_at: float = -math.inf
+    _detours: dict[str, _Detour] = field(default_factory=dict)
+    """By address."""
+
+    def record_failure(self, address: str, now: float) -> None:
+        if (detour := self._detours.get(address)) is None:
+            self._detours[address] = _Detour(now)
+        else:
+            detour.failed_at, detour.steps = min(detour.failed_at, now), detour.steps + 1
+
+    def record_answer(self, address: str, *, sent_at: float) -> None:
+        """A call that was sent after a failure ends the detour, so that the member is tried again."""
+        self._detours.pop(address, None)
+        for detour in self._detours.values():
+            if detour.failed_at <= sent_at:
+                detour.failed_at = math.inf
+                detour.until = -math.inf
+
+    def try_others_first(self, address: str, now: float) -> None:
+        """Begin a detour around a member, if that has failed the caller's last call there."""
+        if (detour := self._detours.get(address)) is not None and now >= detour.until:
+            detour.until = now + grow_delay(FIRST_EJECTION_S, max_s=MAX_EJECTION_S, steps=max(0, detour.steps))
+
+    def avoids(self, address: str, now: float) -> bool:
+        return address in self._detours and now < self._detours[address].until
+
+    def forget_member(self, address: str) -> None:
+        self._detours.pop(address, None)
+
+
+class Callers:
+    """Those for whom gateways call. Each is known while it has calls, and then until many others have come."""
+
+    def __init__(self) -> None:
+        self.by_name = WeakValueDictionary[str, Caller]()
+        self._recent = RecentlyUsed[str, Caller](MAX_IDLE_CALLERS)
+
+    def find(self, name: str) -> Caller:
+        return self._recent.use(name, lambda: self.by_name.setdefault(name, Caller(name)))
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Client:
+    caller: Caller = field(default_factory=Caller)
+    """For the calls that name no other."""
     network: str = ""
     """Ejection tells the failures of a member from those of one network."""
-    name: str = ""
     sends_receipts: bool = False
     """Such a client also uses no grant that has lapsed, and says so if it has not used one."""
     calls: dict[int, Call] = field(default_factory=dict)
-    callers: dict[str, Caller] = field(default_factory=dict)
-    """Those that have calls."""
+    """By their numbers."""
     silent_ticks: int = 0
     """Counted in ticks, so that a pause of the balancer itself is not taken for the client's."""
     is_stalled: bool = False
-    """A grant has lapsed, and the client has sent nothing since. It gets no further one."""
+    """It has lost a slot, and has sent nothing since. It gets no further one."""
     yields_until: float = -math.inf
-    freed_at: float = -math.inf
-    """When it has last given a slot back."""
     unreached: dict[str, float] = field(default_factory=dict)
     """The members to which it gets no connection, and until when its calls avoid them."""
-    failures: dict[str, _Failures] = field(default_factory=dict)
-    """By the members that have failed its last call there."""
-    first_deadline: float = math.inf
+    _first_deadline: float = math.inf
     """None of its calls has an earlier one."""
 
     def add(self, call: Call) -> None:
-        """Replace an earlier call of the same number."""
-        self.callers.setdefault(call.caller_name, Caller()).calls += 1
-        if (earlier := self.calls.get(call.number)) is not None:
-            self._uncount(earlier)
-        self.calls[call.number], self.first_deadline = call, min(self.first_deadline, call.deadline)
+        call.caller.calls += 1
+        self.calls[call.number], self._first_deadline = call, min(self._first_deadline, call.deadline)
 
     def remove(self, call: Call) -> None:
-        self._uncount(self.calls.pop(call.number))
+        call.caller.calls -= 1
+        del self.calls[call.number]
 
-    def _uncount(self, call: Call) -> None:
-        (caller := self.callers[call.caller_name]).calls -= 1
-        if not caller.calls:
-            del self.callers[call.caller_name]
+    @property
+    def silent_s(self) -> float:
+        return self.silent_ticks * TICK_S
 
-    def record_freed_slot(self, call: Call, now: float) -> None:
-        self.freed_at = now
-        if (caller := self.callers.get(call.caller_name)) is not None:
-            caller.freed_at = now
+    def charge(self, slot: Slot, *, all_slots: int, now: float) -> None:
+        """Let the client yield for the time that it has left a slot idle, as far as that is known."""
+        idle_s = min(now - slot.since, slot.call.grant_s + 2 * TICK_S)
+        yield_s = YIELD_FACTOR * idle_s / all_slots
+        self.yields_until = min(max(self.yields_until, now) + yield_s, now + MAX_YIELD_S)
 
-    def record_answer(self, address: str, *, held_since: float) -> None:
-        self.failures.pop(address, None)
-        for failures in self.failures.values():
-            if failures.unconfirmed_since <= held_since:
-                failures.unconfirmed_since, failures.avoided_until = math.inf, -math.inf
-
-    def record_failure(self, address: str, now: float) -> bool:
-        """Return whether it is evidence against the member.
-
-        A further one is that only if a later call was answered elsewhere. Until then, the calls may be what is bad.
-        """
-        failures = self.failures.setdefault(address, _Failures())
-        is_evidence = math.isinf(failures.unconfirmed_since)
-        failures.in_a_row, failures.unconfirmed_since = failures.in_a_row + 1, min(failures.unconfirmed_since, now)
-        return is_evidence
-
-    def try_others_first(self, address: str, now: float) -> None:
-        """Avoid a member that has failed its last call there, until a later one is answered, or for a while."""
-        if (failures := self.failures.get(address)) is not None and now >= failures.avoided_until:
-            steps = max(0, failures.in_a_row - MIN_FAILURES_TO_EJECT)
-            failures.avoided_until = now + grow_delay(FIRST_EJECTION_S, max_s=MAX_EJECTION_S, steps=steps)
-
-    def forget_member(self, address: str) -> None:
-        self.unreached.pop(address, None)
-        self.failures.pop(address, None)
-
-    def list_avoided(self, is_failing: Callable[[str], bool], now: float) -> set[str]:
-        avoided = {at for at, failures in self.failures.items() if now < failures.avoided_until and is_failing(at)}
-        return avoided.union(at for at, until in self.unreached.items() if now < until)
+    def reaches(self, address: str, now: float) -> bool:
+        return now >= self.unreached.get(address, now)
 
     def reaches_any(self, addresses: Iterable[str], now: float) -> bool:
-        return any(now >= self.unreached.get(each, now) for each in addresses)
+        return any(self.reaches(each, now) for each in addresses)
 
     def list_overdue(self, now: float) -> list[Call]:
-        if now <= self.first_deadline:
+        if now <= self._first_deadline:
             return []
-        self.first_deadline = min((each.deadline for each in self.calls.values()), default=math.inf)
+        self._first_deadline = min((each.deadline for each in self.calls.values()), default=math.inf)
         return [each for each in self.calls.values() if now > each.ends_at]
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Call:
-    """A call that waits for a slot, holds one, or has held one that has lapsed."""
+    """One try of a call. The client states it anew for the next try, and for another balancer."""
 
     client: Client
+    caller: Caller
     number: int
-    began_at: float
-    """When its client was asked to make it. A call that comes back keeps its place by this."""
-    place: float | None = None
-    """Among its client's calls. It is exact, while `began_at` has the delay of a message."""
-    deadline: float = math.inf
-    caller_name: str = ""
-    method: str = ""
+    """The client's own."""
     id: str = ""
+    method: str = ""
     size: int | None = None
-    is_background: bool = False
+    began_at: float
+    """When its client was asked to make it. A call that comes back keeps its turn by this."""
+    deadline: float = math.inf
+    place: Turn
+    """Among the calls of its client. It is exact, while `began_at` has the delay of a message."""
     avoided: Collection[str] = ()
+    """The members at which earlier tries have failed."""
     avoids_until: float = -math.inf
-    address: str | None = None
-    """None while it waits."""
-    held_since: float = 0.0
+    earlier_tries: int = 0
     worked_s: float = 0.0
-    """What it has spent at members before that: in earlier tries, or under another balancer."""
-    arrivals: int = 0
-    """Those of its pool when it got its slot."""
+    """What the earlier tries have spent at members."""
     grant_s: float = CLIENT_ARRIVAL_S
     """The time that it has to use a slot. That doubles whenever it asks again, for clients that are far away."""
-    owes_receipt: bool = False
-    is_granted: bool = False
-    """Whether it has got its slot from this pool. Otherwise its duration says little: it may wait at its member."""
+    kinds: tuple[Kind, ...] = ()
+    """All calls of the service, and then those of its method."""
+    slot: Slot | None = None
+    """None while it waits."""
+
+    @property
+    def is_background(self) -> bool:
+        return self.place.is_background
 
     @property
     def timeout_s(self) -> float:
@@ -168,27 +179,36 @@ class Call:
 
     @property
     def ends_at(self) -> float:
-        """At a member, its client has a moment to say how it has ended."""
-        return self.deadline if self.address is None else self.deadline + CLIENT_ARRIVAL_S
+        """When the pool ends the call by itself. At a member, the client has a moment to say how it has ended."""
+        return self.deadline if self.slot is None else self.deadline + CLIENT_ARRIVAL_S
+
+    def has_expired(self, now: float) -> bool:
+        return now >= self.deadline - TICK_S
+
+    def name_end(self, *, may_be_sent: bool = True, now: float) -> End:
+        """Return the end of a call of which the pool knows only that nobody waits for it any more."""
+        if self.slot is not None and may_be_sent:
+            return End.EXPIRED_RUNNING if self.has_expired(now) else End.CANCELLED
+        return End.EXPIRED_WAITING if self.has_expired(now) else End.WITHDRAWN
+
+
+@dataclass(slots=True, eq=False)
+class Slot:
+    """`slot.py` has its life."""
+
+    call: Call
+    address: str
+    """That of its member."""
+    state: SlotState
+    since: float
+    is_claimed: bool = False
+    """The call ran before the pool knew of it. Its duration says little, because it may have waited at the member."""
+    arrivals: tuple[int, ...] = ()
+    """Those of each of the call's kinds when the slot began, for `pace.py`."""
+    left_at: float = math.inf
+    """When its call ceased to hold it."""
 
     @property
     def lapses_at(self) -> float:
-        return self.held_since + self.grant_s
-
-    def infer_result(self, outcome: Outcome, *, has_expired: bool) -> CallResult:
-        """Return the result of a call whose client does not name one."""
-        if outcome in _RESULTS:
-            return _RESULTS[outcome]
-        if not has_expired:
-            return CallResult.CANCELLED
-        has_run = self.address is not None and outcome is Outcome.ABANDONED
-        return CallResult.EXPIRED_RUNNING if has_run else CallResult.EXPIRED_WAITING
-
-    def measure_work_s(self, now: float) -> float:
-        return self.worked_s + (0.0 if self.address is None else now - self.held_since)
-
-    def drop_avoided(self, addresses: set[str], now: float) -> set[str]:
-        """Return the others, or all if there is no other."""
-        if self.avoided and now < self.avoids_until:
-            return addresses.difference(self.avoided) or addresses
-        return addresses
+        """By then, the client must have sent the call."""
+        return self.since + self.call.grant_s

@@ -211,23 +211,28 @@ class EjectionTracker(Generic[K]):
             if calls.ended:
                 self._count(key, calls)
 
-    def judge_streak(self, key: K, *, has_failed: bool, is_evidence: bool, usable: Iterable[K], now: float) -> None:
-        """Take the next answer that a queue's call has got. It is counted apart from this."""
+    def judge_streak(
+        self, key: K, *, has_failed: bool, is_evidence: bool, usable: Mapping[K, CallCounts], now: float
+    ) -> None:
+        """Take the next answer that a queue's call has got. It is counted apart from this.
+
+        `usable` has the members that can get calls, each with its recent calls of the same kind.
+        """
         member = self._members.setdefault(key, _Member())
         member.streak = member.streak + 1 if has_failed else 0
         member.evidence_in_streak = member.evidence_in_streak + is_evidence if has_failed else 0
         if member.streak < MIN_STREAK or self.reduced_shares.get(key) == 0:
             return
-        siblings = (self._members.get(each) or _Member() for each in usable if self.reduced_shares.get(each) != 0)
-        if not (better := [each for each in siblings if each.streak < MIN_STREAK]):
+        streaks = {at: self._members.get(at, _Member()).streak for at in usable if self.reduced_shares.get(at) != 0}
+        if not (better := [at for at, streak in streaks.items() if streak < MIN_STREAK]):
             self._penalties, self.reduced_shares = {}, {}
             return
-        ended, failed = sum(each.recently_ended for each in better), sum(each.recently_failed for each in better)
-        lead = member.evidence_in_streak - min(each.streak for each in better)
+        ended, failed = sum(usable[at].ended for at in better), sum(usable[at].failed_calls for at in better)
+        lead = member.evidence_in_streak - min(streaks.values())
         if lead >= MIN_STREAK and ((failed + ASSUMED_ERROR_RATE) / (ended + 1)) ** lead <= MAX_STREAK_CHANCE:
             penalty = self._penalties.get(key)
             own = CallCounts(member.streak, member.streak) if penalty is None else penalty.probation_calls
-            self._eject(key, own or _NO_CALLS, CallCounts(round(ended), round(failed)), now)
+            self._eject(key, own or _NO_CALLS, CallCounts(ended, failed), now)
 
     def advance(self, now: float) -> None:
         """Eject the members that fail too many calls, and begin the probations that are due."""

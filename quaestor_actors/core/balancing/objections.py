@@ -12,9 +12,8 @@ from heapq import nsmallest
 
 from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.balancing.live_view import LiveLocation, LiveView, list_usable, select_tls_majority
-from quaestor_actors.core.balancing.pace import MemberPace
 from quaestor_actors.core.balancing.traffic import TrafficTracker
-from quaestor_actors.core.location import Location, Registration
+from quaestor_actors.core.location import Registration
 from quaestor_actors.core.offer_question import (
     MAX_OLD_ADDRESSES,
     OTHER_HOSTS,
@@ -78,9 +77,9 @@ def count_calls(
     view: LiveView,
     places: Sequence[ServiceAddress],
     traffic: TrafficTracker,
-    measure: Callable[[Location], tuple[MemberPace, int] | None],
+    add_figures: Callable[[LocationCallCounts], LocationCallCounts],
 ) -> tuple[LocationCallCounts, ...]:
-    """Answer one supervisor. `measure` returns what a queue knows of a location."""
+    """Answer one supervisor. `add_figures` adds what a queue knows of a location."""
     names = {name for name, _ in places}
     known = {(name, at.address): entry for name in names for at, entry in view.services.get(("", name), {}).items()}
     own_hosts = {address.rpartition(":")[0] for _, address in places}
@@ -89,11 +88,11 @@ def count_calls(
         if (entry := known.get((name, address))) is None:
             is_departed = address == REMOVED_MEMBERS
             total = traffic.describe_departed(("", name)) if is_departed else CallCounts()
-            return LocationCallCounts(service=name, address=address, total=(total.ended, total.failed_calls))
+            counts = LocationCallCounts(service=name, address=address, total=(total.ended, total.failed_calls))
+            return add_figures(counts) if is_departed else counts
         errors = traffic.get_error_stats(location := entry.registration.location)
         cause = None if errors.ejection is None else errors.ejection.member_calls
-        pace, all_slots = (measured := measure(location)) or (MemberPace(), 0)
-        return LocationCallCounts(
+        counts = LocationCallCounts(
             service=name,
             address=address,
             total=(errors.total_calls.ended, errors.total_calls.failed_calls),
@@ -102,11 +101,8 @@ def count_calls(
             has_affinity=traffic.has_affinity(("", name)),
             is_offered=entry.is_usable or entry.busy_candidate is not None,
             is_elsewhere=address.rpartition(":")[0] not in own_hosts,
-            pace=tuple(pace.ended) if measured else (),
-            running=tuple(pace.running) if measured else (),
-            stuck_s=pace.stuck_s,
-            slots=(pace.slots, all_slots),
         )
+        return add_figures(counts)
 
     def expand(name: str, address: str) -> list[ServiceAddress]:
         if address != OTHER_HOSTS:

@@ -1,7 +1,7 @@
 """How long the calls at one member take, and how many slots the pool would need if all members were like it.
 
 To keep up, a pool needs as many slots as calls arrive during one call. A call that directly follows another of its
-client does not count: that client would send fewer to a slower pool. It suffers only if its calls miss their timeouts.
+caller does not count: that caller would send fewer to a slower pool. It suffers only if its calls miss their timeouts.
 """
 
 from __future__ import annotations
@@ -9,8 +9,6 @@ from __future__ import annotations
 import math
 from operator import add, sub
 from typing import NamedTuple
-
-from quaestor_actors.core.balancing.calls import Call
 
 FOLLOW_UP_S = 0.01
 MAX_NEED = 10
@@ -67,8 +65,8 @@ class MemberPace(NamedTuple):
     slots: int = 0
 
 
-def measure_call(call: Call, *, arrivals: int, slots: int, now: float) -> Pace:
-    """`arrivals` are those during the call."""
-    work_s = max(now - call.held_since, 1e-6)
-    for_timeouts = 0.0 if call.is_background else len(call.client.calls) * work_s / call.timeout_s
-    return Pace(1, work_s, math.log(work_s), math.log(work_s) ** 2, min(max(arrivals, for_timeouts), MAX_NEED * slots))
+def measure_call(work_s: float, arrivals: int, due_per_s: float, *, slots: int) -> Pace:
+    """`arrivals` are those during the call. `due_per_s` of its caller's calls reach their deadlines each second."""
+    work_s = max(work_s, 1e-6)
+    needed = min(max(arrivals, due_per_s * work_s), MAX_NEED * slots)
+    return Pace(1, work_s, math.log(work_s), math.log(work_s) ** 2, needed)

@@ -1,7 +1,8 @@
 """Judges whether a service fails its callers, from what one balancer has counted. `actors/problems.py` adds the others.
 
 Slow calls, a backlog and a short peak are no trouble. It takes calls that are lost for a while, or a pool that has
-answered nothing for much longer than any of its calls has taken.
+answered nothing for much longer than any of its calls has taken. Failures are judged for all calls, and with a queue
+also for each method or path.
 """
 
 from __future__ import annotations
@@ -11,9 +12,11 @@ from enum import StrEnum
 from itertools import islice, takewhile
 from typing import NamedTuple
 
+from quaestor_actors.core.balancing.call_record import CallRecord
 from quaestor_actors.core.balancing.call_result import FAILURES, CallResult
 from quaestor_actors.core.balancing.tally import RECENT_S, STEP_S, Row, Tally, add_rows
 from quaestor_actors.core.duration import format_duration
+from quaestor_actors.util.recently_used import RecentlyUsed
 
 LASTING_S = 20.0
 """For so long, calls must have been lost again and again."""
@@ -25,6 +28,8 @@ UNSERVED_SHARE = 0.05
 FAILED_SHARE = 0.25
 FAILURES_IN_A_ROW = 10
 """These need not last, if every member has its part in them."""
+MAX_FAILING = 16
+"""The kinds of calls, and the callers with bad input, that are counted apart."""
 MIN_LOST_CALLS = 3
 STALL_S = 10.0
 """Without an answer, while calls are lost. `PATIENT_STALL_S` is for calls that only wait."""
@@ -40,6 +45,8 @@ class Cause(StrEnum):
     FAILING = "failing"
     TOO_SLOW = "too_slow"
     """Most of the calls that fail reach their deadline at a member."""
+    BAD_INPUT = "bad_input"
+    """The calls of one caller fail, while the same method is answered for others."""
 
 
 class Trouble(NamedTuple):
@@ -63,21 +70,86 @@ class PoolState(NamedTuple):
     """Of the calls that members have answered."""
     is_resting: bool = False
     """It has no member, and one starts on demand."""
+    max_call_s: float = 0.0
+    """For so long, a call may run by its agent's word. 0 if no agent says."""
 
 
-def find_trouble(tally: Tally, pool: PoolState | None, *, all_fail: bool, now: float) -> Trouble | None:
-    """`all_fail` says that the last calls have failed at every member."""
+class _Failing:
+    """The calls of one kind since one of them has failed, or the bad input of one caller."""
+
+    def __init__(self, tally: Tally) -> None:
+        self.tally = tally
+        self.failed_at = self.failing_since = self.work_s = 0.0
+        self.caller = ""
+        """Who has made all calls that have failed since the last answer, if anybody has."""
+
+    def count_call(self, call: CallRecord) -> None:
+        if call.result in FAILURES:
+            if not self.tally.failures_in_a_row:
+                self.failing_since, self.caller = call.at, call.caller
+            self.failed_at, self.work_s = call.at, call.work_s
+            self.caller = self.caller if call.caller == self.caller else ""
+        self.tally.count_call(call, now=call.at)
+
+    def find_failures(self, now: float) -> Row | None:
+        calls = _find_lasting(self.tally, _fail_often, pause_s=RECENT_S + self.work_s, now=now)
+        is_long = self.tally.failures_in_a_row >= FAILURES_IN_A_ROW and self.failed_at >= self.failing_since + LASTING_S
+        calls = _add_last_failures(self.tally, now) if calls is None and is_long else calls
+        return calls if calls is not None and calls.ended else None
+
+
+class KindTallies:
+    """Counts apart each kind of a queue's calls that has failed, and the bad input of each caller."""
+
+    def __init__(self, make_tally: Callable[[], Tally]) -> None:
+        self._make = lambda: _Failing(make_tally())
+        self._kinds = RecentlyUsed[str, _Failing](MAX_FAILING)
+        self._bad_inputs = RecentlyUsed[tuple[str, str], _Failing](MAX_FAILING)
+        """By kind and caller."""
+
+    def count_call(self, call: CallRecord) -> None:
+        if call.is_bad_input:
+            self._bad_inputs.use((call.kind, call.caller), self._make).count_call(call)
+        elif call.result in FAILURES:
+            self._kinds.use(call.kind, self._make).count_call(call)
+        elif call.kind in self._kinds:
+            self._kinds[call.kind].count_call(call)
+
+    def has_bad_input(self, *, since: float) -> bool:
+        return any(each.failed_at >= since for each in self._bad_inputs.values())
+
+    def find_trouble(self, now: float) -> Trouble | None:
+        for kind, each in reversed(self._kinds.items()):
+            if (calls := each.find_failures(now)) is not None:
+                is_one_caller = each.caller and each.tally.failures_in_a_row >= calls.count_calls(*FAILURES)
+                return _describe_failures(calls, f" of {kind}" + (f" from {each.caller}" if is_one_caller else ""))
+        for (kind, caller), each in reversed(self._bad_inputs.items()):
+            if (calls := each.find_failures(now)) is not None:
+                reason = f"{calls.ended} calls of {kind} from {caller} have failed, while other callers got answers"
+                return Trouble(Cause.BAD_INPUT, calls.at, reason)
+        return None
+
+
+def find_trouble(
+    tally: Tally, pool: PoolState | None, kinds: KindTallies | None = None, *, all_fail: bool, now: float
+) -> Trouble | None:
+    """Return the worst one. `all_fail` says that the last calls have failed at every member."""
     if pool is not None and (trouble := _find_stall(tally, pool, now) or _find_overload(tally, pool, now)):
         return trouble
     calls = _find_lasting(tally, _fail_often, pause_s=RECENT_S, now=now)
     if calls is None and all_fail and tally.failures_in_a_row >= FAILURES_IN_A_ROW:
         calls = _add_last_failures(tally, now)
-    if calls is None or not calls.ended:
-        return None
+    # The tally of all calls cannot tell bad input from other failures.
+    if calls is not None and calls.ended and not (kinds and kinds.has_bad_input(since=calls.at)):
+        return _describe_failures(calls, "")
+    return None if kinds is None else kinds.find_trouble(now)
+
+
+def _describe_failures(calls: Row, which: str) -> Trouble:
     failed, expired = map(calls.count_calls, FAILURES)
     if expired > failed:
-        return Trouble(Cause.TOO_SLOW, calls.at, f"{expired} of {calls.ended} calls have expired while they ran")
-    return Trouble(Cause.FAILING, calls.at, f"{failed} of {calls.ended} calls have failed at its members")
+        return Trouble(Cause.TOO_SLOW, calls.at, f"{expired} of {calls.ended} calls{which} have expired while they ran")
+    return Trouble(Cause.FAILING, calls.at, f"{failed} of {calls.ended} calls{which} have failed at its members")
 
 
 def _find_stall(tally: Tally, pool: PoolState, now: float) -> Trouble | None:
@@ -89,7 +161,8 @@ def _find_stall(tally: Tally, pool: PoolState, now: float) -> Trouble | None:
         return None
     # Calls whose clients still wait may only be long, so the losses must go on.
     is_losing = has_lost and (not pool.held or _has_just_lost(tally, now))
-    is_overdue = pool.waiting and pool.blocked_s >= (PATIENT_STALL_S if pool.longest_s else FIRST_ANSWER_S)
+    patience_s = max(PATIENT_STALL_S if pool.longest_s else FIRST_ANSWER_S, pool.max_call_s * (pool.held > 0))
+    is_overdue = pool.waiting and pool.blocked_s >= patience_s
     return _describe_stall(pool, now - pool.blocked_s, now) if is_losing or is_overdue else None
 
 

@@ -11,7 +11,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from quaestor_actors.core.balancing import stuck_calls
-from quaestor_actors.core.balancing.pool import KEEP_S, Member, Overrun, PollLoad, Pool
+from quaestor_actors.core.balancing.call_result import End
+from quaestor_actors.core.balancing.effects import Overrun, PollLoad
+from quaestor_actors.core.balancing.members import KEEP_S, Member
+from quaestor_actors.core.balancing.pool import Orders, Pool
+from quaestor_actors.core.balancing.slot import HELD
 from quaestor_actors.core.member.state import Slots
 from quaestor_actors.core.pool_question import ASK_INTERVAL_S, PoolAnswer, PoolQuestion
 
@@ -46,8 +50,11 @@ class Supervisors:
     def answer(self, question: PoolQuestion, now: float) -> PoolAnswer:
         wanted, limit_s = self._hear(question, now), question["max_call_s"]
         serving, closed = self._list_known(question["serving"]), self._list_known(question["closed"])
+        crashed = self._list_known(question.get("crashed", ()))
         verdicts = {each.address: self._check_calls(each, limit_s, now) for each in serving} if limit_s else {}
         slots = {each.address: self._check_closed(each, limit_s, now) for each in closed}
+        held = {each.address: stuck_calls.list_crashed(each, now) for each in crashed}
+        held |= {address: list(each.slots) for address, each in verdicts.items()}
         return PoolAnswer(
             wanted=wanted,
             idle_s={each.address: 0.0 if each.taken else now - each.used_at for each in serving},
@@ -57,6 +64,7 @@ class Supervisors:
             given_up=tuple(address for address, each in slots.items() if each is Slots.GIVEN_UP),
             stuck=tuple(address for address, each in slots.items() if each is Slots.STUCK),
             answered_s={each.address: now - each.answered_at for each in serving},
+            held={address: stuck_calls.name_calls(each) for address, each in held.items() if each},
         )
 
     def tick(self, now: float) -> bool:
@@ -66,9 +74,10 @@ class Supervisors:
         if any(now >= each.heard_at + KEEP_S for each in self._supplies.values()):
             self._update_pool(now)
         pool, supplies = self._pool, self._supplies.values()
-        has_no_member = all(each.share is None for each in pool.members.values())
+        has_no_member = not any(each.is_offered for each in pool.members.values())
         if pool.waiting and has_no_member and supplies and all(each.question["has_given_up"] for each in supplies):
-            pool.refuse_all(pool.obstacle, now=now)
+            for call in [each for line in pool.waiting.iter_lines() for each in line]:
+                pool.refuse(call, End.REFUSED, pool.orders.obstacle, now=now)
         before, self._announced = self._announced, self._plan_starts(now)
         return not self._announced <= before
 
@@ -89,9 +98,9 @@ class Supervisors:
     def _check_calls(self, member: Member, limit_s: float, now: float) -> stuck_calls.Verdict:
         verdict = stuck_calls.find_overrun(member, limit_s, now)
         self._tell_callers(member, verdict)
-        if not verdict.reason and not verdict.next_s and member.load.reported_at is not None:
+        if not verdict.reason and not verdict.next_s and member.has_reports:
             member.load.polled_at = min(member.load.polled_at, now)
-            self._pool.add_effect(PollLoad(member.address))
+            self._pool.effects.append(PollLoad(member.address))
         return verdict
 
     def _check_closed(self, member: Member, limit_s: float | None, now: float) -> Slots:
@@ -107,29 +116,30 @@ class Supervisors:
         return Slots.STUCK if limit_s and stuck_calls.has_calls(member) else Slots.FREE
 
     def _tell_callers(self, member: Member, verdict: stuck_calls.Verdict) -> None:
-        for call in verdict.calls:
-            self._pool.add_effect(Overrun(call, f"{verdict.reason}, so the member at {member.address} is ended"))
+        reason = f"{verdict.reason}, so the member at {member.address} is ended"
+        self._pool.effects += [Overrun(each.call, reason) for each in verdict.slots if each.state in HELD]
 
     def _update_pool(self, now: float) -> None:
         self._supplies = {key: each for key, each in self._supplies.items() if now < each.heard_at + KEEP_S}
         pool, questions = self._pool, [each.question for each in self._supplies.values()]
         closed, shared = ({at for each in questions for at in each[kind]} for kind in ("closed", "shared"))
-        pool.close(closed, shared=shared)
-        pool.packs = any(each["is_on_demand"] for each in questions) and not any(
-            each["is_on_trial"] for each in questions
-        )
+        pool.members.close(closed, shared=shared)
         failure = next((each["failure"] for each in questions if each["failure"]), "")
-        is_starting = any(each["starting"] for each in questions)
-        pool.obstacle = failure or ("a member is still starting" if is_starting else "")
+        is_on_trial, is_starting = (any(each[key] for each in questions) for key in ("is_on_trial", "starting"))
         has_reserve = any(each.resting or self._count_coming(each, now) for each in self._supplies.values())
-        pool.rests_until = now + KEEP_S if has_reserve and not failure else now
+        pool.orders = Orders(
+            packs=any(each["is_on_demand"] for each in questions) and not is_on_trial,
+            obstacle=failure or ("a member is still starting" if is_starting else ""),
+            rests_until=now + KEEP_S if has_reserve and not failure else now,
+            max_call_s=max((each["max_call_s"] or 0.0 for each in questions), default=0.0),
+        )
 
     def _count_coming(self, supply: _Supply, now: float) -> int:
         members = self._pool.members
         supply.unoffered = {
             address: since
             for address, since in supply.unoffered.items()
-            if now < since + OFFER_WAIT_S and (address not in members or members[address].share is None)
+            if now < since + OFFER_WAIT_S and (address not in members or not members[address].is_offered)
         }
         return supply.question["starting"] + supply.woken + len(supply.unoffered)
 
@@ -143,11 +153,11 @@ class Supervisors:
         """Return the members to wake for the calls that no free or starting one can take, on the least busy hosts."""
         pool, supplies, starts = self._pool, self._supplies, Counter[_Key]()
         coming = sum(self._count_coming(each, now) for each in supplies.values())
-        members = [each for each in pool.members.values() if each.slots]
-        self._capacity = min((each.capacity for each in members), default=self._capacity)
+        members = pool.members.list_open()
+        self._capacity = min((each.offer.capacity for each in members), default=self._capacity)
         free = sum(max(0, each.slots - each.taken) for each in members)
         lacking = max(len(pool.waiting) - free, self._count_stranded(members, now)) - self._capacity * coming
-        busy = pool.measure_hosts() if lacking > 0 and len(supplies) > 1 else {}
+        busy = pool.members.measure_hosts() if lacking > 0 and len(supplies) > 1 else {}
 
         def rank(key: _Key) -> tuple[float, float, _Key]:
             awake = len(supplies[key].question["serving"]) + supplies[key].question["starting"] + supplies[key].woken

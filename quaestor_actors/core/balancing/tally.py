@@ -142,7 +142,7 @@ class Tally:
         if step != self._step and Row(counters.read(row, 1)).at != step * STEP_S:
             counters.write(row, [step * STEP_S] + [0.0] * (self._width - 1))
         self._step = step
-        for column, amount in amounts:
+        for column, amount in (each for each in amounts if each[0] < self._width):
             counters.add(column, amount)
             counters.add(row + column, amount)
 

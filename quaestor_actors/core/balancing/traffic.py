@@ -192,13 +192,17 @@ class TrafficTracker:
         return self._record_calls(service, results, now)
 
     def judge_streak(
-        self, location: Location, *, has_failed: bool, is_evidence: bool, now: float
+        self, location: Location, *, has_failed: bool, is_evidence: bool, recent: Mapping[str, CallCounts], now: float
     ) -> list[TrafficEffect]:
-        """Take the answers to a queue's calls in their order, after `record_client_report`."""
+        """Take the answers to a queue's calls in their order, after `record_client_report`.
+
+        `recent` has the calls of the same kind, by address. Only a failure needs them.
+        """
         service, member = self._find(location)
         if service is None or member is None:
             return []
-        shares, usable = service.ejections.reduced_shares, (at for at, one in service.members.items() if one.is_usable)
+        shares, members = service.ejections.reduced_shares, service.members.items() if has_failed else ()
+        usable = {at: recent.get(at.address, CallCounts()) for at, one in members if one.is_usable}
         service.ejections.judge_streak(location, has_failed=has_failed, is_evidence=is_evidence, usable=usable, now=now)
         return [] if service.ejections.reduced_shares is shares else self._update_shares(service, now)
 

@@ -1,8 +1,8 @@
-"""The calls that wait in a pool, and which of them is next.
+"""The calls that wait in a pool, and which of them is next by its `Turn`.
 
-Each caller has a *line*, and another for its background calls. A line keeps its order, and the oldest call of all lines
-is next. But a long line is a *backlog*: its calls are old because they are many. So backlogs come after the other
-lines, and share the rest equally.
+A caller has a *line* at each client that it calls through, and another for its background calls. A line keeps its
+order, and the oldest call of all lines is next. But the calls of a *backlog* are old because they are many. So backlogs
+come after the other lines, and share the rest equally.
 """
 
 from __future__ import annotations
@@ -10,17 +10,25 @@ from __future__ import annotations
 import math
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable, Iterator
-from typing import NamedTuple
+from operator import attrgetter
 
-from quaestor_actors.core.balancing.calls import Call, Client
+from quaestor_actors.core.balancing.calls import Call, Caller, Client
+from quaestor_actors.core.balancing.turn import Turn
 from quaestor_actors.util.recent_durations import DurationsByTimeout, RecentDurations
 
 MAX_BACKGROUND_CALLS = 100_000
-MAX_ROUNDS = 3
-"""A backlog has more calls than the pool has slots, times the calls of the shortest line, up to this.
+BURST_CALLS = 4
+"""A line is a backlog if so many of its calls, and one for each slot, have come faster than the pool can work."""
+DEMAND_FACTOR = 1.5
+DEMAND_MARGIN_CALLS = 14
+"""A line is also a backlog if its caller's *demand* exceeds that of another by that factor, and by so many usual calls.
 
-If all lines are long, the pool is only busy. Letting one of them yield would lengthen its longest waits.
+Demand is the work that waits, and that of the pool's last `USE_CALLS`. The length of a line alone would not do: chance
+makes the lines of equal callers differ, and one that yields grows longer still.
 """
+USE_CALLS = 20
+MIN_TIMED_CALLS = 8
+"""Of a caller. With fewer, its calls are taken to be as long as the pool's."""
 LONG_WAIT = 0.25
 """The share of a call's timeout that its line must take, and have taken, before the call can lose its turn."""
 FRESH_SHARE = 0.9
@@ -30,19 +38,9 @@ OUTLIER = 5
 
 Line = list[Call]
 """The oldest first. It is not empty."""
-_Lines = dict[tuple[Client, str], Line]
+_Lines = dict[tuple[Client, Caller], Line]
 
-
-class Turn(NamedTuple):
-    """The call with the least is next."""
-
-    yields: bool = False
-    """Its client has left a slot unused."""
-    is_background: bool = False
-    is_late: bool = False
-    held: int = 0
-    """The slots of its caller, if it is part of a backlog."""
-    since: float = 0.0
+_get_place = attrgetter("place")
 
 
 class WaitingCalls:
@@ -57,8 +55,12 @@ class WaitingCalls:
     def __len__(self) -> int:
         return self._count
 
+    def iter_lines(self) -> Iterator[Line]:
+        yield from self._lines.values()
+        yield from self._background_lines.values()
+
     def measure_oldest_s(self, now: float) -> float:
-        return now - min((line[0].began_at for line in self._iter_lines()), default=now)
+        return now - min((line[0].began_at for line in self.iter_lines()), default=now)
 
     def find_refusal(self, call: Call) -> str:
         """Return why a call may not wait, or "". For other callers, a line counts as one call."""
@@ -75,43 +77,46 @@ class WaitingCalls:
     def remove(self, call: Call) -> None:
         lines, key = self._get_lines(call), _get_key(call)
         line = lines[key]
-        del line[line.index(call, bisect_left(line, _get_place(call), key=_get_place))]
+        del line[bisect_left(line, call.place, key=_get_place)]
         self._count -= 1
         if not line:
             del lines[key]
 
-    def record_duration(self, call: Call, duration_s: float) -> None:
+    def record_duration(self, call: Call, duration_s: float, *, slots: int, now: float) -> None:
         self._durations_by_timeout[call.timeout_s].record(duration_s)
-        self._durations.record(min(duration_s, OUTLIER * self._durations.mean_s or math.inf))
+        caller, capped_s = call.caller, min(duration_s, OUTLIER * self._durations.mean_s or math.inf)
+        self._durations.record(capped_s)
+        caller.durations.record(capped_s)
+        caller.used_s, caller.used_at = self._measure_use_s(caller, slots, now) + capped_s, now
 
     def find_next(
         self, filter_startable: Callable[[Line], Iterable[Call]], *, slots: int, now: float
     ) -> tuple[Turn, Call] | None:
         best: tuple[Turn, Call] | None = None
-        lines = sorted(self._iter_lines(), key=lambda each: each[0].began_at)
-        max_length = slots * min([MAX_ROUNDS, *map(len, lines)])
+        lines = sorted(self.iter_lines(), key=lambda each: each[0].began_at)
+        least_s = min(self._measure_demand_s(each, slots, now) for each in lines) if len(lines) > 1 else math.inf
         for line in lines:
             first = line[0]
             if best is not None and best[0] <= Turn(since=first.began_at):
                 break
+            is_backlog = self._is_backlog(line, least_s, slots, now)
             # No call of a line has an earlier turn than its first one.
-            if first.client.is_stalled or (best is not None and best[0] <= self._rank(line, first, max_length, now)):
+            if best is not None and best[0] <= _find_turn(first, now, is_backlog=is_backlog):
                 continue
-            found = self._find_in_line(line, filter_startable(line), slots, max_length, now)
-            if found is not None and (best is None or found[0] < best[0]):
-                best = found
+            if (found := self._find_in_line(line, filter_startable(line), slots, now)) is not None:
+                call, is_late = found
+                turn = _find_turn(call, now, is_backlog=is_backlog, is_late=is_late)
+                best = (turn, call) if best is None or turn < best[0] else best
         return best
 
     def is_overloaded(self, *, slots: int, now: float) -> bool:
         """Return whether a call may lose its turn."""
         return any(
-            self._estimate_wait_s(line, slots, now) > LONG_WAIT * line[0].timeout_s for line in self._iter_lines()
+            self._estimate_wait_s(line, slots, now) > LONG_WAIT * line[0].timeout_s for line in self.iter_lines()
         )
 
-    def _find_in_line(
-        self, line: Line, startable: Iterable[Call], slots: int, max_length: int, now: float
-    ) -> tuple[Turn, Call] | None:
-        """Return the oldest call that can start, unless overload has left it too little time.
+    def _find_in_line(self, line: Line, startable: Iterable[Call], slots: int, now: float) -> tuple[Call, bool] | None:
+        """Return the oldest call that can start, unless overload has left it too little time, and whether it is late.
 
         Served strictly in order, each call of a lasting overload would begin just before its deadline, and fail. A late
         call stays. It gets a slot that no call with more time can use, the newest first.
@@ -121,19 +126,30 @@ class WaitingCalls:
             timeout_s = newest.timeout_s
             needed_s = min(self._durations_by_timeout[timeout_s].ample_s, FRESH_SHARE * timeout_s)
             if wait_s <= LONG_WAIT * timeout_s or newest.deadline - now >= needed_s:
-                return self._rank(line, newest, max_length, now), newest
-        if newest is None:
-            return None
-        return self._rank(line, newest, max_length, now)._replace(is_late=True, since=-newest.began_at), newest
+                return newest, False
+        return None if newest is None else (newest, True)
 
-    def _rank(self, line: Line, call: Call, max_length: int, now: float) -> Turn:
-        client, held, since = call.client, 0, call.began_at
-        if len(line) > max_length:
-            caller, key = client.callers[call.caller_name], _get_key(call)
-            held = caller.calls - len(self._lines.get(key, ())) - len(self._background_lines.get(key, ()))
-            # A backlog that holds no slot takes turns with the other lines, so that neither starves.
-            since = max(since, caller.freed_at)
-        return Turn(now < client.yields_until, call.is_background, held=held, since=since)
+    def _is_backlog(self, line: Line, least_demand_s: float, slots: int, now: float) -> bool:
+        if len(line) <= slots:
+            return False
+        could_serve = (line[-1].began_at - line[0].began_at) * slots / self._expect_s(line[0].caller)
+        limit_s = DEMAND_FACTOR * least_demand_s + DEMAND_MARGIN_CALLS * self._usual_s
+        return len(line) - could_serve > slots + BURST_CALLS or self._measure_demand_s(line, slots, now) > limit_s
+
+    def _measure_demand_s(self, line: Line, slots: int, now: float) -> float:
+        return len(line) * self._expect_s(line[0].caller) + self._measure_use_s(line[0].caller, slots, now)
+
+    def _expect_s(self, caller: Caller) -> float:
+        is_timed = caller.durations.count >= MIN_TIMED_CALLS and caller.durations.mean_s
+        return caller.durations.mean_s if is_timed else self._usual_s
+
+    def _measure_use_s(self, caller: Caller, slots: int, now: float) -> float:
+        return caller.used_s * math.exp((caller.used_at - now) * slots / (USE_CALLS * self._usual_s))
+
+    @property
+    def _usual_s(self) -> float:
+        """Until a call has shown how long they take, a second is assumed."""
+        return self._durations.mean_s or 1.0
 
     def _estimate_wait_s(self, line: Line, slots: int, now: float) -> float:
         ahead = min(self._count, len(line) * (len(self._lines) + len(self._background_lines)))
@@ -142,15 +158,14 @@ class WaitingCalls:
     def _get_lines(self, call: Call) -> _Lines:
         return self._background_lines if call.is_background else self._lines
 
-    def _iter_lines(self) -> Iterator[Line]:
-        yield from self._lines.values()
-        yield from self._background_lines.values()
+
+def _find_turn(call: Call, now: float, *, is_backlog: bool, is_late: bool = False) -> Turn:
+    held, since = 0, call.began_at
+    if is_backlog:
+        # A backlog that holds no slot takes turns with the other lines, so that neither starves.
+        held, since = call.caller.held, max(since, call.caller.freed_at)
+    return Turn(now < call.client.yields_until, call.is_background, is_late, held, -call.began_at if is_late else since)
 
 
-def _get_key(call: Call) -> tuple[Client, str]:
-    return call.client, call.caller_name
-
-
-def _get_place(call: Call) -> tuple[float, int]:
-    """The number decides between calls of one moment, so that one which asks again keeps its place."""
-    return call.began_at if call.place is None else call.place, call.number
+def _get_key(call: Call) -> tuple[Client, Caller]:
+    return call.client, call.caller

@@ -48,6 +48,7 @@ SERVICE_SYMPTOMS = {
     Cause.OVERLOADED: "is overloaded",
     Cause.FAILING: "fails its calls",
     Cause.TOO_SLOW: "misses its calls' deadlines",
+    Cause.BAD_INPUT: "gets bad input from one caller",
 }
 _DISTINCT_KINDS = frozenset({ProblemKind.GIVEN_UP, ProblemKind.RECOVERED, ProblemKind.JOB_FAILED})
 """The kinds that are shown apart from others with the same cause."""
@@ -252,12 +253,14 @@ def advise_failure(reason: str, agent: str, *, is_on_trial: bool) -> str:
 def _advise_service(cause: Cause, agent: str) -> str:
     logs, restart, start = (f"`{format_advised_command(each, agent)}`" for each in ("logs", "restart", "start"))
     scale, rollback = f"`{format_advised_command('scale', agent, 'N')}`", f"`{format_advised_command('rollback')}`"
+    failed = f"`{format_advised_command('calls', '--result', 'failed')}`"
     return {
         Cause.NO_MEMBER: f"mend the problems of its members, if they have any; {start} starts stopped ones",
         Cause.STALLED: f"if stuck calls hold its slots, {restart} ends them; otherwise it needs more members",
         Cause.OVERLOADED: f"unless stuck calls hold slots, add members with {scale}, or mark bulk work as background",
         Cause.FAILING: f"read {logs}, and check what all members depend on; try {restart}; after a deploy, {rollback}",
         Cause.TOO_SLOW: f"give the calls longer timeouts; if they used to be quick, read {logs}, and try {restart}",
+        Cause.BAD_INPUT: f"correct what that caller sends; {failed} lists its calls, and {logs} may have the errors",
     }[cause]
 
 

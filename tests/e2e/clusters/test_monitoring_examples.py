@@ -27,6 +27,7 @@ from testbed.ports import free_port
 from testbed.waiting import wait_until
 
 from quaestor_actors.client import Balancers, balanced_channel
+from quaestor_actors.core.balancing.service_health import Cause
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
@@ -177,8 +178,9 @@ def is_proven(pages: Mapping[str, str]) -> bool:
 
 
 def names_of_rules() -> set[str]:
+    """Return those that the story fires. Its service has only one problem at a time."""
     rules = yaml.safe_load((EXAMPLE / "quaestor.rules.yml").read_text())["groups"][0]["rules"]
-    return {rule["alert"] for rule in rules}
+    return {rule["alert"] for rule in rules} - {"QuaestorCallsLost", "QuaestorBadInput"}
 
 
 def test__healthy_cluster__wakes_nobody(story: Story, tmp_path: Path) -> None:
@@ -194,6 +196,15 @@ def test__members_that_all_rest__wake_nobody(story: Story, tmp_path: Path) -> No
     expect_firing(tmp_path, [Phase(story.healthy, 20), Phase(empty, 20)], {"QuaestorNoLocations"})
     resting = set_metric(empty, "quaestor_members_resting", 1)
     expect_firing(tmp_path, [Phase(story.healthy, 20), Phase(resting, 20)], set())
+
+
+@pytest.mark.parametrize("cause", Cause)
+def test__each_problem_of_a_service__fires_one_alert(story: Story, tmp_path: Path, cause: Cause) -> None:
+    series = rf'(?m)^(quaestor_service_problem\S*problem="{cause}"\S*) .*'
+    troubled = {host: re.sub(series, r"\1 1", page) for host, page in story.healthy.items()}
+    alerts = {Cause.STALLED: "CallsStalled", Cause.NO_MEMBER: "CallsStalled", Cause.BAD_INPUT: "BadInput"}
+    expected = "Quaestor" + alerts.get(cause, "CallsLost")
+    expect_firing(tmp_path, [Phase(story.healthy, 20), Phase(troubled, 5)], {expected})
 
 
 def test__every_alert__says_what_is_wrong_and_what_to_do(story: Story) -> None:

@@ -31,6 +31,10 @@ def main() -> None:
         if request == "waiting":
             _say(sum(waiting for _, waiting, _ in running.balancer.measure_queues()))
             continue
+        if isinstance(request, dict) and "id" in request:
+            calls = running.balancer.list_calls("Worker", call_id=request["id"], caller="")
+            _say(sum(each.size == request["size"] for each in calls))
+            continue
         if isinstance(request, dict):
             running.register(*map(registration, request["ports"]))
         elif request is not None:

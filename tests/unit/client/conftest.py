@@ -120,6 +120,10 @@ class BalancerProcess:
         """The number of calls in its queue."""
         return self._ask("waiting")
 
+    def count_calls(self, call_id: str, size: int) -> int:
+        """Return how many calls in its queue have this id and this size."""
+        return self._ask({"id": call_id, "size": size})
+
     def offer(self, registered: list[tuple[int, int]]) -> None:
         """Register exactly these ports with their incarnations, and wait until all are offered."""
         self._ask(registered)

@@ -17,9 +17,10 @@ import pytest
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
-from quaestor_actors.client import BACKGROUND, QueueError, aio, slots
+from quaestor_actors.client import BACKGROUND, QueueError, aio, queue_link, ticket
 from quaestor_actors.client.waiting import Wait, block
-from quaestor_actors.core.balancing.pool import CLIENT_SILENCE_S, GATHERING_S, MAX_YIELD_S
+from quaestor_actors.core.balancing.calls import MAX_YIELD_S
+from quaestor_actors.core.balancing.pool import CLIENT_SILENCE_S, GATHERING_S
 from quaestor_actors.core.balancing.timing import CLIENT_ARRIVAL_S, TICK_S
 from quaestor_actors.rpc.load_reporting_pb2_grpc import add_LoadReportingGrpcServicer_to_server
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, SlotRequest
@@ -111,6 +112,16 @@ def test__background_calls__of_a_channel_or_singly__wait_for_all_others(make_poo
 
 
 @pytest.mark.long
+def test__call__has_its_request_id_and_its_size_in_the_queue(make_pool, connect):
+    field = make_pool(workers=0)
+    channel = connect(field.addresses)
+    calls = [channel.start(b"four", metadata=[("x-request-id", each)]) for each in ("order-1", "order-2")]
+    expect_waiting(field.balancers[0], 2)
+    assert field.balancers[0].count_calls("order-1", size=4) == 1
+    for call in calls:
+        call.cancel()
+
+
 def test__call_that_waits__can_be_cancelled__ends_at_its_deadline__or_goes_to_a_new_member(make_pool, connect):
     field = make_pool(workers=0)
     channel = connect(field.addresses)
@@ -182,7 +193,7 @@ def test__clients_meet_at_one_balancer__and_follow_with_their_slots_and_places_w
 def test__no_balancer_answers__calls_take_free_members__and_return_to_the_queue(make_pool, connect, monkeypatch):
     field = make_pool(workers=2)
     channel, port = connect(field.addresses), field.balancers[0].port
-    monkeypatch.setattr(slots, "OUTAGE_S", DEADLINE_S)
+    monkeypatch.setattr(ticket, "PATIENCE_S", DEADLINE_S)
     held = fill(field, channel)
     waiting = channel.start(b"a", timeout=None)
     expect_waiting(field.balancers[0], 1)
@@ -226,7 +237,7 @@ def test__balancers_of_a_cluster__send_all_clients_to_the_first(make_pool, conne
 def test__balancer_stays_away_or_has_no_queue_any_more__calls_go_to_full_members(
     make_pool, connect, monkeypatch, is_turned_off
 ):
-    monkeypatch.setattr(slots, "OUTAGE_S", 1e6 if is_turned_off else 0.1)
+    monkeypatch.setattr(ticket, "PATIENCE_S", 1e6 if is_turned_off else 0.1)
     field = make_pool(workers=1)
     channel, port = connect(field.addresses), field.balancers[0].port
     _held = fill(field, channel if is_turned_off else connect(field.addresses))
@@ -394,7 +405,8 @@ def test__first_client_from_another_balancer__waits_a_moment_for_the_others(make
 @pytest.mark.long
 @pytest.mark.parametrize("connect", ["sync"], indirect=True)
 def test__balancer_is_late__a_client_keeps_its_backlog_to_itself(make_pool, connect, monkeypatch):
-    monkeypatch.setattr(slots, "OUTAGE_S", 0.1)
+    monkeypatch.setattr(ticket, "PATIENCE_S", 0.1)
+    monkeypatch.setattr(queue_link, "OUTAGE_S", 0.1)
     field = make_pool(workers=2)
     channel = connect(field.addresses, timeout_s=1)
     wait_until(channel.try_call, what="a first answer")
@@ -448,7 +460,7 @@ def test__client_with_wrong_tls__is_told_so__and_delays_no_other(make_pool, conn
 def test__call_in_a_forked_process__names_the_fork(make_pool, connect, monkeypatch):
     channel = connect(make_pool(workers=1).addresses)
     channel.call()
-    monkeypatch.setattr(slots, "os", SimpleNamespace(getpid=lambda: -1))
+    monkeypatch.setattr(queue_link, "os", SimpleNamespace(getpid=lambda: -1))
     with pytest.raises(grpc.RpcError, match="was forked"):
         channel.call()
 

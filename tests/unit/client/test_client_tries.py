@@ -19,7 +19,7 @@ from testbed.waiting import wait_until
 from quaestor_actors.client import Balancers, NoLocationError, ServiceLocation, balanced_channel
 from quaestor_actors.client.balancers import choose_location
 from quaestor_actors.client.routing import Preference, Router
-from quaestor_actors.client.status import Cause
+from quaestor_actors.core.balancing.call_result import End
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, DiscoverServicesResponse
 
 TIMEOUT_S = 20.0
@@ -148,10 +148,10 @@ def test__another_failure__is_the_answer(open_channel: Open) -> None:
 @pytest.mark.parametrize(
     ("call", "cause"),
     [
-        ({"request": bytes(5_000_000)}, Cause.ANSWER),
-        ({"request": b"large"}, Cause.ANSWER),
-        ({"request": b"", "metadata": [("key", "x" * 20_000)]}, Cause.ANSWER),
-        ({"request": b"long error"}, Cause.LONG_ERROR),
+        ({"request": bytes(5_000_000)}, End.ANSWERED),
+        ({"request": b"large"}, End.ANSWERED),
+        ({"request": b"", "metadata": [("key", "x" * 20_000)]}, End.ANSWERED),
+        ({"request": b"long error"}, End.FAILED),
     ],
     ids=["request", "response", "metadata", "error"],
 )
@@ -160,7 +160,7 @@ def test__what_is_too_large__is_not_repeated__and_is_the_fault_of_its_sender(ope
         return bytes(5_000_000) if request == b"large" else context.abort(grpc.StatusCode.UNAVAILABLE, "x" * 20_000)
 
     causes, end = [], Router.end
-    monkeypatch.setattr(Router, "end", lambda *given, **named: (causes.append(given[-1].cause), end(*given, **named)))
+    monkeypatch.setattr(Router, "end", lambda *given, **named: (causes.append(given[-1].end), end(*given, **named)))
     with pytest.raises(grpc.RpcError, match="RESOURCE_EXHAUSTED"):
         open_channel(answer, answer).unary_unary("/Test/One")(**call, timeout=TIMEOUT_S)
     assert causes == [cause]

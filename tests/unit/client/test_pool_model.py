@@ -3,19 +3,22 @@
 import math
 import random
 import statistics
-from collections import Counter
 from functools import partial
 from itertools import permutations
+from types import SimpleNamespace
 
 import grpc
 import pytest
-from hypothesis import example, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
-from support.profiles import examples
-from support.simple_pool import MAX_TRIES, WAY_S, Call, World
+from support.profiles import examples, story_counts
+from support.simple_pool import MAX_TRIES, POLL, WAY_S, WORK, Call, Request, World
+from support.spans import Spans
 
 from quaestor_actors.client.routing import CONNECT_PATIENCE_S
-from quaestor_actors.core.balancing.ejection import FAILURE_MEMORY_S, MIN_FAILURES_TO_EJECT, MIN_STREAK
+from quaestor_actors.core.balancing.calls import MAX_YIELD_S
+from quaestor_actors.core.balancing.ejection import FAILURE_MEMORY_S, MAX_EJECTION_S, MIN_FAILURES_TO_EJECT, MIN_STREAK
+from quaestor_actors.core.balancing.pool import CLIENT_SILENCE_S
 
 HAND_OVER_S = 10 * WAY_S
 LAPSE_S = 0.5
@@ -41,8 +44,14 @@ SMALL = {"members": 1, "capacity": 1, "has_sdk": True, "services": 1, "balancers
 _NUMBERS = st.integers(0, 2)
 _SECONDS = st.sampled_from([0.2, 2, 5])
 _CALLS = _NUMBERS, _NUMBERS, st.integers(1, 8), st.sampled_from([0.3, 0.02, 1, 4])
+_CALLERS = st.sampled_from(["first", "second", ""])
 STEPS = {
     "call": st.tuples(*_CALLS),
+    "request": st.tuples(*_CALLS, _CALLERS),
+    "bad_request": st.tuples(*_CALLS, _CALLERS),
+    "leave": st.tuples(*_CALLS, _CALLERS, st.sampled_from([0.03, 0.5])),
+    "stream": st.tuples(*_CALLS, st.sampled_from([0, 1])),
+    "cancel_stream": st.tuples(*_CALLS, st.sampled_from([0.03, 0.5])),
     "background": st.tuples(*_CALLS),
     "fail": st.tuples(*_CALLS),
     "break_member": st.tuples(_NUMBERS),
@@ -71,23 +80,24 @@ STORIES = st.sets(st.sampled_from(sorted(STEPS)), max_size=3).flatmap(draw_steps
 
 
 class Story:
-    """Performs the steps, and notes what each of them excuses."""
+    """Performs the steps, and notes for how long each of them excuses what."""
 
     def __init__(self, world):
-        self.world, self.faults = world, set()
-        self.idle_limit_s = HAND_OVER_S
-        self.disturbed_until = -math.inf
-        """Until then, no balancer can know which members are free."""
-        self.troubled = set()
-        self.idle_since = {}
-        self.unordered = []
-        """The spans in which calls may pass each other."""
-        self.delay_s = 0.0
-        """How late the message may be by which a call tells its age. It then counts as so much younger."""
+        self.world, self.idle_since = world, {}
+        self.blind = Spans()
+        """No balancer can know which members are free."""
+        self.outages = Spans()
+        """A client may be without a balancer, or at another one."""
+        self.unordered = Spans()
+        """Calls may pass each other."""
+        self.late_reports, self.replacements = Spans(), Spans()
+        self.troubles = {each: Spans() for each in world.clients}
+        """The client hangs or gets no connection, or yields after that."""
+        self.delays = []
+        """How late the message may be by which a call tells its age, and until when. It counts as so much younger."""
 
     def play(self, steps):
         for name, arguments, pause_s in steps:
-            self.faults.add(name)
             getattr(self, name)(*arguments)
             self.world.run(pause_s, self.check_idle)
         end = self.world.now + PATIENT_S / 2
@@ -97,7 +107,7 @@ class Story:
 
     def is_quiet(self):
         world = self.world
-        calm_at = max(self.disturbed_until, *(each.troubled_until + RECOVERY_S for each in world.clients))
+        calm_at = max(self.blind.end, *(each.end for each in self.troubles.values()))
         return (
             world.now > calm_at
             and all(each.ends for each in world.calls)
@@ -106,16 +116,31 @@ class Story:
 
     # Steps
 
-    def call(self, client, service, count, work_s, *, cancel_s=None, **options):
+    def call(self, client, service, count, work_s, *, cancel_s=None, kind=Call, **options):
         client, service = _pick(self.world.clients, client), _pick(self.world.services, service)
 
         def make():
-            call = Call(client, service, work_s=work_s, **{"timeout_s": PATIENT_S, **options})
+            call = kind(client, service, work_s=work_s, **{"timeout_s": PATIENT_S, **options})
             if cancel_s is not None:
                 client.loop.call_later(cancel_s, call.cancel)
 
         for _ in range(count):
             client.loop.call_soon_threadsafe(make)
+
+    def request(self, *arguments, **options):
+        self.call(*arguments[:-1], kind=Request, caller=arguments[-1], **options)
+
+    def bad_request(self, *arguments):
+        self.request(*arguments, fails=True)
+
+    def leave(self, *arguments):
+        self.request(*arguments[:-1], cancel_s=arguments[-1])
+
+    def stream(self, *arguments):
+        self.call(*arguments[:-1], reads_s=arguments[-1])
+
+    def cancel_stream(self, *arguments):
+        self.call(*arguments[:-1], reads_s=0, cancel_s=arguments[-1])
 
     def background(self, *arguments):
         self.call(*arguments, is_background=True)
@@ -127,45 +152,44 @@ class Story:
         self.call(*arguments, fails=True)
 
     def hurry(self, *arguments):
-        self.idle_limit_s = max(self.idle_limit_s, LAPSE_S)
         self.call(*arguments[:-1], timeout_s=arguments[-1])
 
     def cancel(self, *arguments):
-        self.idle_limit_s = max(self.idle_limit_s, LAPSE_S)
         self.call(*arguments[:-1], cancel_s=arguments[-1])
 
     def block(self, client, seconds):
-        self._trouble(client).loop.hold(seconds)
+        self._trouble(client, seconds).loop.hold(seconds)
         if not self.world.has_sdk:
             # Only the client knows that a call has ended there.
-            self._disturb(min(seconds, 3) + LAPSE_S)
+            self._span(self.blind, min(seconds, CLIENT_SILENCE_S) + LAPSE_S)
 
     def pause(self, client, seconds):
         self.block(client, seconds)
-        self._trouble(client).reader.hold(seconds)
+        _pick(self.world.clients, client).reader.hold(seconds)
 
     def cut(self, client, seconds, state):
-        client = self._trouble(client)
+        client = self._trouble(client, seconds)
         client.cut_until, client.cut_state = self.world.now + seconds, grpc.ChannelConnectivity[state]
 
     def delay_reports(self, seconds):
         self.world.reports.hold(seconds)
-        self._disturb(seconds + LAPSE_S)
+        for spans in self.blind, self.late_reports:
+            self._span(spans, seconds + LAPSE_S)
 
     def replace_member(self, number):
         self.world.replace_member(number % len(self.world.members))
         # For a second, a call stays away from the members at which it has failed.
-        self._disturb(1 + LAPSE_S)
-        self.unordered.append((self.world.now, self.disturbed_until))
+        for spans in self.blind, self.unordered, self.replacements:
+            self._span(spans, 1 + LAPSE_S)
 
     def kill_balancer(self, number, seconds):
-        world = self.world
+        world, was_calm = self.world, not self.blind.touch(self.world.now)
         world.kill_balancer(_pick(list(world.balancers), number), for_s=seconds)
-        was_calm = world.now > self.disturbed_until
-        self._disturb(seconds + RECOVERY_S)
+        for spans in self.blind, self.outages:
+            self._span(spans, seconds + RECOVERY_S)
         # With a second balancer, the order holds until clients begin to return to the first.
         has_other = len(world.balancers) > 1 and was_calm
-        self.unordered.append((world.now + has_other * seconds, self.disturbed_until))
+        self.unordered.add(world.now + has_other * seconds, self.blind.end)
 
     def hang_balancer(self, number, seconds):
         _pick(list(self.world.balancers.values()), number).lane.hold(seconds)
@@ -177,41 +201,58 @@ class Story:
         self._delay_messages(seconds)
 
     def _delay_messages(self, seconds):
-        self.delay_s += seconds
-        self._disturb(seconds + RECOVERY_S)
-        self.unordered.append((self.world.now, self.disturbed_until))
+        self.delays.append((seconds, self.world.now + seconds + RECOVERY_S))
+        for spans in self.blind, self.outages, self.unordered:
+            self._span(spans, seconds + RECOVERY_S)
 
-    def _trouble(self, number):
-        self.troubled.add(client := _pick(self.world.clients, number))
-        self.idle_limit_s = max(self.idle_limit_s, 2 * LAPSE_S)
+    def _trouble(self, number, seconds):
+        self._span(self.troubles[client := _pick(self.world.clients, number)], seconds + RECOVERY_S)
         return client
 
-    def _disturb(self, seconds):
-        self.disturbed_until = max(self.disturbed_until, self.world.now + seconds)
+    def _span(self, spans, seconds):
+        spans.add(self.world.now, self.world.now + seconds)
 
     # Invariants
 
     def check_capacity(self):
         """A member without the SDK cannot defend itself, so it needs clients and balancers that tell the truth."""
-        if self.world.has_sdk or self.faults <= {"call", "background", "fail", "break_member", "cut", "replace_member"}:
-            assert self.world.overfilled == [], "a member has run more calls than its capacity"
-        # A report does not say which of several calls is missing, so the slot of another may return.
-        is_certain = self.world.capacity == 1 or not self.troubled
-        if is_certain and not self.faults & {"delay_reports", "kill_balancer", "hang_balancer", "partition"}:
-            assert self.world.gated == [], "a call was sent to a full member"
+        for at, calls in self.world.overfilled:
+            assert not self.world.has_sdk, f"a member has run more calls than its capacity: {calls}"
+            assert any(self._may_be_unknown(each, at) for each in calls), f"a member was sent too many calls: {calls}"
+        for at, call in self.world.gated:
+            # A report does not say which of several calls is missing, so the slot of another may return.
+            is_unsure = self.world.capacity > 1 and any(self._may_yield(each, at) for each in self.world.clients)
+            is_blind = self.outages.touch(at) or self.late_reports.touch(at)
+            assert is_unsure or is_blind, f"{call} was sent to a full member at {at}"
+
+    def _may_be_unknown(self, call, at):
+        """Its caller has left, or its client was out of touch while it ran."""
+        began_at = max(each for each in call.starts if each <= at)
+        is_away = self.outages.touch(began_at, at) or self.troubles[call.client].touch(began_at, at)
+        return is_away or min(call.ends[0][0], call.deadline) <= at
 
     def check_idle(self):
         world = self.world
-        is_wanted = world.now > self.disturbed_until and any(
-            not call.starts and not call.ends and call not in world.gated and call.client not in self.troubled
-            for call in world.calls
-        )
-        for member in world.members:
-            if is_wanted and len(member.running) < member.capacity and not self._may_idle(member):
-                idle_s = world.now - max(self.idle_since.setdefault(member, world.now), member.began_at)
-                assert idle_s <= self.idle_limit_s, f"member {member.port} idles while a healthy client's call waits"
-            else:
-                self.idle_since.pop(member, None)
+        roomy = [each for each in world.members if len(each.running) < each.capacity]
+        idle = [each for each in roomy if not self._may_idle(each)] if roomy and self._is_slot_wanted() else []
+        self.idle_since = {each: max(self.idle_since.get(each, world.now), each.began_at) for each in idle}
+        for member, since in self.idle_since.items():
+            is_brief = world.now <= since + HAND_OVER_S or world.now <= since + self._find_idle_limit_s(since)
+            assert is_brief, f"member {member.port} idles since {since} while a healthy client's call waits"
+
+    def _is_slot_wanted(self):
+        now, gated = self.world.now, {call for _, call in self.world.gated}
+        waiting = (each for each in self.world.calls if not each.starts and not each.ends and each not in gated)
+        return not self.blind.touch(now) and any(not self.troubles[each.client].touch(now) for each in waiting)
+
+    def _find_idle_limit_s(self, since):
+        """A troubled client, a call that was given up, and an unread stream may each have a slot that seems used."""
+        is_troubled = any(each.touch(since, self.world.now) for each in self.troubles.values())
+        recent = [each for each in self.world.calls if _find_last_moment(each) >= since - LAPSE_S]
+        has_left = any(each.is_cancelled or each.deadline <= self.world.now for each in recent)
+        unread = [each.reads_s for each in recent if each.reads_s and each.starts]
+        reads_s = LAPSE_S * bool(unread) if self.world.has_sdk else max(unread, default=0)
+        return HAND_OVER_S + max(2 * LAPSE_S * is_troubled, LAPSE_S * has_left, reads_s)
 
     def _may_idle(self, member):
         """A member that fails calls may, while a sibling does better, or has yet to show how it does."""
@@ -226,53 +267,80 @@ class Story:
         )
 
     def check_order(self):
-        calls = [each for each in self.world.calls if each.starts and each.client not in self.troubled]
-        patient = [each for each in calls if each.deadline - each.began_at > PATIENT_S / 2]
+        gated = {call for _, call in self.world.gated}
+        patient = [each for each in self.world.calls if each.starts and _is_patient(each) and each not in gated]
+        failed = [each for each in self.world.calls if each.ends[0][1].name in {"INTERNAL", "DEADLINE_EXCEEDED"}]
         for earlier, later in permutations(patient, 2):
-            is_excused = {earlier, later} & set(self.world.gated) or any(
-                begin <= later.starts[0] <= end + HAND_OVER_S for begin, end in self.unordered
-            )
+            at = later.starts[0]
+            if earlier.starts[0] <= at + HAND_OVER_S or self.unordered.touch(at - HAND_OVER_S, at):
+                continue
+            known = [each for each in failed if at - MAX_EJECTION_S <= each.ends[0][0] <= at]
             # A member is ejected only for the service whose calls it has failed. Each changes its balancer alone.
-            is_apart = self.faults & {"fail", "break_member", "kill_balancer"} and earlier.service != later.service
-            # A client that has found a member failing leaves it to others.
-            is_left = earlier.client is not later.client and any(
-                each.client is earlier.client and (each.fails or each.has_met_broken) for each in calls
-            )
-            if earlier.starts[0] > later.starts[0] + HAND_OVER_S and not (is_excused or is_apart or is_left):
+            is_apart = earlier.service != later.service and (known or self.outages.touch(at))
+            # A caller that has found a member failing leaves it to others.
+            is_left = _get_caller(earlier) != _get_caller(later) and _get_caller(earlier) in map(_get_caller, known)
+            if not (is_apart or is_left or self._may_yield(earlier.client, at)):
                 assert not self._goes_first(earlier, later), f"{later} has passed {earlier}"
+
+    def _may_yield(self, client, at):
+        """A client lets others go first after it has left a slot unused, also by reading a stream late."""
+        unread = (each for each in self.world.calls if each.client is client and each.reads_s and each.starts)
+        is_slow = any(each.starts[0] + each.work_s <= at <= each.ends[0][0] + MAX_YIELD_S for each in unread)
+        return is_slow or self.troubles[client].touch(at - HAND_OVER_S, at)
 
     def _goes_first(self, call, other):
         """Return whether a call that waits should have got the slot of another."""
+        made_at = call.began_at + HAND_OVER_S + sum(late_s for late_s, until in self.delays if call.began_at <= until)
         if call.is_background != other.is_background:
-            return other.is_background and call.began_at + self.delay_s + HAND_OVER_S < other.starts[0]
-        if other.began_at <= call.began_at + self.delay_s + HAND_OVER_S:
+            return other.is_background and made_at < other.starts[0]
+        if other.began_at <= made_at:
             return False
         line = [
             each
             for each in self.world.calls
-            if (each.client, each.service, each.is_background) == (call.client, call.service, call.is_background)
+            if _get_line(each) == _get_line(call)
             and each.began_at <= other.starts[0] <= (each.starts[-1] if each.starts else each.ends[0][0]) + HAND_OVER_S
         ]
-        may_lack_slots = self.faults & {"fail", "break_member", "hurry", "replace_member"}
-        return other in line or len(line) <= (1 if may_lack_slots else len(self.world.members) * self.world.capacity)
+        # A longer line may be a backlog.
+        ejects = any(each.fails or each.has_met_broken or not _is_patient(each) for each in self.world.calls)
+        return other in line or len(line) <= (1 if ejects else len(self.world.members) * self.world.capacity)
 
     def check_ends(self):
         for call in self.world.calls:
             ((ended_at, code),) = call.ends
-            assert ended_at <= max(call.deadline, call.client.loop.held_until) + HAND_OVER_S, f"{call} is late"
-            assert len(call.starts) <= (MAX_TRIES if "replace_member" in self.faults else 1), f"{call} ran too often"
-            is_patient = call.deadline - call.began_at > PATIENT_S / 2
-            if is_patient and call.client not in self.troubled and "replace_member" not in self.faults:
-                expected = "INTERNAL" if call.fails or call.has_met_broken else "OK"
-                assert code.name in {"CANCELLED", expected}, f"{call} is lost"
+            if not isinstance(call, Request):
+                assert ended_at <= max(call.deadline, call.client.loop.held_until) + HAND_OVER_S, f"{call} is late"
+            assert len(call.starts) <= min(MAX_TRIES, 1 + call.lost_members * call.may_repeat), f"{call} ran too often"
+            allowed = {
+                "OK": not (call.fails or call.has_met_broken),
+                "INTERNAL": call.fails or call.has_met_broken,
+                "CANCELLED": call.is_cancelled,
+                "DEADLINE_EXCEEDED": not _is_patient(call),
+                # A call that has lost two members may be what ends them.
+                "UNAVAILABLE": call.lost_members > call.may_repeat or self._is_cut_off(call),
+            }
+            assert allowed[code.name], f"{call} is lost"
+
+    def _is_cut_off(self, call):
+        """A channel gives up on members to which it gets no connection. A gateway goes on trying."""
+        is_cut = call.client.cut_until > call.began_at and self.troubles[call.client].touch(call.ends[0][0])
+        return is_cut and not isinstance(call, Request)
 
     def check_counts(self):
-        """A balancer that hangs, or that drops a client, may count a call that goes on elsewhere."""
-        if self.faults & {"block", "pause", "hang_balancer", "partition", "kill_balancer"}:
-            return
-        counted = Counter(each.result.partition("_")[0] for each in self.world.counted)
+        """Each call has one record, with its result. The manual excepts the calls that an outage touches."""
         words = {"OK": "answered", "CANCELLED": "cancelled", "DEADLINE_EXCEEDED": "expired"}
-        assert counted == Counter(words.get(call.ends[0][1].name, "failed") for call in self.world.calls)
+        for call in self.world.calls:
+            ((ended_at, code),) = call.ends
+            records = [each for each in self.world.counted if each.id == call.tries.request_id]
+            if self.outages.touch(call.began_at, ended_at + HAND_OVER_S):
+                assert len(records) <= 2, f"{call} has {records}"
+                continue
+            assert len(records) == 1, f"{call} has {records}"
+            (record,) = records
+            # The queue ends a call at its deadline, if its client hangs then.
+            if not self.troubles[call.client].touch(call.deadline):
+                assert record.result.partition("_")[0] == words.get(code.name, "failed"), f"{call} has {record}"
+                assert (record.method, record.tries >= len(call.starts)) == (call.method, True), f"{call} has {record}"
 
     def check_second_round(self):
         world, rounds, work_s = self.world, 4, 0.2
@@ -291,6 +359,23 @@ def _pick(items, number):
     return items[number % len(items)]
 
 
+def _is_patient(call):
+    return call.deadline - call.began_at > PATIENT_S / 2
+
+
+def _find_last_moment(call):
+    """Return when both a call's client and its member were done with it."""
+    return max([call.ends[0][0], *(at + call.work_s for at in call.starts)]) if call.ends else math.inf
+
+
+def _get_caller(call):
+    return call.caller or call.client
+
+
+def _get_line(call):
+    return call.client, call.caller, call.service, call.is_background
+
+
 def judge(shape, steps):
     with World(**shape).running() as world:
         story = Story(world)
@@ -302,22 +387,37 @@ def judge(shape, steps):
         story.check_second_round()
 
 
-@settings(max_examples=examples(300))
-@given(SHAPES, STORIES)
-# A client blocks while its calls wait: briefly, and until it has lost its slots.
-@example(SMALL, [("call", (0, 0, 3, 0.3), 0.1), ("call", (1, 0, 3, 0.3), 0.1), ("block", (0, 2), 0.1)])
-@example(SMALL, [("call", (0, 0, 3, 0.3), 0.1), ("call", (1, 0, 3, 4), 0.1), ("block", (0, 5), 0.1)])
-# A call is cancelled before a load report shows it.
-@example(SMALL, [("call", (0, 0, 1, 0.02), 0.1), ("cancel", (0, 0, 1, 1, 0.03), 0.02), ("call", (1, 0, 1, 0.3), 0.1)])
-# Two services share a load.
-@example({**SMALL, "services": 2}, [("call", (0, 0, 3, 0.3), 0.02), ("call", (1, 1, 3, 0.3), 0.1)])
-# One of two clients no longer reaches the balancer, and sends calls beside the other's.
-@example(SMALL, [("call", (0, 0, 8, 1), 0.1), ("partition", (1, 0, 0, 20), 0.1), ("call", (1, 0, 8, 1), 0.1)])
-# The balancer learns late of a burst, so each of its calls must ask again.
-@example(SMALL, [("call", (0, 0, 2, 4), 0.1), ("hang_balancer", (0, 0.2), 0.02), ("call", (0, 0, 8, 1), 0.1)])
-# All calls fail.
-@example(SMALL, [("fail", (0, 0, 8, 4), 1), ("fail", (0, 0, 8, 4), 1)])
-def test__pool__keeps_its_promises_through_faults(shape, steps):
+@pytest.mark.parametrize("stories", story_counts(100))
+def test__pool__keeps_its_promises_through_faults(stories):
+    settings(max_examples=stories)(given(SHAPES, STORIES)(judge))()
+
+
+HARD_STORIES = [
+    # A client blocks while its calls wait: briefly, and until it has lost its slots.
+    (SMALL, [("call", (0, 0, 3, 0.3), 0.1), ("call", (1, 0, 3, 0.3), 0.1), ("block", (0, 2), 0.1)]),
+    (SMALL, [("call", (0, 0, 3, 0.3), 0.1), ("call", (1, 0, 3, 4), 0.1), ("block", (0, 5), 0.1)]),
+    # A call is cancelled before a load report shows it.
+    (SMALL, [("call", (0, 0, 1, 0.02), 0.1), ("cancel", (0, 0, 1, 1, 0.03), 0.02), ("call", (1, 0, 1, 0.3), 0.1)]),
+    # Two services share a load.
+    ({**SMALL, "services": 2}, [("call", (0, 0, 3, 0.3), 0.02), ("call", (1, 1, 3, 0.3), 0.1)]),
+    # One of two clients no longer reaches the balancer, and sends calls beside the other's.
+    (SMALL, [("call", (0, 0, 8, 1), 0.1), ("partition", (1, 0, 0, 20), 0.1), ("call", (1, 0, 8, 1), 0.1)]),
+    # The balancer learns late of a burst, so each of its calls must ask again.
+    (SMALL, [("call", (0, 0, 2, 4), 0.1), ("hang_balancer", (0, 0.2), 0.02), ("call", (0, 0, 8, 1), 0.1)]),
+    # The calls of a client end while it is paused.
+    ({**SMALL, "capacity": 2, "has_sdk": False}, [("call", (0, 0, 4, 0.3), 0.02), ("pause", (0, 5), 0.1)]),
+    # The load of a member is the same before and after its cancelled calls have ended.
+    (
+        {**SMALL, "members": 3, "capacity": 2, "clients": 3},
+        [("call", (0, 2, 3, 1), 1), ("cancel", (0, 2, 8, 4, 0.03), 1), ("call", (0, 0, 7, 4), 0.02)],
+    ),
+    # All calls fail.
+    (SMALL, [("fail", (0, 0, 8, 4), 1), ("fail", (0, 0, 8, 4), 1)]),
+]
+
+
+@pytest.mark.parametrize(("shape", "steps"), HARD_STORIES)
+def test__story_that_is_rarely_drawn__keeps_the_same_promises(shape, steps):
     judge(shape, steps)
 
 
@@ -381,12 +481,12 @@ def test__only_client_that_pauses_during_a_call__does_not_pass_on_the_slot_that_
         assert (world.gated, [len(each.ends) for each in world.calls]) == ([], [1, 1, 1])
 
 
-def send_steadily(client, *, rate, seconds, work_s=0.0, **options):
+def send_steadily(client, *, rate, seconds, work_s=0.0, kind=Call, **options):
     """Return the list to which the calls will be added. They come at random, and their work varies."""
     world, chance, calls = client.world, random.Random(rate), []
     at = world.now
     while (at := at + chance.expovariate(rate)) < world.now + seconds:
-        make = partial(Call, client, "A", work_s=work_s * chance.expovariate(1), timeout_s=PATIENT_S, **options)
+        make = partial(kind, client, "A", work_s=work_s * chance.expovariate(1), timeout_s=PATIENT_S, **options)
         world.at(at, lambda make=make: calls.append(make()))
     return calls
 
@@ -420,6 +520,56 @@ def test__broken_member__costs_a_handful_of_calls(shape, work_s):
         assert sum(each.has_met_broken for each in world.calls) <= 8
 
 
+@pytest.mark.parametrize("has_sdk", [True, False])
+def test__member_that_fails_only_the_real_work__is_ejected_beside_polls(has_sdk):
+    with World(**{**SMALL, "members": 3, "has_sdk": has_sdk}).running() as world:
+        world.members[0].is_broken = True
+        send_steadily(world.clients[0], rate=30, seconds=40, method=POLL)
+        calls = send_steadily(world.clients[1], rate=3, seconds=40, work_s=0.1)
+        world.run(40)
+        assert sum(each.has_met_broken for each in calls) <= 12 < len(calls) / 6
+
+
+def test__timeouts_that_are_too_short__eject_no_member():
+    with World(**{**SMALL, "members": 2, "has_sdk": False, "clients": 7}).running() as world:
+        Call(world.clients[0], "A", work_s=10, timeout_s=PATIENT_S)
+        for client in world.clients[1:]:
+            Call(client, "A", work_s=0.3, timeout_s=0.2)
+            world.run(0.4)
+            assert world.balancers["b:0"].traffic.list_ejected() == []
+
+
+@pytest.mark.parametrize("capacity", [1, 2])
+def test__bypassers_that_keep_all_members_full__do_not_starve_the_queue(capacity):
+    with World(**{**SMALL, "members": 2, "capacity": capacity}).running() as world:
+        answers = []
+
+        def bypass(member, *_):
+            answers.append(member)
+            member.receive(SimpleNamespace(work_s=0.3, starts=[], method=WORK, fails=False), partial(go_on, member))
+
+        def go_on(member, *_):
+            member.lane.call_later(2 * WAY_S, bypass, member)
+
+        for number, member in enumerate(world.members * 3 * capacity):
+            world.at(world.now + number / 20, bypass, member)
+        calls = send_steadily(world.clients[0], rate=1, seconds=20, work_s=0.3)
+        world.run(25)
+        assert max(each.starts[0] - each.began_at for each in calls) < 3
+        assert (world.overfilled, len(answers) > 100 * capacity) == ([], True)
+
+
+def test__record_of_a_repeated_call__has_its_id_its_tries_and_its_last_member():
+    with World(**{**SMALL, "members": 2}).running() as world:
+        call = Call(world.clients[0], "A", work_s=1, timeout_s=PATIENT_S)
+        world.run(0.5)
+        world.replace_member(0)
+        world.run(2)
+        (record,) = world.counted
+        assert (record.id, record.tries, record.address, record.result) == (call.tries.request_id, 2, "m:2", "answered")
+        assert record.work_s == pytest.approx(1.5, abs=0.02)
+
+
 def test__ejected_member__returns_when_its_sibling_fails_too():
     with World(**{**SMALL, "members": 2, "clients": 8}).running() as world:
         world.members[0].is_broken = True
@@ -434,13 +584,13 @@ def test__ejected_member__returns_when_its_sibling_fails_too():
 
 
 @pytest.mark.parametrize("has_sdk", [True, False])
-@pytest.mark.parametrize("is_own", [True, False], ids=["its own", "another client's"])
-def test__bursts_of_bad_calls__eject_no_member_that_good_calls_need(has_sdk, is_own):
+@pytest.mark.parametrize("sender", ["the same client", "another client", "another caller of the gateway"])
+def test__bursts_of_bad_calls__eject_no_member_that_good_calls_need(has_sdk, sender):
+    good, bad = ({"kind": Request, "caller": each} if "gateway" in sender else {} for each in ("good", "bad"))
     with World(**{**SMALL, "members": 4, "has_sdk": has_sdk}).running() as world:
-        calls = send_steadily(world.clients[0], rate=20, seconds=10, work_s=0.1)
+        calls = send_steadily(world.clients[0], rate=20, seconds=10, work_s=0.1, **good)
         for _ in range(12):
-            for _ in range(30):
-                Call(world.clients[not is_own], "A", work_s=0, fails=True)
+            Story(world).call(sender == "another client", 0, 30, 0, fails=True, **bad)
             world.run(1)
             assert world.balancers["b:0"].traffic.list_ejected() == []
         assert measure_mean_s(calls) < 0.2

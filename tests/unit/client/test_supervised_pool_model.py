@@ -3,20 +3,26 @@
 import math
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 
 import pytest
-from hypothesis import example, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.agent_story import RULES, by_name
-from support.profiles import examples
-from support.simple_pool import Call
+from support.profiles import story_counts
+from support.simple_pool import POLL, WORK, Call, Request
+from support.spans import Spans
 from support.supervised_pool import SupervisedWorld
 
 from quaestor_actors.core.agent.state import AgentSpecChanged, RestartMember, RollingRestartRequested, ToMember
+from quaestor_actors.core.agent.trial import TrialStage
 from quaestor_actors.core.balancing.supervisors import Supervisors
 from quaestor_actors.core.member.state import DrainRequested, Health, HealthReported, MemoryMeasured, UndrainRequested
 
 LOAD_S, IDLE_S, MAX_CALL_S, PATIENT_S, STUCK_S = 2, 5, 6, 600, 10_000
+SETTLE_S = 4
+RECOVERY_S = 4
+"""After an outage, clients may be at different balancers."""
 POOL = replace(
     RULES,
     has_queue=True,
@@ -26,6 +32,8 @@ POOL = replace(
     max_surge=1,
     recycling_memory_bytes=100,
     startup_retries=3,
+    settle_time_s=SETTLE_S,
+    offer_timeout_s=30,
 )
 SMALL = {"capacity": 1, "has_sdk": True, "balancers": 1, "clients": 2}
 
@@ -42,7 +50,11 @@ SHAPES = st.fixed_dictionaries(
 _NUMBERS = st.integers(0, 2)
 STEPS = {
     "call": st.tuples(_NUMBERS, st.integers(1, 5), st.sampled_from([0.3, 0.02, 4])),
+    "request": st.tuples(_NUMBERS, st.integers(1, 5), st.sampled_from([0.3, 0.02, 4]), st.sampled_from(["first", ""])),
+    "stream": st.tuples(_NUMBERS, st.integers(1, 5), st.sampled_from([0.3, 4])),
     "hang": st.tuples(_NUMBERS),
+    "hang_request": st.tuples(_NUMBERS),
+    "try_release": st.just(()),
     "scale": st.tuples(st.integers(2, 4)),
     "deploy": st.just(()),
     "roll": st.just(()),
@@ -63,21 +75,66 @@ def draw_steps(kinds):
     return st.lists(names.flatmap(lambda name: st.tuples(st.just(name), STEPS[name], _PAUSES)), min_size=2, max_size=10)
 
 
+_KINDS = st.sets(st.sampled_from(sorted(STEPS)), max_size=3)
+# Stuck calls in an outage are the hardest case, and too rare by chance.
+_HARD_KINDS = st.tuples(st.sampled_from(["hang", "hang_request"]), st.sampled_from(["kill_balancer", "hang_balancer"]))
+STORIES = st.one_of(_KINDS, _KINDS, _HARD_KINDS).flatmap(draw_steps)
+
+
 class Story:
     def __init__(self, world, count):
         self.world, self.supervisor, self.count, self.release = world, world.supervisor, count, 0
-        self.most, self.has_lost_balancer = count, False
+        self.most, self.outages, self.verdicts, self.last_good = count, Spans(), [], None
+        self.hurts = Spans()
+        """Something happens to a process that rightly fails a trial."""
 
-    def call(self, client, count, work_s, timeout_s=PATIENT_S):
+    def call(self, client, count, work_s, timeout_s=PATIENT_S, kind=Call, **options):
         client = _pick(self.world.clients, client)
-        return [Call(client, "A", work_s=work_s, timeout_s=timeout_s) for _ in range(count)]
+        return [kind(client, "A", work_s=work_s, timeout_s=timeout_s, **options) for _ in range(count)]
+
+    def request(self, client, count, work_s, caller, **options):
+        return self.call(client, count, work_s, kind=Request, caller=caller, **options)
+
+    def stream(self, client, count, work_s):
+        return self.call(client, count, work_s, reads_s=0)
+
+    def hang_request(self, client):
+        self.request(client, 1, STUCK_S, "second")
 
     def hang(self, client, timeout_s=PATIENT_S):
         return self.call(client, 1, STUCK_S, timeout_s)[0]
 
     def scale(self, count):
         self.count, self.most = count, max(self.most, count)
-        self.supervisor.feed(AgentSpecChanged(configured=by_name(str(self.release or "first"), count)))
+        if self.last_good is None:
+            self.supervisor.feed(AgentSpecChanged(configured=self._configure()))
+
+    def try_release(self, *, is_broken=False):
+        """As the root does, let a change wait until the one before it has its verdict."""
+        if self.last_good is None:
+            self.last_good, self.release = self.supervisor.state.trial.new, self.release + 1
+            self.world.broken_releases.update([str(self.release)] * is_broken)
+            change = AgentSpecChanged(
+                configured=self._configure(), last_good=self.last_good, change_number=self.release
+            )
+            self.supervisor.feed(change)
+            self._await_verdict(self.world.now)
+
+    def _await_verdict(self, began_at):
+        state = self.supervisor.state
+        if (
+            not (reason := state.trial.stop_reason)
+            and state.trial.find_finished_stage(state.members) < TrialStage.REPLACE
+        ):
+            self.world.at(self.world.now + 0.1, self._await_verdict, began_at)
+            return
+        self.verdicts.append((began_at, self.world.now, reason))
+        configured = by_name(self.last_good["W/1"], self.count) if reason else self._configure()
+        self.last_good = None
+        self.supervisor.feed(AgentSpecChanged(configured=configured, is_rollback=bool(reason)))
+
+    def _configure(self):
+        return by_name(str(self.release or "first"), self.count)
 
     def deploy(self):
         self.release += 1
@@ -97,6 +154,7 @@ class Story:
             self.supervisor.tell(_pick(self.world.members, number), MemoryMeasured, resident_bytes=200)
 
     def sicken(self, number):
+        self.hurts.add(self.world.now, self.world.now + LOAD_S + SETTLE_S + MAX_CALL_S)
         if self.world.members:
             self.supervisor.tell(
                 _pick(self.world.members, number), HealthReported, health=Health.NOT_SERVING, detail=""
@@ -111,21 +169,47 @@ class Story:
         self.supervisor.restart()
 
     def kill_balancer(self, number, seconds):
-        self.has_lost_balancer = True
+        self.outages.add(self.world.now, self.world.now + seconds + RECOVERY_S)
         self.world.kill_balancer(_pick(list(self.world.balancers), number), for_s=seconds)
 
     def hang_balancer(self, number, seconds):
-        self.has_lost_balancer = True
+        self.outages.add(self.world.now, self.world.now + seconds + RECOVERY_S)
         _pick(list(self.world.balancers.values()), number).lane.hold(seconds)
 
     def finish(self):
         world, end = self.world, self.world.now + PATIENT_S / 2
-        while not all(each.ends for each in world.calls):
+        while not all(each.ends for each in world.calls) or self.last_good is not None:
             assert world.now < end, f"calls do not end: {[each for each in world.calls if not each.ends]}"
             world.run(1, self.check_count)
 
     def check_count(self):
         assert len(self.world.alive) <= self.most + self.supervisor.rules.max_surge + self.count_stuck()
+
+    def check_calls(self):
+        for call in self.world.calls:
+            if call.work_s == STUCK_S:
+                self._check_stuck(call)
+            # In an outage, clients send calls of which nobody knows, also behind stuck ones.
+            elif not (call.lost_members and self.outages.touch(call.starts[0] if call.starts else call.ends[0][0])):
+                assert (len(call.starts), codes([call])) == (1, ["OK"]), f"{call} was cut off"
+            elif call.may_repeat and call.lost_members == 1:
+                assert codes([call]) == ["OK"], f"{call} was not repeated"
+
+    def _check_stuck(self, call):
+        assert call.starts or self.outages.touch(call.began_at, call.ends[0][0]), f"{call} never ran"
+        if not call.starts:
+            return
+        ended_at = min(each.ended_at for each in self.world.processes.values() if call in each.cut)
+        if not self.outages.touch(ended_at):
+            assert (len(call.starts), codes([call])) == (1, ["DEADLINE_EXCEEDED"]), f"{call} was not told"
+        if not self.outages.touch(call.starts[0], ended_at):
+            assert MAX_CALL_S - 0.1 <= ended_at - call.starts[0] <= self.world.capacity * MAX_CALL_S + 1.5, call
+
+    def check_verdicts(self):
+        stuck = [each for each in self.world.calls if each.work_s == STUCK_S]
+        for began_at, ended_at, reason in self.verdicts:
+            has_stuck = any(began_at <= at <= ended_at for each in stuck for at in each.starts)
+            assert not reason or has_stuck or self.hurts.touch(ended_at), f"a good release has failed: {reason}"
 
     def count_stuck(self):
         return sum(each.work_s == STUCK_S for each in self.world.calls)
@@ -150,29 +234,15 @@ def story(count=3, **options):
         yield Story(world, count)
 
 
-@settings(max_examples=examples(30))
-@given(SHAPES, st.sets(st.sampled_from(sorted(STEPS)), max_size=3).flatmap(draw_steps))
-# A second call gets stuck at a member that already retires for the first.
-@example({**SMALL, "count": 2, "min_members": 1, "capacity": 2}, [("hang", (0,), 1), ("hang", (0,), 1)])
-def test__supervised_pool__loses_only_stuck_calls__and_returns_to_its_size(shape, steps):
+def judge(shape, steps):
     with story(**shape) as pool:
         world = pool.world
         for name, arguments, pause_s in steps:
             getattr(pool, name)(*arguments)
             world.run(pause_s, pool.check_count)
         pool.finish()
-
-        stuck = [each for each in world.calls if each.work_s == STUCK_S]
-        good = [each for each in world.calls if each not in stuck]
-        # Without a balancer, clients send calls of which nobody knows.
-        if not pool.has_lost_balancer:
-            assert [each for each in good if len(each.starts) != 1] == [], "a call was cut off"
-            for call in stuck:
-                assert (len(call.starts), codes([call])) == (1, ["DEADLINE_EXCEEDED"])
-                beside_s = (shape["capacity"] - 1) * MAX_CALL_S
-                assert MAX_CALL_S - 0.1 <= call.ends[0][0] - call.starts[0] <= MAX_CALL_S + beside_s + 1.5
-        if not (pool.has_lost_balancer and stuck):
-            assert codes(good) == ["OK"] * len(good)
+        pool.check_calls()
+        pool.check_verdicts()
 
         world.run(40)
         least = pool.count if shape["min_members"] is None else shape["min_members"]
@@ -180,6 +250,32 @@ def test__supervised_pool__loses_only_stuck_calls__and_returns_to_its_size(shape
         last = pool.call(0, pool.count * shape["capacity"], LOAD_S + 1)
         world.run(2 * LOAD_S + 1.5)
         assert codes(last) == ["OK"] * len(last), "all members can still serve"
+
+
+@pytest.mark.parametrize("stories", story_counts(30))
+def test__supervised_pool__loses_only_stuck_calls__and_returns_to_its_size(stories):
+    settings(max_examples=stories)(given(SHAPES, STORIES)(judge))()
+
+
+HARD_STORIES = [
+    # A second call gets stuck at a member that already retires for the first.
+    ({**SMALL, "count": 2, "min_members": 1, "capacity": 2}, [("hang", (0,), 1), ("hang", (0,), 1)]),
+    # While the balancer hangs, a good call gets behind a stuck one at its member.
+    (
+        {**SMALL, "count": 3, "min_members": 0, "max_surge": 0},
+        [("call", (1, 2, 4), 1), ("hang_balancer", (0, 8), 0.1), ("hang", (0,), 1)],
+    ),
+    # The queue moves twice during a stuck call.
+    (
+        {**SMALL, "count": 2, "min_members": None, "has_sdk": False, "balancers": 2},
+        [("hang_balancer", (0, 8), 0.1), ("hang", (0,), 1)],
+    ),
+]
+
+
+@pytest.mark.parametrize(("shape", "steps"), HARD_STORIES)
+def test__story_that_is_rarely_drawn__keeps_the_same_promises(shape, steps):
+    judge(shape, steps)
 
 
 @pytest.mark.parametrize(("calls", "capacity", "started"), [(1, 1, 1), (2, 1, 2), (9, 1, 3), (2, 2, 1), (3, 2, 2)])
@@ -283,6 +379,73 @@ def test__stuck_call_in_a_trial__fails_the_change():
         pool.hang(0)
         pool.finish()
         assert "maxCallSeconds" in pool.supervisor.state.trial.stop_reason
+
+
+def repeat(pool, caller, *, every_s, work_s, **options):
+    for number in range(round(90 / every_s)):
+        request = partial(pool.request, 0, 1, work_s, caller, **options)
+        pool.world.at(pool.world.now + number * every_s, request)
+
+
+def await_verdict(pool):
+    while not pool.verdicts:
+        pool.world.run(0.1)
+    return pool.verdicts[0][2]
+
+
+@pytest.mark.parametrize("has_sdk", [True, False])
+@pytest.mark.parametrize(("count", "max_surge"), [(2, 1), (1, 1), (1, 0)])
+@pytest.mark.parametrize("is_broken", [True, False])
+def test__release_that_fails_the_real_work__fails_beside_polls(has_sdk, count, max_surge, is_broken):
+    with story(count, has_sdk=has_sdk, max_surge=max_surge, settle_time_s=8) as pool:
+        repeat(pool, "monitor", every_s=0.04, work_s=0, method=POLL)
+        repeat(pool, "shop", every_s=1.5, work_s=0.1)
+        pool.world.run(20)
+        pool.try_release(is_broken=is_broken)
+        assert ("its new process failed" in await_verdict(pool)) == is_broken
+
+
+def test__trial_with_polls_and_little_real_work__says_that_it_saw_too_few_calls():
+    with story(2) as pool:
+        repeat(pool, "monitor", every_s=0.04, work_s=0, method=POLL)
+        repeat(pool, "shop", every_s=3, work_s=1)
+        pool.world.run(20)
+        pool.try_release()
+        assert await_verdict(pool) == ""
+        remarks = pool.supervisor.state.trial_remarks[1]
+        assert [each.partition(":")[0] for each in remarks if "too few calls" in each] == [f"A ({WORK})"]
+
+
+@pytest.mark.parametrize("has_sdk", [True, False])
+@pytest.mark.parametrize(("count", "max_surge"), [(3, 1), (1, 1), (1, 0)])
+@pytest.mark.parametrize("begins_s", [0, 5 + LOAD_S + 0.5], ids=["before", "during the trial"])
+def test__bad_input_of_one_caller__fails_no_good_release(has_sdk, count, max_surge, begins_s):
+    with story(count, has_sdk=has_sdk, max_surge=max_surge, settle_time_s=8) as pool:
+        repeat(pool, "shop", every_s=0.7, work_s=0.1)
+        pool.world.at(pool.world.now + begins_s, partial(repeat, pool, "bad", every_s=0.05, work_s=0, fails=True))
+        pool.world.run(5)
+        pool.try_release()
+        assert await_verdict(pool) == ""
+
+
+@pytest.mark.parametrize("has_sdk", [True, False])
+def test__crash__names_the_call_that_the_member_held__and_no_earlier_one(has_sdk):
+    with story(1, has_sdk=has_sdk) as pool:
+        pool.request(0, 1, 0.1, "earlier", fails=True)
+        (call,) = pool.request(0, 1, 5, "shop")
+        pool.world.run(0.5)
+        pool.supervisor.crash(*pool.world.alive)
+        pool.world.run(0.5)
+        held = f"it held {WORK} from shop (id {call.tries.request_id})"
+        assert pool.supervisor.state.members["W/1"].cause == f"killed by SIGSEGV; {held}"
+
+
+@pytest.mark.parametrize(("has_sdk", "timeout_s"), [(True, 1), (False, PATIENT_S)])
+def test__overrun__names_its_call(has_sdk, timeout_s):
+    with story(1, has_sdk=has_sdk) as pool:
+        call = pool.hang(0, timeout_s)
+        pool.world.run(MAX_CALL_S + 1.5)
+        assert f"(id {call.tries.request_id})" in pool.supervisor.state.members["W/1"].cause
 
 
 def test__stuck_calls_in_a_row__delay_no_good_call_by_a_backoff():

@@ -97,19 +97,19 @@ def test__5xx__reaches_the_caller_once__and_counts_against_the_member(make_pool)
 
 
 def test__each_address__has_its_own_line__and_background_work_comes_last(make_pool):
-    pool = make_pool(service={"max_waiting_calls": 4})
+    pool = make_pool(service={"max_waiting_calls": 7})
     _held = pool.fill()
-    requests = [("GET /background", "Quaestor-Background: 1"), *[("GET /bulk", "X-Forwarded-For: 10.0.0.1")] * 4]
+    requests = [("GET /background", "Quaestor-Background: 1"), *[("GET /bulk", "X-Forwarded-For: 10.0.0.1")] * 7]
     for number, request in enumerate(requests, 1):
         pool.send(*request)
         pool.expect_waiting(number)
     refused = pool.send(*requests[-1]).read()
     assert (refused.status, refused.headers["Retry-After"]) == (503, "1")
     pool.send("GET /single", source="127.0.0.2")
-    pool.expect_waiting(6)
+    pool.expect_waiting(9)
     pool.members[0].released.set()
-    pool.expect_results(answered=7, refused=1)
-    assert pool.members[0].requests == ["/hold", "/bulk", "/single", *["/bulk"] * 3, "/background"]
+    pool.expect_results(answered=10, refused=1)
+    assert pool.members[0].requests == ["/hold", "/bulk", "/single", *["/bulk"] * 6, "/background"]
 
 
 @pytest.mark.long

@@ -13,7 +13,8 @@ import pytest
 from testbed.waiting import wait_until
 
 from quaestor_actors.client.connections import Connection
-from quaestor_actors.client.status import Cause, read_status
+from quaestor_actors.client.status import read_status
+from quaestor_actors.core.balancing.call_result import End
 from quaestor_actors.util.server_errors import DEADLINE_REFUSAL
 from quaestor_actors.worker import CountRequests, ServiceLoad, aio, overload
 
@@ -81,7 +82,7 @@ def call(port, request=b"a", **options):
         grpc.channel_ready_future(channel).result(DEADLINE_S)
         future = channel.unary_unary("/Test/Work").future(request, **options)
         if future.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
-            assert read_status(future, Connection(None, channel), None).cause is Cause.REFUSAL, future
+            assert read_status(future, Connection(None, channel), None).end is End.REFUSED, future
         return future.code(), future.details()
 
 

@@ -52,7 +52,7 @@ def list_cluster_families() -> list[MetricFamily]:
     measurements = HostMeasurements(
         loads=[load],
         queues=[("Greeter", 1, 1.0)],
-        services=[{"service": "Greeter", "slots": (1, 2), "totals": ()}],
+        services=[{"service": "Greeter", "slots": (1, 2), "totals": (), "trouble": None}],
         hosts=[HostView(name="a2", address="", state="joined", since=0, reason="")],
         usage_by_pid={each.pid: Usage(cpu_s=1, memory_bytes=1) for each in tree.members if each.pid},
         host_faults={"disk": ""},

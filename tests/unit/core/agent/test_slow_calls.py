@@ -6,11 +6,16 @@ from itertools import count
 from random import Random
 
 import pytest
+from support.pool_calls import make_call
 
 from quaestor_actors.core.agent.failing_calls import POLL_INTERVAL_S
 from quaestor_actors.core.agent.slow_calls import Growth, PaceComparison, compare_pace
-from quaestor_actors.core.balancing.calls import Call, Client, Outcome
-from quaestor_actors.core.balancing.pool import Grant, Offer, Pool
+from quaestor_actors.core.balancing.call_result import End
+from quaestor_actors.core.balancing.calls import Client
+from quaestor_actors.core.balancing.effects import Grant
+from quaestor_actors.core.balancing.members import Offer
+from quaestor_actors.core.balancing.pool import Pool
+from quaestor_actors.core.balancing.pool_views import measure_member
 from quaestor_actors.core.offer_question import LocationCallCounts
 
 SETTLE_S = 10
@@ -28,7 +33,7 @@ class Trial:
     def __init__(self, factor, *, members=2, work_s=0.2, kind="equal", seed=0, timeout_s=math.inf):
         self.factor, self.members, self.work_s, self.timeout_s = factor, members, work_s, timeout_s
         self.chance, self.draw = Random(seed), DURATIONS[kind]
-        self.pool, self.client = Pool({}, max_waiting=10**6), Client()
+        self.pool, self.client = Pool([], max_waiting=10**6), Client()
         self.now, self.events, self.numbers, self.then = 1.0, [], count(1), {}
         self.first_call_s = self.after = self.later_work_s = None
         self.elsewhere = ()
@@ -48,9 +53,7 @@ class Trial:
         return self
 
     def call(self, then=bool):
-        call = Call(
-            client=self.client, number=next(self.numbers), began_at=self.now, deadline=self.now + self.timeout_s
-        )
+        call = make_call(client=self.client, began_at=self.now, deadline=self.now + self.timeout_s)
         self.then[call] = then
         self.pool.enter(call, now=self.now)
 
@@ -69,13 +72,13 @@ class Trial:
     def _grant(self):
         for grant in self.pool.grant(self.chance.random, now=self.now):
             if isinstance(grant, Grant):
-                work_s = self.work_s * self.draw(self.chance) * (self.factor if grant.address == "new" else 1)
-                if grant.address == "new" and self.first_call_s:
+                work_s = self.work_s * self.draw(self.chance) * (self.factor if grant.slot.address == "new" else 1)
+                if grant.slot.address == "new" and self.first_call_s:
                     work_s, self.first_call_s = self.first_call_s, None
-                self.later(work_s, lambda call=grant.call: self._end(call))
+                self.later(work_s, lambda call=grant.slot.call: self._end(call))
 
     def _end(self, call):
-        self.pool.end(call, Outcome.ANSWERED, now=self.now)
+        self.pool.end(call, End.ANSWERED, now=self.now)
         self.then.pop(call)()
 
     def judge(self):
@@ -101,7 +104,7 @@ class Trial:
         return comparison
 
     def _count(self, address):
-        pace, running, stuck_s, slots = self.pool.measure_member(address, self.now)
+        pace, running, stuck_s, slots = measure_member(self.pool, address, self.pool.kinds.all, self.now)
         return LocationCallCounts(
             service="S",
             address=address,

@@ -1,27 +1,27 @@
 """Calls, and the starts of members on demand, go to the least busy host."""
 
 from collections import Counter
-from itertools import count
 
-from quaestor_actors.core.balancing.calls import Call, Client
-from quaestor_actors.core.balancing.pool import Offer, Pool
+from support.pool_calls import find_address, make_call
+
+from quaestor_actors.core.balancing.calls import Client
+from quaestor_actors.core.balancing.members import Offer
+from quaestor_actors.core.balancing.pool import Pool
 from quaestor_actors.core.balancing.supervisors import Supervisors
 
-NUMBERS = count(1)
 
-
-def build_pool(*addresses):
-    pool = Pool({}, max_waiting=1000)
+def build_pool(*addresses, neighbours=None):
+    pool = Pool([] if neighbours is None else neighbours, max_waiting=1000)
     pool.set_members({each: Offer(1) for each in addresses}, now=0)
     return pool
 
 
 def call(pool, times):
-    calls = [Call(client=Client(), number=next(NUMBERS), began_at=0) for _ in range(times)]
+    calls = [make_call() for _ in range(times)]
     for each in calls:
         pool.enter(each, now=0)
         pool.grant(lambda: 0.99, now=0)
-    return Counter((each.address or "waits").partition(":")[0] for each in calls)
+    return Counter((find_address(each) or "waits").partition(":")[0] for each in calls)
 
 
 def ask(supervisors, host, *, serving=(), starting=0, resting):
@@ -52,8 +52,7 @@ def test__unequal_hosts__get_calls_by_their_slots():
 
 
 def test__calls_of_another_service__make_a_host_busy():
-    pool, other = build_pool("a:1", "b:1"), build_pool("a:2")
-    pool.neighbours = [pool, other]
+    pool, other = build_pool("a:1", "b:1", neighbours=(pools := [])), build_pool("a:2", neighbours=pools)
     call(other, 1)
     assert call(pool, 1) == {"b": 1}
 

@@ -1,11 +1,13 @@
 """Which histories of calls are a trouble, and what a tally keeps of them."""
 
+import math
+
 import pytest
 from support.call_records import make_record
 
 from quaestor_actors.adapters.records.counter_file import MetricCounterFile
 from quaestor_actors.core.balancing.call_result import CallResult
-from quaestor_actors.core.balancing.service_health import PoolState, find_trouble
+from quaestor_actors.core.balancing.service_health import KindTallies, PoolState, find_trouble
 from quaestor_actors.core.balancing.tally import HISTORY_S, STEP_S, Tally, add_rows, pack_rows, unpack_rows
 from quaestor_actors.core.metrics.counter_files import CALL_DURATION_BUCKETS
 
@@ -113,3 +115,46 @@ def test__tally__outlasts_its_process__and_keeps_an_hour_in_a_fixed_size(tmp_pat
         600,
         2.5,
     ]
+
+
+def test__call_within_its_limit__is_no_stall():
+    tally, pool = Tally(MetricCounterFile(None), has_queue=True), FULL._replace(max_call_s=900)
+    troubles = [find_trouble(tally, pool._replace(blocked_s=each), all_fail=False, now=START) for each in (400, 901)]
+    assert [each and each.cause for each in troubles] == [None, "stalled"]
+
+
+def judge_kinds(seconds, *senders):
+    """Return the trouble in each second. A sender has the seconds between its calls, and their fields."""
+    tally = Tally(MetricCounterFile(None), has_queue=True)
+    kinds, troubles = KindTallies(lambda: Tally(MetricCounterFile(None), has_queue=False)), []
+    for second in range(seconds):
+        for every_s, fields in senders:
+            for _ in range(math.floor((second + 1) / every_s) - math.floor(second / every_s)):
+                tally.count_call(record := make_record(at=START + second, **fields), now=record.at)
+                kinds.count_call(record)
+        troubles.append(find_trouble(tally, IDLE, kinds, all_fail=False, now=START + second))
+    return troubles
+
+
+POLLS = 0.1, {"kind": "GET /health"}
+
+
+@pytest.mark.parametrize(("every_s", "found_s"), [(0.5, 25), (2, 25), (100, 1000)])
+def test__kind_that_fails__is_a_trouble_beside_polls(every_s, found_s):
+    failures = every_s, {"result": "failed", "kind": "POST /predict", "work_s": every_s}
+    troubles = judge_kinds(found_s + 1, POLLS, failures)
+    assert troubles[:15] == [None] * 15
+    assert troubles[-1].cause == "failing"
+    assert "calls of POST /predict from shop have failed" in troubles[-1].reason
+
+
+def test__kind_that_fails_now_and_then__is_no_trouble():
+    calls = (0.5, {"kind": "POST /predict"}), (10, {"kind": "POST /predict", "result": "failed"})
+    assert set(judge_kinds(120, POLLS, *calls)) == {None}
+
+
+def test__bad_input_that_outnumbers_the_good_calls__is_reported_as_that_alone():
+    bad = 0.05, {"kind": "POST /predict", "result": "failed", "caller": "10.0.0.9", "is_bad_input": True}
+    troubles = judge_kinds(60, (1, {"kind": "POST /predict"}), bad)
+    assert {each.cause for each in troubles if each} == {"bad_input"}
+    assert "calls of POST /predict from 10.0.0.9 have failed" in troubles[-1].reason

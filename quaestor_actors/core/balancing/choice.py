@@ -1,0 +1,102 @@
+"""Says why a waiting call may not use a member, and which of the others it gets."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Sequence
+from enum import StrEnum
+
+from quaestor_actors.core.balancing.calls import Call
+from quaestor_actors.core.balancing.ejection import pick_member_by_share
+from quaestor_actors.core.balancing.members import Member
+
+MIN_TIMED_CALLS = 6
+"""It takes so many to know that a member is slower than another."""
+CLEARLY_SLOWER = 4
+"""A free member gets no call while another free one is so many times faster."""
+
+
+class Hindrance(StrEnum):
+    """`quaestor calls` shows the text of the last of these that applies to any member."""
+
+    CLOSED = "no member takes calls"
+    FULL = "the members are busy"
+    REFUSING = "a member has just refused a call"
+    UNJUDGED = "a member has just failed a call"
+    TRIED = "its last try has failed at the free member"
+    FAILING = "the free member has failed its caller's last calls"
+    UNREACHED = "its client gets no connection to the free member"
+    STALLED = "its client does not answer"
+
+
+def find_hindrance(call: Call, member: Member, now: float) -> Hindrance | None:
+    if call.client.is_stalled:
+        return Hindrance.STALLED
+    if not member.slots:
+        return Hindrance.CLOSED
+    # Bypassers wait at the member itself, and can keep it full for ever. A call that they have overtaken joins them.
+    is_overtaken = call.began_at < member.load.overtaken_at
+    if (member.load.count_held() + len(member.load.list_given_up()) if is_overtaken else member.taken) >= member.slots:
+        return Hindrance.FULL
+    if now < member.refuses_until:
+        return Hindrance.REFUSING
+    # A member that fails at once is always free, and would fail the calls of all callers until it is ejected.
+    if member.unjudged_failures:
+        return Hindrance.UNJUDGED
+    # The rest holds only while another member suits the call better, even a busy one.
+    dislike = _dislike(call, member, now)
+    if not any(dislike) or dislike <= min(_dislike(call, each, now) for each in member.siblings.list_open()):
+        return None
+    if not dislike[0]:
+        return Hindrance.TRIED
+    return Hindrance.FAILING if call.client.reaches(member.address, now) else Hindrance.UNREACHED
+
+
+def _dislike(call: Call, member: Member, now: float) -> tuple[bool, bool]:
+    """Return whether the call's whole line avoids a member, and whether the call itself does."""
+    address = member.address
+    is_avoided = not call.client.reaches(address, now) or (member.is_failing and call.caller.avoids(address, now))
+    return is_avoided, address in call.avoided and now < call.avoids_until
+
+
+def filter_startable(members: Sequence[Member], now: float, line: Iterable[Call]) -> Iterable[Call]:
+    """Yield the calls of a line that may use one of some members.
+
+    A line can be very long, so the search ends at a hindrance that the later calls have, too.
+    """
+    for call in line:
+        hindrances = set[Hindrance]()
+        for member in members:
+            if (hindrance := find_hindrance(call, member, now)) is None:
+                yield call
+                break
+            hindrances.add(hindrance)
+        else:
+            if Hindrance.TRIED not in hindrances:
+                return
+
+
+def choose_member(free: Sequence[Member], chance: Callable[[], float], *, packs: bool) -> Member:
+    """Return a member of the least busy host: the least loaded, and of equal ones the least recently used.
+
+    With `packs`, it is the oldest there instead. One with a reduced share gets the call only if a lot among all
+    members falls on it, or if there is no other.
+    """
+    if len(free) == 1:
+        return free[0]
+    members = free[0].siblings
+    offered = [each for each in members.values() if each.is_offered]
+    if shares := {each: each.offer.share for each in offered if each.offer.share < 1}:
+        drawn = pick_member_by_share(shares, others=len(offered) - len(shares), chance=chance())
+        if drawn is not None and drawn in free:
+            return drawn
+    slow_s = CLEARLY_SLOWER * min(each.durations.mean_s or math.inf for each in free)
+    hosts = {each.host for each in free}
+    busy = members.measure_hosts() if len(hosts) > 1 else dict.fromkeys(hosts, 0.0)
+
+    def rank(member: Member) -> tuple[float, ...]:
+        is_slow = member.durations.count >= MIN_TIMED_CALLS and member.durations.mean_s > slow_s
+        use = () if packs else (member.taken / member.slots, member.granted_at)
+        return member in shares, is_slow, busy[member.host], *use
+
+    return min(free, key=rank)

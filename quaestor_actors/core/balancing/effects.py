@@ -1,0 +1,45 @@
+"""What a pool asks its adapter to do."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from quaestor_actors.core.balancing.calls import Call, Client, Slot
+
+
+class Grant(NamedTuple):
+    slot: Slot
+    may_pass_on: bool
+    """The client may give the slot to its next call by itself."""
+
+
+class EndPassingOn(NamedTuple):
+    client: Client
+
+
+class Refuse(NamedTuple):
+    call: Call
+    reason: str
+
+
+class Overrun(NamedTuple):
+    """Tell a call's client that its member is about to be ended because of it."""
+
+    call: Call
+    reason: str
+
+
+class AskForPing(NamedTuple):
+    client: Client
+
+
+class Disconnect(NamedTuple):
+    client: Client
+    reason: str
+
+
+class PollLoad(NamedTuple):
+    address: str
+
+
+Effect = Grant | EndPassingOn | Refuse | Overrun | AskForPing | Disconnect | PollLoad

@@ -1,0 +1,314 @@
+"""The members of a pool, and how much room each has.
+
+A call holds its slot until its client says that it has ended, so the pool needs no load reports. Where there are some,
+they add the calls that hold no slot: those that were given up, and those of *bypassers*, which do not use the queue.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+from operator import attrgetter
+from typing import NamedTuple
+
+from quaestor_actors.core.balancing.call_result import End
+from quaestor_actors.core.balancing.calls import Slot
+from quaestor_actors.core.balancing.ejection import MIN_FAILURES_TO_EJECT
+from quaestor_actors.core.balancing.load import LoadReport
+from quaestor_actors.core.balancing.slot import HELD, TRANSITIONS, SlotEvent, SlotState
+from quaestor_actors.core.balancing.timing import AVOID_S, TICK_S
+from quaestor_actors.util.recent_durations import RecentDurations
+
+KEEP_S = 3.0
+"""How long a pool remembers a member that has left, and what a supervisor has said."""
+MAX_UNSEEN = 8
+"""The given-up slots that are kept at a member without load reports: the first, and the latest."""
+
+
+class Offer(NamedTuple):
+    """What the balancer knows of a member."""
+
+    capacity: int = 0
+    share: float = 1.0
+    report: LoadReport | None = None
+    """The member's last one, of any age."""
+    is_silent: bool = False
+    """The member is too busy to answer the balancer."""
+    name: str = ""
+    release: str = ""
+
+
+@dataclass(eq=False)
+class Load:
+    """What a process reports to work on. The members of several services share this if they share a `ServiceLoad`."""
+
+    id: int = 0
+    members: list[Member] = field(default_factory=list)
+    reported_at: float | None = None
+    """None for a process without load reports."""
+    reported_calls: int = 0
+    counts_calls: bool = False
+    """Whether the process counts each call from its arrival to its end."""
+    oldest: tuple[str, float] | None = None
+    """The method and the seconds of its oldest call at the last report, if it tells them."""
+    answers: int = 0
+    unheld: int = 0
+    """Its calls that were given up, or have bypassed the queue."""
+    responded_at: float = -math.inf
+    """When a client has last said that the process is done with a call."""
+    polled_at: float = math.inf
+    """Since when a report is awaited that shows whether a late call still runs."""
+    _fewer_since: float = math.inf
+    """Since when the reports show fewer calls than `unheld`."""
+    overtaken_at: float = -math.inf
+    """When the last bypasser arrived that has since moved up. It has overtaken all calls that waited then."""
+    _bypassed_at: float = -math.inf
+    _arrivals: int = 0
+    _expected: int = 0
+    """The calls with slots whose arrival no report has shown yet."""
+
+    def count_held(self) -> int:
+        return len(self.members[0].held) if len(self.members) == 1 else sum(len(each.held) for each in self.members)
+
+    def list_given_up(self) -> list[Slot]:
+        return sorted((slot for each in self.members for slot in each.given_up), key=attrgetter("left_at"))
+
+    @property
+    def is_unsure(self) -> bool:
+        """Whether only a further report can settle `unheld`. A process sends none while its load seems unchanged."""
+        return self._fewer_since < math.inf or (self.counts_calls and self.unheld > 0 and self._expected > 0)
+
+    def expect_call(self) -> None:
+        self._expected += 1
+
+    def take_report(self, report: LoadReport, now: float) -> None:
+        rate = report.known_load_rate
+        calls = report.current_requests if rate is None else int(min(rate, 1) * report.request_capacity)
+        # Without the server's own count, only a rise shows an arrival.
+        self._find_bypassers(
+            report.started_requests or self._arrivals + max(0, calls - self.reported_calls), calls, now
+        )
+        self.reported_at, self.reported_calls, self.answers = now, calls, report.answered_requests
+        self.counts_calls = rate is None and report.failed_requests is not None
+        self.oldest, self.polled_at = report.oldest_request, math.inf
+        self._count_unheld(now)
+
+    def _find_bypassers(self, arrivals: int, calls: int, now: float) -> None:
+        new, self._arrivals = arrivals - self._arrivals, arrivals
+        if self.reported_at is not None and new > self._expected:
+            self._bypassed_at = now
+        if new > calls - self.reported_calls:
+            self.overtaken_at = self._bypassed_at
+        self._expected = min(max(0, self._expected - new), self.count_held())
+
+    def _count_unheld(self, now: float) -> None:
+        """The end of a call may be in a report before its client has told of that, or the other way round."""
+        excess, before = max(0, self.reported_calls - self.count_held()), self.unheld
+        if excess > before and now < self.responded_at + TICK_S:
+            excess -= 1
+        kept = excess if now >= self._fewer_since + TICK_S / 2 else min(before, self.reported_calls)
+        # A report does not say which calls run, so the latest are kept.
+        given_up = self.list_given_up()
+        for slot in given_up[: max(0, len(given_up) - max(excess, kept))]:
+            next(each for each in self.members if slot in each.given_up).move(slot, SlotEvent.MISSED, now)
+        self.unheld = max(excess, kept)
+        self._fewer_since = min(self._fewer_since, now) if kept > excess else math.inf
+
+    def find_unreported(self, at: float) -> set[Slot]:
+        """Return the slots whose calls should have begun by a time, but are more than the last report has."""
+        due = [slot for each in self.members for slot in each.held if at >= slot.lapses_at]
+        if not self.counts_calls or len(due) <= self.reported_calls:
+            return set()
+        # A report does not say which calls run. Those of the clients that were heard last are the most likely.
+        due.sort(key=lambda each: (each.call.client.silent_ticks, each.since))
+        return set(due[self.reported_calls :])
+
+
+@dataclass(slots=True, eq=False)
+class Member:
+    address: str
+    siblings: Members = field(repr=False)
+    """All members of its pool."""
+    load: Load = field(default_factory=Load)
+    offer: Offer = field(default_factory=Offer)
+    """The last one, also after the member has left."""
+    is_offered: bool = False
+    is_closed: bool = False
+    """By its supervisor, which is about to stop it."""
+    slots: int = 0
+    """How many it has."""
+    held: list[Slot] = field(default_factory=list)
+    given_up: list[Slot] = field(default_factory=list)
+    failed: list[Slot] = field(default_factory=list)
+    """The latest slots whose calls have failed. A client may not be able to tell that from a crash."""
+    failures_in_a_row: int = 0
+    unjudged_failures: int = 0
+    """Ejection has yet to hear of them."""
+    refuses_until: float = -math.inf
+    """It has refused a call. That lasts until another one ends there."""
+    kept_until: float = -math.inf
+    """After it has left, its supervisor may ask about its calls."""
+    granted_at: float = -math.inf
+    answered_at: float = -math.inf
+    used_at: float = -math.inf
+    """When it was first offered, or last had a call."""
+    durations: RecentDurations = field(default_factory=RecentDurations)
+
+    @property
+    def host(self) -> str:
+        return self.address.rpartition(":")[0]
+
+    @property
+    def taken(self) -> int:
+        return self.load.count_held() + self.load.unheld
+
+    @property
+    def has_reports(self) -> bool:
+        return self.load.reported_at is not None
+
+    @property
+    def is_reporting(self) -> bool:
+        """Whether the reports still come that show the end of its given-up calls."""
+        return self.is_offered and self.has_reports
+
+    @property
+    def is_failing(self) -> bool:
+        return self.failures_in_a_row >= MIN_FAILURES_TO_EJECT
+
+    def add(self, slot: Slot, now: float) -> None:
+        self.granted_at = now
+        self.load.expect_call()
+        self._count(slot, 1)
+
+    def move(self, slot: Slot, event: SlotEvent, now: float) -> None:
+        """Change the state of one of the member's slots."""
+        if (state := TRANSITIONS.get((slot.state, event))) is None:
+            return
+        if slot.state in HELD and state not in HELD:
+            slot.left_at, self.refuses_until = now, -math.inf
+        self._count(slot, -1)
+        slot.state = state
+        self._count(slot, 1)
+        if not self.has_reports and len(self.given_up) > MAX_UNSEEN:
+            self.move(self.given_up[1], SlotEvent.MISSED, now)
+
+    def record_response(self, slot: Slot, end: End, now: float) -> None:
+        """Hear that the member is done with a slot's call."""
+        self.load.responded_at = now
+        # The process has outlived the failures from before this call.
+        self.failed = [each for each in self.failed if each.left_at > slot.since] + [slot] * (end is End.FAILED)
+        if end is End.REFUSED:
+            self.refuses_until = math.inf if self.held else now + AVOID_S
+        if not self.has_reports:
+            # Nothing else shows that given-up calls have ended. The latest may have run beside this one.
+            self.forget_given_up(now, kept=1)
+
+    def forget_given_up(self, now: float, *, kept: int = 0) -> None:
+        for slot in self.given_up[: max(0, len(self.given_up) - kept)]:
+            self.move(slot, SlotEvent.MISSED, now)
+
+    def _count(self, slot: Slot, change: int) -> None:
+        """Add a slot to the lists and numbers of its state, or take it from them."""
+        if slot.state is SlotState.FREE:
+            return
+        slots = self.held if slot.state in HELD else self.given_up
+        (slots.append if change > 0 else slots.remove)(slot)
+        if slot.state in HELD:
+            slot.call.caller.held += change
+        elif self.has_reports:
+            # The last report may be older than the call. Only the next one tells whether the member works on it.
+            self.load.unheld = max(0, self.load.unheld + change)
+
+
+class Members(dict[str, Member]):
+    """Those of one pool, by their addresses."""
+
+    def __init__(self, neighbours: list[Members]) -> None:
+        super().__init__()
+        self.neighbours = neighbours
+        """The members of all pools of the balancer, with these."""
+        neighbours.append(self)
+        self.shares_load = False
+        """Whether one of them has shared its load with a member of another pool."""
+        self._closed: Collection[str] = ()
+        self._shared: Collection[str] = ()
+
+    def __missing__(self, address: str) -> Member:
+        """A client may know a member before the balancer does."""
+        member = self[address] = Member(address, self)
+        member.load.members.append(member)
+        return member
+
+    def replace(self, offers: Mapping[str, Offer], *, now: float) -> None:
+        for address, offer in offers.items():
+            member = self[address]
+            if not member.is_offered:
+                # It may be another process.
+                member.used_at = now
+                if not member.has_reports:
+                    member.forget_given_up(now)
+            member.offer, member.is_offered = offer, True
+            if offer.report is not None and not member.has_reports:
+                self.record_load(member, offer.report, now=now)
+            elif offer.report is None and member.has_reports:
+                self._share_load(member, 0)
+            self._resize(member)
+        for member in self.values():
+            if member.is_offered and member.address not in offers:
+                member.is_offered, member.slots, member.kept_until = False, 0, now + KEEP_S
+
+    def close(self, addresses: Collection[str], *, shared: Collection[str]) -> None:
+        """Give these members no slots, and all others theirs again. `PoolQuestion` explains `shared`."""
+        self._closed, self._shared = addresses, shared
+        for member in self.values():
+            self._resize(member)
+
+    def record_load(self, member: Member, report: LoadReport, *, now: float) -> None:
+        if report.load_id != member.load.id:
+            self._share_load(member, report.load_id)
+        has_answered = report.answered_requests != member.load.answers
+        member.load.take_report(report, now)
+        if has_answered or member.load.unheld:
+            member.used_at = now
+        if report.request_capacity != member.offer.capacity:
+            member.offer = member.offer._replace(capacity=report.request_capacity)
+            self._resize(member)
+
+    def drop_gone(self, now: float) -> Iterator[str]:
+        """Forget the members that have left a while ago, and yield their addresses."""
+        for member in [each for each in self.values() if not each.is_offered and now >= each.kept_until]:
+            if not member.held:
+                member.forget_given_up(now)
+                del self[member.address]
+                member.load.members.remove(member)
+                yield member.address
+
+    def list_open(self) -> list[Member]:
+        return [each for each in self.values() if each.slots]
+
+    def count_slots(self) -> int:
+        """Return at least 1, for divisions."""
+        return max(1, sum(each.slots for each in self.values()))
+
+    def measure_hosts(self) -> dict[str, float]:
+        """Return the share of each host's slots that is in use, in all pools."""
+        counts: dict[str, tuple[int, int]] = {}
+        for member in (member for each in self.neighbours for member in each.list_open()):
+            taken, slots = counts.get(member.host, (0, 0))
+            counts[member.host] = taken + member.taken, slots + member.slots
+        return {host: taken / slots for host, (taken, slots) in counts.items()}
+
+    def _resize(self, member: Member) -> None:
+        hands_over = member.address in self._shared and member.has_reports
+        member.is_closed = member.address in self._closed and not hands_over
+        is_open = member.is_offered and not member.is_closed
+        member.slots = math.ceil(member.offer.capacity * member.offer.share) if is_open else 0
+
+    def _share_load(self, member: Member, load_id: int) -> None:
+        others = (each[member.address].load for each in self.neighbours if member.address in each)
+        member.load.members.remove(member)
+        member.load = next((each for each in others if load_id and each.id == load_id), Load(load_id))
+        for other in member.load.members:
+            self.shares_load = other.siblings.shares_load = True
+        member.load.members.append(member)

@@ -1,0 +1,120 @@
+"""Makes the record of a call, and learns from each try that has ended: whose fault it was, and how long calls take."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from quaestor_actors.core.balancing.call_record import CallRecord, CallState
+from quaestor_actors.core.balancing.call_result import ANSWERS, FAILURES, UNSENT, End
+from quaestor_actors.core.balancing.calls import Call, Slot
+from quaestor_actors.core.balancing.ejection import CallCounts
+from quaestor_actors.core.balancing.kinds import Fault, Kind, Kinds
+from quaestor_actors.core.balancing.members import Member
+from quaestor_actors.core.balancing.pace import Pace, measure_call
+from quaestor_actors.core.balancing.slot import SlotState
+
+
+class Evidence(NamedTuple):
+    """What a try tells ejection about its member."""
+
+    member: Member
+    network: str
+    has_failed: bool
+    counts: bool
+    """False if the try is only for the member's figures."""
+    siblings: Mapping[str, CallCounts] | None
+    """The recent calls of the same kind, by address. None if the try neither adds to a streak nor ends one."""
+
+
+class EndedTry(NamedTuple):
+    record: CallRecord
+    """Its state is ENDED, unless another try follows."""
+    end: End
+    evidence: Evidence | None = None
+
+
+def make_record(
+    call: Call, state: CallState, member: Member | None, end: End | None = None, *, now: float
+) -> CallRecord:
+    """`member` is that of the call's slot, or else of its last try. The adapter adds the time and the service."""
+    slot = None if end in UNSENT else call.slot
+    if slot is None and call.slot is not None:
+        member = None
+    work_s = call.worked_s + (0.0 if slot is None else now - slot.since)
+    return CallRecord(
+        at=0.0,
+        id=call.id,
+        service="",
+        caller=call.caller.name,
+        method=call.method,
+        size=call.size,
+        address="" if member is None else member.address,
+        member="" if member is None else member.offer.name,
+        release="" if member is None else member.offer.release,
+        wait_s=max(0.0, now - call.began_at - work_s),
+        work_s=work_s,
+        tries=call.earlier_tries + (slot is not None),
+        state=state,
+        result=end.result if end is not None and state is CallState.ENDED else None,
+        is_background=call.is_background,
+        kind=call.kinds[-1].name,
+    )
+
+
+def judge_try(call: Call, member: Member | None, record: CallRecord, end: End, *, kinds: Kinds, now: float) -> EndedTry:
+    """Add a try to the figures of its kinds, and tell its caller and its member how it has fared."""
+    if (slot := call.slot) is None or member is None:
+        return EndedTry(record, end)
+    kind = call.kinds[-1]
+    if end in ANSWERS:
+        fault, counts = None, kinds.is_telling(kind, now)
+        kind.record_answer(call.caller, member.address, sent_at=slot.since, now=now)
+        call.caller.record_answer(member.address, sent_at=slot.since)
+        member.failures_in_a_row, member.answered_at = 0, now
+    elif end.result in FAILURES and end not in UNSENT:
+        fault = kind.record_failure(call.caller, member.address, now)
+        counts, kinds.all.failed_at = fault is Fault.MEMBER, max(kinds.all.failed_at, kind.failed_at)
+        record = record._replace(is_bad_input=fault is Fault.CALLER)
+        if end is not End.FAILED and not _is_timeout(slot, end, now):
+            # The supervisor deals with a crash or an overrun, and the client with its connections.
+            return EndedTry(record, end)
+        call.caller.record_failure(member.address, now)
+        member.failures_in_a_row += 1
+        member.unjudged_failures += end is End.FAILED
+    else:
+        return EndedTry(record, end)
+
+    if member.is_failing:
+        call.caller.try_others_first(member.address, now)
+    if fault is Fault.CALLER:
+        kinds.bad_input_at = now
+    elif member.is_offered:
+        for each in call.kinds:
+            each.get_figures(member.address).count(has_failed=fault is not None)
+    # A timeout makes no streak: the deadline may have been too short, or the client's network at fault.
+    siblings = {at: each.recent_calls for at, each in kind.figures.items()} if end is End.FAILED else None
+    if fault is None and counts:
+        siblings = {}
+    return EndedTry(record, end, Evidence(member, call.client.network, fault is not None, counts, siblings))
+
+
+def _is_timeout(slot: Slot, end: End, now: float) -> bool:
+    """A client that is late to tell of a deadline may have missed the answer, or may never have sent the call."""
+    has_run = end is End.EXPIRED_RUNNING and slot.state is SlotState.GIVEN_UP
+    return has_run and slot.call.has_expired(now) and now <= slot.call.ends_at
+
+
+def time_call(slot: Slot, member: Member, now: float) -> None:
+    """Add the duration of a call to its member's, for the choice of members and for trials."""
+    member.durations.record(now - slot.since)
+    for kind in slot.call.kinds if member.is_offered else ():
+        kind.get_figures(member.address).add_pace(measure_pace(slot, kind, member.siblings.count_slots(), now))
+
+
+def measure_pace(slot: Slot, kind: Kind, all_slots: int, now: float) -> Pace:
+    """Return the pace of a call so far, as one of its kinds sees it."""
+    call = slot.call
+    arrivals = kind.arrivals - slot.arrivals[call.kinds.index(kind)]
+    due_per_s = 0.0 if call.is_background else call.caller.calls / call.timeout_s
+    return measure_call(now - slot.since, arrivals, due_per_s, slots=all_slots)
