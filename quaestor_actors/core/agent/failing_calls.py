@@ -206,27 +206,34 @@ def list_processes_to_compare(trial: Trial, processes: list[Member]) -> list[tup
 
 
 def split_by_kind(poll: CallPoll) -> CallPoll:
-    """Add each kind of a queue's calls as a service of its own, such as `Model (POST /predict)`.
-
-    Only the kind that takes most work counts as offered, so the others get no remarks.
-    """
+    """Add each kind of a queue's calls as a service of its own, such as `Model (POST /predict)`."""
     counts, locations = list[LocationCallCounts](), list(poll.locations)
     for service in dict.fromkeys(each.service for each in poll.counts):
         own = [each for each in poll.counts if each.service == service]
-        has_bad_input = any(each.has_bad_input for each in own)
-        counts += map(_drop_bad_input, own) if has_bad_input else own
-        calls, work_s = Counter[str](), defaultdict[str, float](float)
-        for name, (ended, _), pace, _ in (kind for each in own for kind in each.kinds[1:]):
-            calls[name], work_s[name] = calls[name] + ended, work_s[name] + Pace(*pace).work_s
-        # The first call of a path is a kind of its own.
-        kinds = [name for name, ended in calls.items() if ended > 1]
-        for kind in kinds if len(kinds) > 1 else ():
-            name, is_main = f"{service} ({kind})", work_s[kind] == max(work_s.values())
+        counts += map(_drop_bad_input, own) if any(each.has_bad_input for each in own) else own
+        for kind, is_main in _list_kinds(own).items():
+            name = f"{service} ({kind})"
             counts += [found for each in own for found in _select_kind(each, kind, name, is_main=is_main)]
             locations += [
                 at._replace(address=(name, at.address[1])) for at in poll.locations if at.address[0] == service
             ]
     return CallPoll(tuple(locations), tuple(counts))
+
+
+def _list_kinds(counts: Iterable[LocationCallCounts]) -> dict[str, bool]:
+    """Return the kinds of one service if it has several, each with whether it may be the real work, and gets remarks.
+
+    That holds for the kind with the most work, the one with the longest calls, and those that have not been timed.
+    """
+    calls, paces = Counter[str](), defaultdict[str, Pace](Pace)
+    for name, (ended, _), pace, _ in (kind for each in counts for kind in each.kinds[1:]):
+        calls[name], paces[name] = calls[name] + ended, paces[name].add(Pace(*pace))
+    # The first call of a path is a kind of its own.
+    kinds = [name for name, ended in calls.items() if ended > 1]
+    timed = [name for name in kinds if paces[name].calls]
+    busiest = max(timed, key=lambda name: paces[name].work_s, default="")
+    longest = max(timed, key=lambda name: paces[name].mean_s, default="")
+    return {name: name in {busiest, longest} or name not in timed for name in kinds} if len(kinds) > 1 else {}
 
 
 def _drop_bad_input(counts: LocationCallCounts) -> LocationCallCounts:

@@ -407,8 +407,8 @@ def test__release_that_fails_the_real_work__fails_beside_polls(has_sdk, count, m
 
 def test__trial_with_polls_and_little_real_work__says_that_it_saw_too_few_calls():
     with story(2) as pool:
-        repeat(pool, "monitor", every_s=0.04, work_s=0, method=POLL)
-        repeat(pool, "shop", every_s=3, work_s=1)
+        repeat(pool, "monitor", every_s=0.04, work_s=0.01, method=POLL)
+        repeat(pool, "shop", every_s=3, work_s=0.1)
         pool.world.run(20)
         pool.try_release()
         assert await_verdict(pool) == ""
