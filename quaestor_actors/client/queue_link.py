@@ -150,7 +150,7 @@ class QueueLink:
         return (stream := self._stream) is not None and not stream.unheard_s
 
     @property
-    def is_current(self) -> bool:
+    def knows_receipts(self) -> bool:
         """Whether the balancer takes receipts, learns how calls end, and tells the members of their queue.
 
         One of 0.4.0 does none of that.
@@ -256,7 +256,7 @@ class QueueLink:
     def _needs_ping(self, stream: _Stream) -> bool:
         """A ping keeps the slots, and shows a balancer that hangs before the waiting calls have lost much time."""
         waiting, with_slots = self._calls.count_calls()
-        if (with_slots or (waiting and not self.is_current)) and stream.unsent_s > TICK_S:
+        if (with_slots or (waiting and not self.knows_receipts)) and stream.unsent_s > TICK_S:
             return True
         return stream.unheard_s > TICK_S and stream.unheard_s > self._calls.find_patience_s()
 

@@ -346,10 +346,10 @@ def _stamp(queue: _Queue, records: Iterable[CallRecord]) -> list[CallRecord]:
 
 
 def _record(traffic: TrafficTracker, location: Location, evidence: Evidence, now: float) -> list[TrafficEffect]:
-    _, network, has_failed, counts, siblings = evidence
+    _, network, has_failed, counts, affects_streak, siblings = evidence
     ended = {location: CallCounts(1, has_failed)}
     report = ClientReport(network, get_service_key(location), ended, {}, is_evidence=counts)
     effects = traffic.record_client_report(report, now=now)
-    if siblings is not None:
+    if affects_streak:
         effects += traffic.judge_streak(location, has_failed=has_failed, is_evidence=counts, recent=siblings, now=now)
     return effects

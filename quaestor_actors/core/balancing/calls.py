@@ -33,8 +33,7 @@ class _Detour:
 
     failed_at: float
     until: float = -math.inf
-    steps: int = 1 - MIN_FAILURES_TO_EJECT
-    """How often the length of the detour has doubled, once this is positive."""
+    failures: int = 1
 
 
 @dataclass(slots=True, eq=False, weakref_slot=True)
@@ -56,7 +55,7 @@ class Caller:
         if (detour := self._detours.get(address)) is None:
             self._detours[address] = _Detour(now)
         else:
-            detour.failed_at, detour.steps = min(detour.failed_at, now), detour.steps + 1
+            detour.failed_at, detour.failures = min(detour.failed_at, now), detour.failures + 1
 
     def record_answer(self, address: str, *, sent_at: float) -> None:
         """A call that was sent after a failure ends the detour, so that the member is tried again."""
@@ -69,7 +68,8 @@ class Caller:
     def try_others_first(self, address: str, now: float) -> None:
         """Begin a detour around a member, if that has failed the caller's last call there."""
         if (detour := self._detours.get(address)) is not None and now >= detour.until:
-            detour.until = now + grow_delay(FIRST_EJECTION_S, max_s=MAX_EJECTION_S, steps=max(0, detour.steps))
+            steps = max(0, detour.failures - MIN_FAILURES_TO_EJECT)
+            detour.until = now + grow_delay(FIRST_EJECTION_S, max_s=MAX_EJECTION_S, steps=steps)
 
     def avoids(self, address: str, now: float) -> bool:
         return address in self._detours and now < self._detours[address].until

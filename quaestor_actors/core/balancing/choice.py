@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Sequence
 from enum import StrEnum
+from typing import NamedTuple
 
 from quaestor_actors.core.balancing.calls import Call
 from quaestor_actors.core.balancing.ejection import pick_member_by_share
@@ -20,6 +21,7 @@ class Hindrance(StrEnum):
     """`quaestor calls` shows the text of the last of these that applies to any member."""
 
     CLOSED = "no member takes calls"
+    GATHERING = "the queue has just moved, and waits for its other clients"
     FULL = "the members are busy"
     REFUSING = "a member has just refused a call"
     UNJUDGED = "a member has just failed a call"
@@ -34,6 +36,8 @@ def find_hindrance(call: Call, member: Member, now: float) -> Hindrance | None:
         return Hindrance.STALLED
     if not member.slots:
         return Hindrance.CLOSED
+    if now < member.siblings.paused_until:
+        return Hindrance.GATHERING
     # Bypassers wait at the member itself, and can keep it full for ever. A call that they have overtaken joins them.
     is_overtaken = call.began_at < member.load.overtaken_at
     if (member.load.count_held() + len(member.load.list_given_up()) if is_overtaken else member.taken) >= member.slots:
@@ -43,20 +47,28 @@ def find_hindrance(call: Call, member: Member, now: float) -> Hindrance | None:
     # A member that fails at once is always free, and would fail the calls of all callers until it is ejected.
     if member.unjudged_failures:
         return Hindrance.UNJUDGED
-    # The rest holds only while another member suits the call better, even a busy one.
-    dislike = _dislike(call, member, now)
-    if not any(dislike) or dislike <= min(_dislike(call, each, now) for each in member.siblings.list_open()):
+    # A call avoids a member only while another suits it better, even a busy one.
+    if not any(own := _find_avoidance(call, member, now)):
         return None
-    if not dislike[0]:
-        return Hindrance.TRIED
-    return Hindrance.FAILING if call.client.reaches(member.address, now) else Hindrance.UNREACHED
+    least = min(_find_avoidance(call, each, now) for each in member.siblings.list_open())
+    if own.by_line > least.by_line:
+        return Hindrance.FAILING if call.client.reaches(member.address, now) else Hindrance.UNREACHED
+    return Hindrance.TRIED if own.by_call > least.by_call else None
 
 
-def _dislike(call: Call, member: Member, now: float) -> tuple[bool, bool]:
-    """Return whether the call's whole line avoids a member, and whether the call itself does."""
+class _Avoidance(NamedTuple):
+    """The first weighs more."""
+
+    by_line: bool
+    """The client does not reach the member, or the caller has found it failing."""
+    by_call: bool
+    """An earlier try has failed there."""
+
+
+def _find_avoidance(call: Call, member: Member, now: float) -> _Avoidance:
     address = member.address
-    is_avoided = not call.client.reaches(address, now) or (member.is_failing and call.caller.avoids(address, now))
-    return is_avoided, address in call.avoided and now < call.avoids_until
+    by_line = not call.client.reaches(address, now) or (member.is_failing and call.caller.avoids(address, now))
+    return _Avoidance(by_line, by_call=address in call.avoided and now < call.avoids_until)
 
 
 def filter_startable(members: Sequence[Member], now: float, line: Iterable[Call]) -> Iterable[Call]:

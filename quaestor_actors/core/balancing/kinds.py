@@ -34,8 +34,11 @@ _ID = re.compile(r"(?<=/)(\d+(?![^/])|([^/\d]*\d){4}[^/]*)")
 
 class Fault(Enum):
     MEMBER = auto()
+    """The failure is evidence for ejection."""
     UNCERTAIN = auto()
+    """It counts only for trials and health, which compare it with other calls, or wait for more."""
     CALLER = auto()
+    """It is bad input."""
 
 
 @dataclass(slots=True)
@@ -106,19 +109,19 @@ class Kind:
         own.failed_at = now
         if is_repeat and self._is_bad_input(own, now):
             return Fault.CALLER
-        self.failed_at = now
         return Fault.MEMBER if is_new_here else Fault.UNCERTAIN
 
     def _is_bad_input(self, own: _Standing, now: float) -> bool:
+        """Return whether a caller that keeps failing is the exception."""
         since = min(own.failures.values())
-        if own.answered_at > since - FAILURE_MEMORY_S and own.answered_by not in own.failures:
+        was_answered = since < own.answered_at + FAILURE_MEMORY_S
+        if was_answered and own.answered_by not in own.failures:
             # The member that has just answered this caller might still do so. It may have run the previous release.
             return False
-        standings = self._standings.values()
-        failing = sum(bool(each.failures) and now < each.failed_at + FAILURE_MEMORY_S for each in standings)
-        return failing <= sum(
-            not each.failures and each.answered_at >= min(since, now - WITNESS_S) for each in standings
-        )
+        callers, witnessed_since = self._standings.values(), min(since, now - WITNESS_S)
+        failing = sum(bool(each.failures) and now < each.failed_at + FAILURE_MEMORY_S for each in callers)
+        answered = sum(not each.failures and each.answered_at >= witnessed_since for each in callers)
+        return answered >= failing
 
     def forget_member(self, address: str) -> None:
         if (figures := self.figures.pop(address, None)) is not None and figures.total.ended:
@@ -138,17 +141,29 @@ class Kinds:
 
     def find(self, method: str) -> tuple[Kind, Kind]:
         """Return the kind of all calls, and that of a method."""
-        name = self._name(_ID.sub("*", method) or "*")
+        name = self._learn_path(_ID.sub("*", method) or "*")
         return self.all, self.by_name.use(name, lambda: Kind(name))
 
-    def _name(self, path: str) -> str:
-        """A path that is new may have a name as its id. So it counts under its longest beginning that is not new."""
-        parts = path.split("/")
-        beginnings = [path] if path in self._paths else list(accumulate(parts, "{}/{}".format))
-        known = next((each for each in reversed(beginnings) if each in self._paths), parts[0])
+    def _learn_path(self, path: str) -> str:
+        """Remember a path, and return the name of its kind.
+
+        A new path may have an id without digits. So after `GET /users/ann`, `GET /users/bob` counts as `GET /users/*`.
+        """
+        if path in self._paths:
+            self._paths.move_to_end(path)
+            return path
+        beginnings = list(accumulate(path.split("/"), "{}/{}".format))
+        known = [each for each in beginnings if each in self._paths] or beginnings[:1]
         for each in beginnings:
             self._paths.use(each, lambda: None)
-        return path if known == path else f"{known}/*"
+        return path if known[-1] == path else f"{known[-1]}/*"
+
+    def record_failure(self, kind: Kind, caller: Hashable, address: str, now: float) -> Fault:
+        if (fault := kind.record_failure(caller, address, now)) is Fault.CALLER:
+            self.bad_input_at = now
+        else:
+            self.all.failed_at = kind.failed_at = now
+        return fault
 
     def is_telling(self, kind: Kind, now: float) -> bool:
         """Return whether an answer of a kind speaks for its member. It does not while only other kinds fail."""

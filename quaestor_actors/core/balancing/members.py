@@ -62,9 +62,11 @@ class Load:
     _fewer_since: float = math.inf
     """Since when the reports show fewer calls than `unheld`."""
     overtaken_at: float = -math.inf
-    """When the last bypasser arrived that has since moved up. It has overtaken all calls that waited then."""
+    """The calls that began to wait before this time have been overtaken by a bypasser."""
     _bypassed_at: float = -math.inf
+    """When a report has last shown the arrival of a bypasser."""
     _arrivals: int = 0
+    """All calls that have come to the process, by its reports."""
     _expected: int = 0
     """The calls with slots whose arrival no report has shown yet."""
 
@@ -95,25 +97,31 @@ class Load:
         self._count_unheld(now)
 
     def _find_bypassers(self, arrivals: int, calls: int, now: float) -> None:
-        new, self._arrivals = arrivals - self._arrivals, arrivals
-        if self.reported_at is not None and new > self._expected:
+        arrived, self._arrivals = arrivals - self._arrivals, arrivals
+        if self.reported_at is not None and arrived > self._expected:
             self._bypassed_at = now
-        if new > calls - self.reported_calls:
+        # A bypasser has overtaken the queue only when it gets the room of a call that has ended.
+        if self.reported_calls + arrived > calls:
             self.overtaken_at = self._bypassed_at
-        self._expected = min(max(0, self._expected - new), self.count_held())
+        self._expected = min(max(0, self._expected - arrived), self.count_held())
 
     def _count_unheld(self, now: float) -> None:
-        """The end of a call may be in a report before its client has told of that, or the other way round."""
-        excess, before = max(0, self.reported_calls - self.count_held()), self.unheld
-        if excess > before and now < self.responded_at + TICK_S:
-            excess -= 1
-        kept = excess if now >= self._fewer_since + TICK_S / 2 else min(before, self.reported_calls)
+        """Take the reported calls less the held ones. But a report and a client tell of an end at different times."""
+        unheld = max(0, self.reported_calls - self.count_held())
+        if unheld > self.unheld and now < self.responded_at + TICK_S:
+            # A client has just told of an end, which this report may be too old to show.
+            unheld -= 1
+        # If there are fewer, a held call may have ended, of which its client has yet to tell. So wait a moment.
+        floor = min(self.unheld, self.reported_calls)
+        if unheld < floor and now < self._fewer_since + TICK_S / 2:
+            unheld, self._fewer_since = floor, min(self._fewer_since, now)
+        else:
+            self._fewer_since = math.inf
         # A report does not say which calls run, so the latest are kept.
         given_up = self.list_given_up()
-        for slot in given_up[: max(0, len(given_up) - max(excess, kept))]:
+        for slot in given_up[: max(0, len(given_up) - unheld)]:
             next(each for each in self.members if slot in each.given_up).move(slot, SlotEvent.MISSED, now)
-        self.unheld = max(excess, kept)
-        self._fewer_since = min(self._fewer_since, now) if kept > excess else math.inf
+        self.unheld = unheld
 
     def find_unreported(self, at: float) -> set[Slot]:
         """Return the slots whose calls should have begun by a time, but are more than the last report has."""
@@ -179,7 +187,7 @@ class Member:
     def add(self, slot: Slot, now: float) -> None:
         self.granted_at = now
         self.load.expect_call()
-        self._count(slot, 1)
+        self._book(slot, 1)
 
     def move(self, slot: Slot, event: SlotEvent, now: float) -> None:
         """Change the state of one of the member's slots."""
@@ -187,10 +195,11 @@ class Member:
             return
         if slot.state in HELD and state not in HELD:
             slot.left_at, self.refuses_until = now, -math.inf
-        self._count(slot, -1)
+        self._book(slot, -1)
         slot.state = state
-        self._count(slot, 1)
+        self._book(slot, 1)
         if not self.has_reports and len(self.given_up) > MAX_UNSEEN:
+            # The first stays, because it may be the call that the others are stuck behind.
             self.move(self.given_up[1], SlotEvent.MISSED, now)
 
     def record_response(self, slot: Slot, end: End, now: float) -> None:
@@ -208,8 +217,8 @@ class Member:
         for slot in self.given_up[: max(0, len(self.given_up) - kept)]:
             self.move(slot, SlotEvent.MISSED, now)
 
-    def _count(self, slot: Slot, change: int) -> None:
-        """Add a slot to the lists and numbers of its state, or take it from them."""
+    def _book(self, slot: Slot, change: int) -> None:
+        """With 1, add a slot to the list and the counts of its state. With -1, take it from them."""
         if slot.state is SlotState.FREE:
             return
         slots = self.held if slot.state in HELD else self.given_up
@@ -231,18 +240,21 @@ class Members(dict[str, Member]):
         neighbours.append(self)
         self.shares_load = False
         """Whether one of them has shared its load with a member of another pool."""
+        self.paused_until = -math.inf
+        """Until then, clients may yet come whose calls hold slots."""
         self._closed: Collection[str] = ()
         self._shared: Collection[str] = ()
 
-    def __missing__(self, address: str) -> Member:
-        """A client may know a member before the balancer does."""
-        member = self[address] = Member(address, self)
-        member.load.members.append(member)
+    def find(self, address: str) -> Member:
+        """Add the member if it is unknown. A client may know it before the balancer does, or for longer."""
+        if (member := self.get(address)) is None:
+            member = self[address] = Member(address, self)
+            member.load.members.append(member)
         return member
 
     def replace(self, offers: Mapping[str, Offer], *, now: float) -> None:
         for address, offer in offers.items():
-            member = self[address]
+            member = self.find(address)
             if not member.is_offered:
                 # It may be another process.
                 member.used_at = now

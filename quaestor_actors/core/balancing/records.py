@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from types import MappingProxyType
 from typing import NamedTuple
 
 from quaestor_actors.core.balancing.call_record import CallRecord, CallState
@@ -23,8 +24,9 @@ class Evidence(NamedTuple):
     has_failed: bool
     counts: bool
     """False if the try is only for the member's figures."""
-    siblings: Mapping[str, CallCounts] | None
-    """The recent calls of the same kind, by address. None if the try neither adds to a streak nor ends one."""
+    affects_streak: bool
+    siblings: Mapping[str, CallCounts] = MappingProxyType({})
+    """For a failure: the recent calls of the same kind, by address."""
 
 
 class EndedTry(NamedTuple):
@@ -62,41 +64,52 @@ def make_record(
     )
 
 
-def judge_try(call: Call, member: Member | None, record: CallRecord, end: End, *, kinds: Kinds, now: float) -> EndedTry:
-    """Add a try to the figures of its kinds, and tell its caller and its member how it has fared."""
-    if (slot := call.slot) is None or member is None:
-        return EndedTry(record, end)
-    kind = call.kinds[-1]
-    if end in ANSWERS:
-        fault, counts = None, kinds.is_telling(kind, now)
-        kind.record_answer(call.caller, member.address, sent_at=slot.since, now=now)
-        call.caller.record_answer(member.address, sent_at=slot.since)
-        member.failures_in_a_row, member.answered_at = 0, now
-    elif end.result in FAILURES and end not in UNSENT:
-        fault = kind.record_failure(call.caller, member.address, now)
-        counts, kinds.all.failed_at = fault is Fault.MEMBER, max(kinds.all.failed_at, kind.failed_at)
-        record = record._replace(is_bad_input=fault is Fault.CALLER)
-        if end is not End.FAILED and not _is_timeout(slot, end, now):
-            # The supervisor deals with a crash or an overrun, and the client with its connections.
-            return EndedTry(record, end)
-        call.caller.record_failure(member.address, now)
-        member.failures_in_a_row += 1
-        member.unjudged_failures += end is End.FAILED
-    else:
-        return EndedTry(record, end)
+def judge_try(slot: Slot, member: Member, ended: EndedTry, kinds: Kinds, now: float) -> EndedTry:
+    """Tell a try's kinds, its caller and its member how it has fared. Return it with the evidence for ejection."""
+    if ended.end in ANSWERS:
+        return ended._replace(evidence=_take_answer(slot, member, kinds, now))
+    if ended.end.result not in FAILURES or ended.end in UNSENT:
+        return ended
+    fault = kinds.record_failure(slot.call.kinds[-1], slot.call.caller, member.address, now)
+    ended = ended._replace(record=ended.record._replace(is_bad_input=fault is Fault.CALLER))
+    # The supervisor deals with a crash or an overrun, and the client with its connections.
+    if ended.end is End.FAILED or _is_timeout(slot, ended.end, now):
+        return ended._replace(evidence=_take_failure(slot.call, member, ended.end, fault, now))
+    return ended
 
+
+def _take_answer(slot: Slot, member: Member, kinds: Kinds, now: float) -> Evidence:
+    call, kind = slot.call, slot.call.kinds[-1]
+    kind.record_answer(call.caller, member.address, sent_at=slot.since, now=now)
+    call.caller.record_answer(member.address, sent_at=slot.since)
+    member.failures_in_a_row, member.answered_at = 0, now
+    _count_try(call, member, has_failed=False)
+    is_telling = kinds.is_telling(kind, now)
+    return Evidence(member, call.client.network, has_failed=False, counts=is_telling, affects_streak=is_telling)
+
+
+def _take_failure(call: Call, member: Member, end: End, fault: Fault, now: float) -> Evidence:
+    call.caller.record_failure(member.address, now)
+    member.failures_in_a_row += 1
+    member.unjudged_failures += end is End.FAILED
     if member.is_failing:
         call.caller.try_others_first(member.address, now)
-    if fault is Fault.CALLER:
-        kinds.bad_input_at = now
-    elif member.is_offered:
-        for each in call.kinds:
-            each.get_figures(member.address).count(has_failed=fault is not None)
-    # A timeout makes no streak: the deadline may have been too short, or the client's network at fault.
-    siblings = {at: each.recent_calls for at, each in kind.figures.items()} if end is End.FAILED else None
-    if fault is None and counts:
-        siblings = {}
-    return EndedTry(record, end, Evidence(member, call.client.network, fault is not None, counts, siblings))
+    if fault is not Fault.CALLER:
+        _count_try(call, member, has_failed=True)
+    return Evidence(
+        member,
+        call.client.network,
+        has_failed=True,
+        counts=fault is Fault.MEMBER,
+        # A timeout may have been too short, or the client's network at fault.
+        affects_streak=end is End.FAILED,
+        siblings={address: each.recent_calls for address, each in call.kinds[-1].figures.items()},
+    )
+
+
+def _count_try(call: Call, member: Member, *, has_failed: bool) -> None:
+    for kind in call.kinds if member.is_offered else ():
+        kind.get_figures(member.address).count(has_failed=has_failed)
 
 
 def _is_timeout(slot: Slot, end: End, now: float) -> bool:

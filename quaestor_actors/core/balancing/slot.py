@@ -1,11 +1,12 @@
 """The life of a slot: the room for one try of a call at one member.
 
-             CONFIRMED               LEFT
-    granted ----------> running ------------> given up
-       |                   |    <------------    |
-       |                   |      CONFIRMED      | MISSED
-       +-------------------+---------------------+--> free
-         RETURNED, MISSED
+             CONFIRMED                  LEFT
+    granted ----------> running ---------------------> given up
+       |                   |    <---------------------   ^  |
+       |                   |          CONFIRMED          |  | MISSED
+       +-------------------|------- LEFT ----------------+  |
+       |                   |                                v
+       +-------------------+----- RETURNED, MISSED ------> free
 
 A slot that needs no receipt begins as running. Overruns, drains and trials read its age.
 """

@@ -54,18 +54,24 @@ def find_overrun(member: Member, limit_s: float, now: float) -> Verdict:
 
 
 def blame(member: Member, late: Sequence[Slot], limit_s: float, *, method: str = "") -> Verdict:
-    """Leave out the late calls that have only waited at the member. Any of the others may hold up the rest."""
-    if member.load.oldest is not None or not member.load.counts_calls:
-        given_up = member.given_up if member.has_reports else _list_unanswered(member)
-        present = sorted([*member.held, *given_up], key=attrgetter("since"))
-        # Calls begin in the order of their arrival. The one that the member reports may be older than all of these.
-        has_other = bool(present) and present[0].since > _find_reported_start(member) + REPORT_WAIT_S
-        begun = present[: member.offer.capacity - has_other] if given_up or member.has_reports else present
-        late = [each for each in begun if each in late or each in given_up]
+    """Unless the member has named the method, any late call that has begun may be the one that holds up the others."""
+    late = [each for each in _list_begun(member) if each in late or each.state not in HELD]
     methods = make_printable(method) or " or ".join(
         dict.fromkeys(each.call.method for each in late if each.call.method)
     )
     return Verdict(f"{_name_method(methods)} has run for {_name_limit(limit_s)}", late)
+
+
+def _list_begun(member: Member) -> list[Slot]:
+    """Return the slots whose calls a member works on, the oldest first. Further ones may only wait there."""
+    given_up = member.given_up if member.has_reports else _list_unanswered(member)
+    slots, room = sorted([*member.held, *given_up], key=attrgetter("since")), member.offer.capacity
+    if not member.has_reports and not given_up:
+        return slots
+    if slots and slots[0].since > _find_reported_start(member) + REPORT_WAIT_S:
+        # The member reports an older call, which holds no slot.
+        room -= 1
+    return slots[: max(0, room)]
 
 
 def list_crashed(member: Member, now: float) -> list[Slot]:

@@ -16,6 +16,6 @@ class Turn(NamedTuple):
     held: int = 0
     """The slots that the caller holds; 0 unless it has a backlog."""
     since: float = 0.0
-    """When the call was made."""
+    """When the call was made. It is later for a backlog that has just had a turn, and negated for a late call."""
     number: int = 0
     """Decides between a client's calls of one moment."""

@@ -18,15 +18,10 @@ from quaestor_actors.util.recent_durations import DurationsByTimeout, RecentDura
 
 MAX_BACKGROUND_CALLS = 100_000
 BURST_CALLS = 4
-"""A line is a backlog if so many of its calls, and one for each slot, have come faster than the pool can work."""
 DEMAND_FACTOR = 1.5
 DEMAND_MARGIN_CALLS = 14
-"""A line is also a backlog if its caller's *demand* exceeds that of another by that factor, and by so many usual calls.
-
-Demand is the work that waits, and that of the pool's last `USE_CALLS`. The length of a line alone would not do: chance
-makes the lines of equal callers differ, and one that yields grows longer still.
-"""
 USE_CALLS = 20
+"""A caller's use of the pool fades over the time that the pool needs for so many calls."""
 MIN_TIMED_CALLS = 8
 """Of a caller. With fewer, its calls are taken to be as long as the pool's."""
 LONG_WAIT = 0.25
@@ -92,11 +87,13 @@ class WaitingCalls:
     def find_next(
         self, filter_startable: Callable[[Line], Iterable[Call]], *, slots: int, now: float
     ) -> tuple[Turn, Call] | None:
+        """Return the call with the least turn, of those that `filter_startable` lets through."""
         best: tuple[Turn, Call] | None = None
         lines = sorted(self.iter_lines(), key=lambda each: each[0].began_at)
         least_s = min(self._measure_demand_s(each, slots, now) for each in lines) if len(lines) > 1 else math.inf
         for line in lines:
             first = line[0]
+            # The later lines are younger, and no call has an earlier turn than its age gives it.
             if best is not None and best[0] <= Turn(since=first.began_at):
                 break
             is_backlog = self._is_backlog(line, least_s, slots, now)
@@ -130,13 +127,19 @@ class WaitingCalls:
         return None if newest is None else (newest, True)
 
     def _is_backlog(self, line: Line, least_demand_s: float, slots: int, now: float) -> bool:
+        """Return whether a line is longer than chance explains.
+
+        Its length alone would not tell: the lines of equal callers differ, and one that yields grows longer still.
+        """
         if len(line) <= slots:
             return False
-        could_serve = (line[-1].began_at - line[0].began_at) * slots / self._expect_s(line[0].caller)
-        limit_s = DEMAND_FACTOR * least_demand_s + DEMAND_MARGIN_CALLS * self._usual_s
-        return len(line) - could_serve > slots + BURST_CALLS or self._measure_demand_s(line, slots, now) > limit_s
+        span_s = line[-1].began_at - line[0].began_at
+        is_burst = len(line) > slots + BURST_CALLS + span_s * slots / self._expect_s(line[0].caller)
+        fair_s = DEMAND_FACTOR * least_demand_s + DEMAND_MARGIN_CALLS * self._usual_s
+        return is_burst or self._measure_demand_s(line, slots, now) > fair_s
 
     def _measure_demand_s(self, line: Line, slots: int, now: float) -> float:
+        """Return the work that waits in a line, and that which its caller has lately had."""
         return len(line) * self._expect_s(line[0].caller) + self._measure_use_s(line[0].caller, slots, now)
 
     def _expect_s(self, caller: Caller) -> float:

@@ -419,6 +419,14 @@ def test__call_that_avoids_the_only_member_that_its_client_reaches__gets_that_on
     assert find_address(enter(queue, client=client, avoided={"near"})) == "near"
 
 
+def test__retry_that_waits_for_another_member__holds_up_no_later_call__also_if_their_client_avoids_all():
+    queue, client = queue_of(free=1, busy=1), Client()
+    queue.claim(make_call(), "busy", now=0)
+    queue.avoid(client, ["free", "busy"], now=0)
+    calls = enter(queue, client=client, avoided={"free"}), enter(queue, client=client)
+    assert list(map(find_address, calls)) == [None, "free"]
+
+
 def test__member_that_refuses_a_call__is_full_until_another_ends_there():
     queue = queue_of(a=2)
     running, refused, third, fourth = (enter(queue) for _ in range(4))
