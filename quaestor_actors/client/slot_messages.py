@@ -15,6 +15,7 @@ from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
 _MAX_UINT32 = 2**32 - 1
 _WIRE_ENDS = {
     End.ANSWERED: SlotRequest.ANSWERED,
+    End.REJECTED: SlotRequest.ANSWERED,
     End.UNREAD: SlotRequest.ANSWERED,
     End.FAILED: SlotRequest.FAILED,
     End.REFUSED: SlotRequest.REFUSED,
@@ -49,6 +50,7 @@ def describe_ticket(ticket: Ticket, now: float) -> SlotRequest:
 
 def describe_end(ticket: Ticket, end: End, *, is_repeated: bool) -> SlotRequest:
     request = SlotRequest(call=ticket.number, end=_WIRE_ENDS[end], result="repeated" if is_repeated else end.result)
+    request.is_rejected = end is End.REJECTED
     if end is End.UNREACHED and ticket.member is not None:
         request.avoid.append(ticket.member.location.address)
     return request

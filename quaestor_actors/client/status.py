@@ -36,7 +36,6 @@ _BAD_ARGUMENTS = {
 
 class Status(NamedTuple):
     end: End
-    """ANSWERED also if the mistake is the caller's."""
     code: grpc.StatusCode | None = None
     details: str = ""
     is_too_large: bool = False
@@ -58,16 +57,16 @@ def read_status(
     elif code is grpc.StatusCode.CANCELLED or (code, details) in _BAD_ARGUMENTS:
         end = End.CANCELLED
     elif code not in SERVER_ERROR_CODES:
-        end = End.ANSWERED
+        end = End.ANSWERED if code is grpc.StatusCode.OK else End.REJECTED
     elif (code, details) in SDK_REFUSALS and REFUSAL_TRAILER in tuple(ended.trailing_metadata() or ()):
         end = End.REFUSED
     elif code is grpc.StatusCode.UNAVAILABLE:
         end = _explain_unavailable(details, connection)
     elif code is grpc.StatusCode.RESOURCE_EXHAUSTED and "metadata size exceeds" in details:
         is_own = sum(len(key) + len(value) for key, value in metadata or ()) > MAX_METADATA_BYTES
-        return Status(End.ANSWERED if is_own else End.FAILED, code, details, is_too_large=True)
+        return Status(End.REJECTED if is_own else End.FAILED, code, details, is_too_large=True)
     elif code is grpc.StatusCode.RESOURCE_EXHAUSTED and _LARGE_MESSAGE.search(details):
-        return Status(End.ANSWERED, code, details, is_too_large=True)
+        return Status(End.REJECTED, code, details, is_too_large=True)
     else:
         end = End.FAILED
     return Status(end, code, details)

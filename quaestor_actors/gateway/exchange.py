@@ -243,8 +243,10 @@ class Exchange:
     def _count_answer(self, member: MemberConnection) -> None:
         if member.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
             self._give_back(End.FAILED)
+        elif not self.has_caller:
+            self._give_back(End.UNREAD)
         else:
-            self._give_back(End.ANSWERED if self.has_caller else End.UNREAD)
+            self._give_back(End.REJECTED if member.status >= HTTPStatus.BAD_REQUEST else End.ANSWERED)
 
     def _blame(self, loan: Loan, detail: str) -> _Refusal:
         if self._upload_fault is not None:

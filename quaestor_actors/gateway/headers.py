@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hashlib import blake2b
+from ipaddress import ip_address
 from uuid import uuid4
 
 from aiohttp import hdrs, web
@@ -74,7 +75,17 @@ def name_caller(request: web.BaseRequest, caller_header: str | None, key: bytes)
 def _find_address(request: web.BaseRequest) -> str:
     """Only a proxy on this machine is believed when it names another address."""
     peer, listed = request.remote or "", request.headers.getall(hdrs.X_FORWARDED_FOR, ())
-    return (listed[-1].rpartition(",")[2].strip() if listed and is_loopback(peer) else "") or peer
+    named = listed[-1].rpartition(",")[2].strip() if listed and is_loopback(peer) else ""
+    # Some proxies add the port.
+    return next(filter(_is_address, (named, named.rpartition(":")[0].strip("[]"))), peer) if named else peer
+
+
+def _is_address(text: str) -> bool:
+    try:
+        ip_address(text)
+    except ValueError:
+        return False
+    return True
 
 
 def _drop_those_of_one_hop(headers: CIMultiDict[str]) -> CIMultiDict[str]:

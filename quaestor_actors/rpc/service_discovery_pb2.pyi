@@ -359,6 +359,7 @@ class SlotRequest(google.protobuf.message.Message):
     RUNNING_MS_FIELD_NUMBER: builtins.int
     WORKED_MS_FIELD_NUMBER: builtins.int
     RESULT_FIELD_NUMBER: builtins.int
+    IS_REJECTED_FIELD_NUMBER: builtins.int
     IS_MOVING_FIELD_NUMBER: builtins.int
     scope: builtins.str
     """Only those of a stream's first request count."""
@@ -416,6 +417,8 @@ class SlotRequest(google.protobuf.message.Message):
     With `call` 0 and the two times: a call has ended between two tries, or while no balancer answered. The fields that
     describe the call may come with it, and `runs_at` is then the member of its last try.
     """
+    is_rejected: builtins.bool
+    """With ANSWERED: the answer is an error of the caller. It then does not show that the method works."""
     is_moving: builtins.bool
     """With `call` 0: the client goes on with its calls on another stream, so they are not cancelled. This one then ends."""
     @property
@@ -449,10 +452,11 @@ class SlotRequest(google.protobuf.message.Message):
         running_ms: builtins.int = ...,
         worked_ms: builtins.int = ...,
         result: builtins.str = ...,
+        is_rejected: builtins.bool = ...,
         is_moving: builtins.bool = ...,
     ) -> None: ...
     def HasField(self, field_name: typing.Literal["_place", b"_place", "_size", b"_size", "place", b"place", "size", b"size"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["_place", b"_place", "_size", b"_size", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "is_background", b"is_background", "is_moving", b"is_moving", "is_resumed", b"is_resumed", "method", b"method", "next_call", b"next_call", "place", b"place", "request_id", b"request_id", "result", b"result", "running_ms", b"running_ms", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "size", b"size", "timeout_ms", b"timeout_ms", "tries", b"tries", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["_place", b"_place", "_size", b"_size", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "is_background", b"is_background", "is_moving", b"is_moving", "is_rejected", b"is_rejected", "is_resumed", b"is_resumed", "method", b"method", "next_call", b"next_call", "place", b"place", "request_id", b"request_id", "result", b"result", "running_ms", b"running_ms", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "size", b"size", "timeout_ms", b"timeout_ms", "tries", b"tries", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]) -> None: ...
     @typing.overload
     def WhichOneof(self, oneof_group: typing.Literal["_place", b"_place"]) -> typing.Literal["place"] | None: ...
     @typing.overload

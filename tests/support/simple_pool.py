@@ -89,7 +89,7 @@ class Member:
         self.gate.queued_services.update(world.services)
         self.running, self.present = [], []
         self.began_at, self.is_broken = -math.inf, False
-        """A broken member fails the real work at once, and answers polls."""
+        """A broken member fails the real work at once, and answers the calls that take no time."""
         self.failures_in_a_row = Counter()
         """By service, as the callers see them: a deadline is one, and the answer to a cancelled call is unknown."""
 
@@ -125,7 +125,7 @@ class Member:
         visit.call.starts.append(self.began_at)
         if len(self.running) > self.capacity:
             self.world.overfilled.append((self.began_at, [each.call for each in self.running]))
-        visit.call.has_met_broken = visit.is_broken = self.is_broken and visit.call.method == WORK
+        visit.call.has_met_broken = visit.is_broken = self.is_broken and visit.call.work_s > 0
         self.lane.call_later(0 if visit.is_broken else visit.call.work_s, self._finish, visit)
 
     def _finish(self, visit):
@@ -471,7 +471,7 @@ class Call:
     def _count_at(self, location, code):
         if member := self.world.find_member(location.address):
             member.failures_in_a_row[self.service] += code in {Code.INTERNAL, Code.DEADLINE_EXCEEDED}
-            if code is Code.OK and self.method == WORK:
+            if code is Code.OK and self.work_s:
                 del member.failures_in_a_row[self.service]
 
 

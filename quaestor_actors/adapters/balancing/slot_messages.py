@@ -60,6 +60,8 @@ def tell_pool(pool: Pool, client: Client, request: SlotRequest, now: float) -> N
 def decode_end(request: SlotRequest) -> End | None:
     """Return None if the request says no more than that nobody waits for the call."""
     end, result = request.end, request.result
+    if request.is_rejected and end == SlotRequest.ANSWERED:
+        return End.REJECTED
     return _BY_BOTH.get((end, result)) or _BY_RESULT.get(result) or _BY_WIRE_END.get(end)
 
 

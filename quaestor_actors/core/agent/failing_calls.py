@@ -223,7 +223,7 @@ def split_by_kind(poll: CallPoll) -> CallPoll:
 def _list_kinds(counts: Iterable[LocationCallCounts]) -> dict[str, bool]:
     """Return the kinds of one service if it has several, each with whether it may be the real work, and gets remarks.
 
-    That holds for the kind with the most work, the one with the longest calls, and those that have not been timed.
+    That holds for the kind with the most work, and the one with the longest calls.
     """
     calls, paces = Counter[str](), defaultdict[str, Pace](Pace)
     for name, (ended, _), pace, _ in (kind for each in counts for kind in each.kinds[1:]):
@@ -233,7 +233,7 @@ def _list_kinds(counts: Iterable[LocationCallCounts]) -> dict[str, bool]:
     timed = [name for name in kinds if paces[name].calls]
     busiest = max(timed, key=lambda name: paces[name].work_s, default="")
     longest = max(timed, key=lambda name: paces[name].mean_s, default="")
-    return {name: name in {busiest, longest} or name not in timed for name in kinds} if len(kinds) > 1 else {}
+    return {name: name in {busiest, longest} for name in kinds} if len(kinds) > 1 else {}
 
 
 def _drop_bad_input(counts: LocationCallCounts) -> LocationCallCounts:

@@ -44,6 +44,6 @@ class CallRecord(NamedTuple):
     waits_for: str = ""
     """Why a waiting call gets no member."""
     kind: str = ""
-    """The method without the ids in its path, as `kinds.py` names it."""
+    """The method without the ids in its path, as `kinds.py` names it. Empty for an answer that proves nothing."""
     is_bad_input: bool = False
     """The call has failed like the earlier ones of its caller, while those of other callers were answered."""

@@ -23,7 +23,8 @@ FAILURES = CallResult.FAILED, CallResult.EXPIRED_RUNNING
 class End(Enum):
     # The member is done with the call.
     ANSWERED = auto()
-    """Perhaps with an error that the caller has caused."""
+    REJECTED = auto()
+    """The member has answered with an error that the caller has caused. That does not show that it can do the work."""
     UNREAD = auto()
     """The member has answered, but the caller had left."""
     FAILED = auto()
@@ -49,12 +50,13 @@ class End(Enum):
         return _RESULTS[self]
 
 
-ANSWERS = End.ANSWERED, End.UNREAD
+ANSWERS = End.ANSWERED, End.REJECTED, End.UNREAD
 GIVEN_UP = End.CANCELLED, End.EXPIRED_RUNNING, End.LOST
 UNSENT = End.WITHDRAWN, End.EXPIRED_WAITING, End.UNREACHED
 
 _RESULTS = {
     End.ANSWERED: CallResult.ANSWERED,
+    End.REJECTED: CallResult.ANSWERED,
     End.UNREAD: CallResult.CANCELLED,
     End.FAILED: CallResult.FAILED,
     End.REFUSED: CallResult.REFUSED,

@@ -71,6 +71,9 @@ class Caller:
             steps = max(0, detour.failures - MIN_FAILURES_TO_EJECT)
             detour.until = now + grow_delay(FIRST_EJECTION_S, max_s=MAX_EJECTION_S, steps=steps)
 
+    def count_failures(self, address: str) -> int:
+        return self._detours[address].failures if address in self._detours else 0
+
     def avoids(self, address: str, now: float) -> bool:
         return address in self._detours and now < self._detours[address].until
 

@@ -67,7 +67,7 @@ class _Avoidance(NamedTuple):
 
 def _find_avoidance(call: Call, member: Member, now: float) -> _Avoidance:
     address = member.address
-    by_line = not call.client.reaches(address, now) or (member.is_failing and call.caller.avoids(address, now))
+    by_line = not call.client.reaches(address, now) or (call.caller.avoids(address, now) and member.fails(call.caller))
     return _Avoidance(by_line, by_call=address in call.avoided and now < call.avoids_until)
 
 

@@ -14,7 +14,6 @@ import re
 from collections.abc import Hashable, Iterator
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from itertools import accumulate
 
 from quaestor_actors.core.balancing.ejection import FAILURE_MEMORY_S, CallCounts
 from quaestor_actors.core.balancing.pace import Pace
@@ -22,10 +21,14 @@ from quaestor_actors.util.recently_used import RecentlyUsed
 
 MAX_KINDS = 64
 MAX_PATHS = 1_024
+MAX_BRANCHES = 16
+"""The names that may follow one beginning of a path. Further ones are taken for ids."""
 MAX_CALLERS = 100
 """Of one kind."""
 WITNESS_S = 10.0
 """For so long, an answer to another caller shows that a kind works, even if it came before the failures."""
+CHEAP = 0.1
+"""An answer that takes this part of the time that a failing caller's calls used to take says nothing about those."""
 RECENT_CALLS = 20
 
 _ID = re.compile(r"(?<=/)(\d+(?![^/])|([^/\d]*\d){4}[^/]*)")
@@ -74,6 +77,8 @@ class _Standing:
 
     answered_at: float = -math.inf
     answered_by: str = ""
+    work_s: float = 0.0
+    """That of the last answer, or 0 if the member has rejected the call."""
     failed_at: float = -math.inf
     failures: dict[str, float] = field(default_factory=dict)
     """The members that have failed its calls since the last answer, each with the first time."""
@@ -87,6 +92,8 @@ class Kind:
     """The calls that have come by themselves, as `pace.py` counts them."""
     failed_at: float = -math.inf
     """When a call has last failed, and not by bad input."""
+    failing_work_s: float = 0.0
+    """How long the last answer to that call's caller had taken."""
     figures: dict[str, Figures] = field(default_factory=dict)
     """By the addresses of the offered members."""
     departed: CallCounts = field(default_factory=CallCounts)
@@ -96,9 +103,9 @@ class Kind:
     def get_figures(self, address: str) -> Figures:
         return self.figures.get(address) or self.figures.setdefault(address, Figures())
 
-    def record_answer(self, caller: Hashable, address: str, *, sent_at: float, now: float) -> None:
+    def record_answer(self, caller: Hashable, address: str, *, sent_at: float, work_s: float, now: float) -> None:
         own = self._standings.use(caller, _Standing)
-        own.answered_at, own.answered_by = now, address
+        own.answered_at, own.answered_by, own.work_s = now, address, work_s
         if own.failures:
             own.failures = {at: time for at, time in own.failures.items() if at != address and time > sent_at}
 
@@ -109,6 +116,7 @@ class Kind:
         own.failed_at = now
         if is_repeat and self._is_bad_input(own, now):
             return Fault.CALLER
+        self.failed_at, self.failing_work_s = now, own.work_s
         return Fault.MEMBER if is_new_here else Fault.UNCERTAIN
 
     def _is_bad_input(self, own: _Standing, now: float) -> bool:
@@ -118,10 +126,16 @@ class Kind:
         if was_answered and own.answered_by not in own.failures:
             # The member that has just answered this caller might still do so. It may have run the previous release.
             return False
-        callers, witnessed_since = self._standings.values(), min(since, now - WITNESS_S)
-        failing = sum(bool(each.failures) and now < each.failed_at + FAILURE_MEMORY_S for each in callers)
-        answered = sum(not each.failures and each.answered_at >= witnessed_since for each in callers)
-        return answered >= failing
+        callers, lately = self._standings.values(), min(since, now - WITNESS_S)
+        failing = sum(bool(each.failures) and each.failed_at >= lately for each in callers)
+        answered = [each for each in callers if not each.failures and each.answered_at >= lately]
+        return sum(each.work_s > CHEAP * own.work_s for each in answered) >= failing
+
+    def is_cheap(self, caller: Hashable, work_s: float, now: float) -> bool:
+        """Return whether an answer is like that to a monitor, while the real calls of another caller fail."""
+        if now >= self.failed_at + FAILURE_MEMORY_S or work_s > CHEAP * self.failing_work_s:
+            return False
+        return now >= self._standings.get(caller, _Standing()).failed_at + FAILURE_MEMORY_S
 
     def forget_member(self, address: str) -> None:
         if (figures := self.figures.pop(address, None)) is not None and figures.total.ended:
@@ -133,36 +147,40 @@ class Kinds:
         self.all = Kind("")
         self.by_name = RecentlyUsed[str, Kind](MAX_KINDS)
         self.bad_input_at = -math.inf
-        self._paths = RecentlyUsed[str, None](MAX_PATHS)
-        """The methods and paths of recent calls, and their beginnings."""
+        self._seen = RecentlyUsed[str, None](MAX_PATHS)
+        """The beginnings of recent paths that have no name yet."""
+        self._branches = RecentlyUsed[str, set[str]](MAX_PATHS)
+        """For each beginning, the names that follow it."""
 
     def __iter__(self) -> Iterator[Kind]:
         return iter((self.all, *self.by_name.values()))
 
     def find(self, method: str) -> tuple[Kind, Kind]:
         """Return the kind of all calls, and that of a method."""
-        name = self._learn_path(_ID.sub("*", method) or "*")
+        # That of gRPC begins with a slash, and has no ids.
+        name = method if method.startswith("/") else self._learn_path(_ID.sub("*", method) or "*")
         return self.all, self.by_name.use(name, lambda: Kind(name))
 
     def _learn_path(self, path: str) -> str:
-        """Remember a path, and return the name of its kind.
+        """Remember a path, and return it with `*` for each part that may be an id, even without digits.
 
-        A new path may have an id without digits. So after `GET /users/ann`, `GET /users/bob` counts as `GET /users/*`.
+        A part is a name once it has come twice, while there is room for it.
         """
-        if path in self._paths:
-            self._paths.move_to_end(path)
-            return path
-        beginnings = list(accumulate(path.split("/"), "{}/{}".format))
-        known = [each for each in beginnings if each in self._paths] or beginnings[:1]
-        for each in beginnings:
-            self._paths.use(each, lambda: None)
-        return path if known[-1] == path else f"{known[-1]}/*"
+        beginning, *parts = path.split("/")
+        for part in parts:
+            names, longer = self._branches.use(beginning, set), f"{beginning}/{part}"
+            if part not in names and len(names) < MAX_BRANCHES:
+                if longer in self._seen:
+                    names.add(part)
+                self._seen.use(longer, lambda: None)
+            beginning = longer if part in names else f"{beginning}/*"
+        return beginning
 
     def record_failure(self, kind: Kind, caller: Hashable, address: str, now: float) -> Fault:
         if (fault := kind.record_failure(caller, address, now)) is Fault.CALLER:
             self.bad_input_at = now
         else:
-            self.all.failed_at = kind.failed_at = now
+            self.all.failed_at = now
         return fault
 
     def is_telling(self, kind: Kind, now: float) -> bool:

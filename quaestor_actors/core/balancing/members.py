@@ -13,7 +13,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from quaestor_actors.core.balancing.call_result import End
-from quaestor_actors.core.balancing.calls import Slot
+from quaestor_actors.core.balancing.calls import Caller, Slot
 from quaestor_actors.core.balancing.ejection import MIN_FAILURES_TO_EJECT
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.slot import HELD, TRANSITIONS, SlotEvent, SlotState
@@ -180,9 +180,9 @@ class Member:
         """Whether the reports still come that show the end of its given-up calls."""
         return self.is_offered and self.has_reports
 
-    @property
-    def is_failing(self) -> bool:
-        return self.failures_in_a_row >= MIN_FAILURES_TO_EJECT
+    def fails(self, caller: Caller) -> bool:
+        """Return whether the last few calls here have failed, of all callers or of this one."""
+        return max(self.failures_in_a_row, caller.count_failures(self.address)) >= MIN_FAILURES_TO_EJECT
 
     def add(self, slot: Slot, now: float) -> None:
         self.granted_at = now

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -67,7 +67,7 @@ def make_record(
 def judge_try(slot: Slot, member: Member, ended: EndedTry, kinds: Kinds, now: float) -> EndedTry:
     """Tell a try's kinds, its caller and its member how it has fared. Return it with the evidence for ejection."""
     if ended.end in ANSWERS:
-        return ended._replace(evidence=_take_answer(slot, member, kinds, now))
+        return _take_answer(slot, member, ended, kinds, now)
     if ended.end.result not in FAILURES or ended.end in UNSENT:
         return ended
     fault = kinds.record_failure(slot.call.kinds[-1], slot.call.caller, member.address, now)
@@ -78,24 +78,27 @@ def judge_try(slot: Slot, member: Member, ended: EndedTry, kinds: Kinds, now: fl
     return ended
 
 
-def _take_answer(slot: Slot, member: Member, kinds: Kinds, now: float) -> Evidence:
-    call, kind = slot.call, slot.call.kinds[-1]
-    kind.record_answer(call.caller, member.address, sent_at=slot.since, now=now)
+def _take_answer(slot: Slot, member: Member, ended: EndedTry, kinds: Kinds, now: float) -> EndedTry:
+    call, (every, kind) = slot.call, slot.call.kinds
+    work_s = 0.0 if ended.end is End.REJECTED else now - slot.since
+    is_cheap = kind.is_cheap(call.caller, work_s, now)
+    kind.record_answer(call.caller, member.address, sent_at=slot.since, work_s=work_s, now=now)
     call.caller.record_answer(member.address, sent_at=slot.since)
     member.failures_in_a_row, member.answered_at = 0, now
-    _count_try(call, member, has_failed=False)
-    is_telling = kinds.is_telling(kind, now)
-    return Evidence(member, call.client.network, has_failed=False, counts=is_telling, affects_streak=is_telling)
+    _count_try([every] if is_cheap else call.kinds, member, has_failed=False)
+    is_telling = kinds.is_telling(kind, now) and not is_cheap
+    evidence = Evidence(member, call.client.network, has_failed=False, counts=is_telling, affects_streak=is_telling)
+    return EndedTry(ended.record._replace(kind="") if is_cheap else ended.record, ended.end, evidence)
 
 
 def _take_failure(call: Call, member: Member, end: End, fault: Fault, now: float) -> Evidence:
     call.caller.record_failure(member.address, now)
     member.failures_in_a_row += 1
     member.unjudged_failures += end is End.FAILED
-    if member.is_failing:
+    if member.fails(call.caller):
         call.caller.try_others_first(member.address, now)
     if fault is not Fault.CALLER:
-        _count_try(call, member, has_failed=True)
+        _count_try(call.kinds, member, has_failed=True)
     return Evidence(
         member,
         call.client.network,
@@ -107,8 +110,8 @@ def _take_failure(call: Call, member: Member, end: End, fault: Fault, now: float
     )
 
 
-def _count_try(call: Call, member: Member, *, has_failed: bool) -> None:
-    for kind in call.kinds if member.is_offered else ():
+def _count_try(kinds: Iterable[Kind], member: Member, *, has_failed: bool) -> None:
+    for kind in kinds if member.is_offered else ():
         kind.get_figures(member.address).count(has_failed=has_failed)
 
 

@@ -7,7 +7,7 @@ also for each method or path.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from enum import StrEnum
 from itertools import islice, takewhile
 from typing import NamedTuple
@@ -112,20 +112,24 @@ class KindTallies:
             self._bad_inputs.use((call.kind, call.caller), self._make).count_call(call)
         elif call.result in FAILURES:
             self._kinds.use(call.kind, self._make).count_call(call)
-        elif call.kind in self._kinds:
-            self._kinds[call.kind].count_call(call)
+        else:
+            for each in filter(None, (self._kinds.get(call.kind), self._bad_inputs.get((call.kind, call.caller)))):
+                each.count_call(call)
 
     def has_bad_input(self, *, since: float) -> bool:
         return any(each.failed_at >= since for each in self._bad_inputs.values())
 
-    def find_trouble(self, now: float) -> Trouble | None:
+    def list_failing(self, now: float) -> Iterator[Trouble]:
         for kind, each in reversed(self._kinds.items()):
             if (calls := each.find_failures(now)) is not None:
                 is_one_caller = each.caller and each.tally.failures_in_a_row >= calls.count_calls(*FAILURES)
-                return _describe_failures(calls, f" of {kind}" + (f" from {each.caller}" if is_one_caller else ""))
+                yield _describe_failures(calls, f" of {kind}" + (f" from {each.caller}" if is_one_caller else ""))
+
+    def find_bad_input(self, now: float) -> Trouble | None:
         for (kind, caller), each in reversed(self._bad_inputs.items()):
             if (calls := each.find_failures(now)) is not None:
-                reason = f"{calls.ended} calls of {kind} from {caller} have failed, while other callers got answers"
+                failed = calls.count_calls(*FAILURES)
+                reason = f"{failed} calls of {kind} from {caller} have failed, while other callers got answers"
                 return Trouble(Cause.BAD_INPUT, calls.at, reason)
         return None
 
@@ -136,13 +140,18 @@ def find_trouble(
     """Return the worst one. `all_fail` says that the last calls have failed at every member."""
     if pool is not None and (trouble := _find_stall(tally, pool, now) or _find_overload(tally, pool, now)):
         return trouble
+    failing = [] if kinds is None else list(islice(kinds.list_failing(now), 2))
+    if len(failing) == 1:
+        return failing[0]
     calls = _find_lasting(tally, _fail_often, pause_s=RECENT_S, now=now)
     if calls is None and all_fail and tally.failures_in_a_row >= FAILURES_IN_A_ROW:
         calls = _add_last_failures(tally, now)
     # The tally of all calls cannot tell bad input from other failures.
     if calls is not None and calls.ended and not (kinds and kinds.has_bad_input(since=calls.at)):
         return _describe_failures(calls, "")
-    return None if kinds is None else kinds.find_trouble(now)
+    if failing:
+        return failing[0]
+    return None if kinds is None else kinds.find_bad_input(now)
 
 
 def _describe_failures(calls: Row, which: str) -> Trouble:

@@ -20,7 +20,7 @@ from quaestor_actors.operations.views.fields import (
 )
 from quaestor_actors.operations.views.listing import Colour, Column, OutputListing, Tier
 from quaestor_actors.operations.views.status_documents import SchemaVersionAndClusterFields
-from quaestor_actors.operations.views.text import format_clock_time, format_state, format_timestamp
+from quaestor_actors.operations.views.text import format_clock_time, format_state, format_timestamp, truncate
 
 
 class HostCall(NamedTuple):
@@ -66,9 +66,16 @@ class CallLogDocument(SchemaVersionAndClusterFields):
     """The ended calls, the newest or the slowest last. Then the calls at members, and those that wait."""
 
 
+_MAX_ID_CHARS = 64
+"""In a table, where a longer one would widen every row."""
 _COLUMNS: tuple[Column[CallRecord], ...] = (
     Column(title="TIME", text=lambda call: format_clock_time(call.at), tsv=lambda call: format_timestamp(call.at)),
-    Column(title="ID", text=lambda call: call.id or None, tier=Tier.CONDENSED),
+    Column(
+        title="ID",
+        text=lambda call: truncate(call.id, _MAX_ID_CHARS) or None,
+        tsv=lambda call: call.id,
+        tier=Tier.CONDENSED,
+    ),
     Column(title="SERVICE", text=lambda call: call.service, tier=Tier.SMALL),
     Column(
         title="RESULT",

@@ -148,9 +148,9 @@ def test__another_failure__is_the_answer(open_channel: Open) -> None:
 @pytest.mark.parametrize(
     ("call", "cause"),
     [
-        ({"request": bytes(5_000_000)}, End.ANSWERED),
-        ({"request": b"large"}, End.ANSWERED),
-        ({"request": b"", "metadata": [("key", "x" * 20_000)]}, End.ANSWERED),
+        ({"request": bytes(5_000_000)}, End.REJECTED),
+        ({"request": b"large"}, End.REJECTED),
+        ({"request": b"", "metadata": [("key", "x" * 20_000)]}, End.REJECTED),
         ({"request": b"long error"}, End.FAILED),
     ],
     ids=["request", "response", "metadata", "error"],

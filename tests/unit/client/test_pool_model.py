@@ -521,10 +521,11 @@ def test__broken_member__costs_a_handful_of_calls(shape, work_s):
 
 
 @pytest.mark.parametrize("has_sdk", [True, False])
-def test__member_that_fails_only_the_real_work__is_ejected_beside_polls(has_sdk):
+@pytest.mark.parametrize("polled", [POLL, WORK])
+def test__member_that_fails_only_the_real_work__is_ejected_beside_polls(has_sdk, polled):
     with World(**{**SMALL, "members": 3, "has_sdk": has_sdk}).running() as world:
         world.members[0].is_broken = True
-        send_steadily(world.clients[0], rate=30, seconds=40, method=POLL)
+        send_steadily(world.clients[0], rate=30, seconds=40, method=polled)
         calls = send_steadily(world.clients[1], rate=3, seconds=40, work_s=0.1)
         world.run(40)
         assert sum(each.has_met_broken for each in calls) <= 12 < len(calls) / 6

@@ -405,6 +405,17 @@ def test__release_that_fails_the_real_work__fails_beside_polls(has_sdk, count, m
         assert ("its new process failed" in await_verdict(pool)) == is_broken
 
 
+@pytest.mark.parametrize("has_sdk", [True, False])
+@pytest.mark.parametrize("begins_s", [0, 20 + LOAD_S + 2], ids=["before", "during the trial"])
+def test__release_that_fails_the_real_work__fails_beside_polls_of_the_same_method(has_sdk, begins_s):
+    with story(2, has_sdk=has_sdk, settle_time_s=8) as pool:
+        repeat(pool, "monitor", every_s=0.3, work_s=0)
+        pool.world.at(pool.world.now + begins_s, partial(repeat, pool, "shop", every_s=0.2, work_s=0.1))
+        pool.world.run(20)
+        pool.try_release(is_broken=True)
+        assert "its new process failed" in await_verdict(pool)
+
+
 def test__trial_with_polls_and_little_real_work__says_that_it_saw_too_few_calls():
     with story(2) as pool:
         repeat(pool, "monitor", every_s=0.04, work_s=0.01, method=POLL)

@@ -88,6 +88,14 @@ def test__queue__learns_the_size_if_the_head_has_it(pool, find_record):
     assert [find_record(each).size for each in answers] == [None, 0, 3]
 
 
+@pytest.mark.parametrize(
+    ("named", "caller"),
+    [("10.0.0.7:5551", "10.0.0.7"), ("[fe80::1]:80", "fe80::1"), ("fe80::1:80", "fe80::1:80"), ("secret", "127.0.0.1")],
+)
+def test__proxy__names_only_an_address(pool, find_record, named, caller):
+    assert find_record(pool.send("GET /", f"X-Forwarded-For: {named}").read()).caller == caller
+
+
 def test__caller_header__gives_names_that_hide_the_value__and_last_as_long_as_the_cookie(
     make_pool, find_record, tmp_path, monkeypatch
 ):

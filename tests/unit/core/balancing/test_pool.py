@@ -12,7 +12,7 @@ from itertools import accumulate, count
 import pytest
 from support.pool_calls import find_address, make_call
 
-from quaestor_actors.core.balancing.call_result import End
+from quaestor_actors.core.balancing.call_result import ANSWERS, End
 from quaestor_actors.core.balancing.calls import Caller, Client
 from quaestor_actors.core.balancing.choice import MIN_TIMED_CALLS
 from quaestor_actors.core.balancing.effects import AskForPing, Disconnect, EndPassingOn, Grant, PollLoad, Refuse
@@ -344,7 +344,7 @@ def test__ejection__learns_what_a_member_has_begun__by_the_network_of_the_client
     queue = queue_of(a=1)
     for now, end in enumerate(sorted(End, key=lambda each: each is End.FAILED)):
         leave(queue, enter(queue, 100 * now, client=Client(network="here")), 100 * now + 1, end)
-    assert [each[:3] for each in judge(queue)] == [("here", "a", end) for end in (End.ANSWERED, End.UNREAD, End.FAILED)]
+    assert [each[:3] for each in judge(queue)] == [("here", "a", end) for end in (*ANSWERS, End.FAILED)]
     expired = enter(queue, 1000, deadline=1001, client=(client := connect(queue, network="there")))
     tick(queue, 1001.01)
     leave(queue, expired, 1001.02, End.EXPIRED_RUNNING)
