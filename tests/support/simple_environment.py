@@ -397,7 +397,7 @@ class RecordingBalancer:
         self.follow_traffic()
         if self.traffic is None:
             return ()
-        return count_calls(self._view(lambda _: False), places, self.traffic.counts, lambda _: None)
+        return count_calls(self._view(lambda _: False), places, self.traffic.counts, lambda counts: counts)
 
     def find_objections(self, questions: Iterable[IsSuccessorOfferedQuery]) -> tuple[str, ...]:
         """Every location is offered, unless `World.withholds` says otherwise, or the registry has not spoken yet."""
