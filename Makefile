@@ -20,7 +20,7 @@ CPUS := $(shell nproc)
 # Tests that start processes often wait for them: two for each CPU keep it busy.
 PYTEST_WITH_PROCESSES := $(PYTEST) -n $(shell expr 2 '*' $(CPUS))
 
-.PHONY: help run test test-long test-latest test-newest test-lowest test-libraries test-conda test-sample test-debian-etcd check lint \
+.PHONY: help run test test-long test-before-release test-latest test-newest test-lowest test-libraries test-conda test-sample test-debian-etcd check lint \
   bench figures outages histories limits models nightly coverage soak versions clients screenshots \
   reference protos release clean
 .DEFAULT_GOAL := help
@@ -39,8 +39,16 @@ export PYTHONHASHSEED := 0
 test: $(TEST_READY)  ## Test the main job
 	$(BIN)/python -m $(PYTEST) -n $(CPUS) -m "not long"
 
+LONG_MARKS := not before_release
+LIBRARY_MARKS := not long
+
 test-long: $(TEST_READY) $(GRPCURL) $(RELEASE_READY) $(PROGRAMS_READY) $(NEW_NGINX) $(CADDY) $(CLIENTS_READY) $(NODE_READY)  ## Run the long tests, and those of other subjects
-	PATH="$$PATH:$(abspath $(BIN)):$(abspath $(NODE_BIN))" $(BIN)/python -m $(PYTEST_WITH_PROCESSES) --not-quick tests
+	PATH="$$PATH:$(abspath $(BIN)):$(abspath $(NODE_BIN))" $(BIN)/python -m $(PYTEST_WITH_PROCESSES) --not-quick \
+	  -m "$(LONG_MARKS)" tests
+
+test-before-release:  ## Run the tests that CI has no time for
+	$(MAKE) test-long LONG_MARKS=before_release
+	$(MAKE) test-lowest LIBRARY_MARKS=long
 
 # The tests that touch a library, beside those of the main job: gRPC and protobuf; etcd's stubs, xDS and DNS; YAML and
 # pydantic; click; and the others.
@@ -68,7 +76,7 @@ test-lowest:
 # The clients in Node.js and Go, the models of a pool and the core show nothing of these libraries. The tests of
 # tests/e2e/pool that are left out show nothing more of them than the others there.
 test-libraries: $(TEST_READY) $(GRPCURL)
-	$(BIN)/python -m $(PYTEST) -n $(shell expr $(CPUS) + 1) @tests/main_job.txt --deselect tests/e2e/guides \
+	$(BIN)/python -m $(PYTEST) -n $(shell expr $(CPUS) + 1) -m "$(LIBRARY_MARKS)" @tests/main_job.txt --deselect tests/e2e/guides \
 	  --deselect tests/unit/core $(patsubst %,--deselect tests/unit/client/test_%.py,node_client go_client pool_model supervised_pool_model gevent) \
 	  $(addprefix --deselect tests/e2e/pool/test_,demand.py health.py lost_paths.py http.py::test__first_example)
 	$(BIN)/python -m $(PYTEST_WITH_PROCESSES) -m "not long" $(LIBRARY_TESTS)

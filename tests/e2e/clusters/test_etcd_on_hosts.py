@@ -30,6 +30,7 @@ def value_at(hosts: EtcdHosts, host: str) -> str:
 
 
 @pytest.mark.timeout(400)
+@pytest.mark.before_release
 def test__etcd_without_tls__is_secured_with_its_data(hosts: EtcdHosts) -> None:
     hosts.settings = {"applyChanges": "manual"}
     hosts.launch("a1", THREE, is_secured=False)

@@ -121,6 +121,7 @@ def test__command__outlives_new_supervisors_and_the_cluster(cluster: Cluster) ->
             console.kill()
 
 
+@pytest.mark.before_release
 def test__canary__each_member_has_its_own_settings(cluster: Cluster) -> None:
     def write(release: str, **counts: int) -> None:
         variables = {"RELEASE": release}
@@ -153,6 +154,7 @@ def test__directory_of_another_cluster__is_refused(
     assert run_shell(cluster, "Web", "echo $DB") == "running\n"
 
 
+@pytest.mark.before_release
 def test__no_cluster__the_files_are_read(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     write_secret(cluster, "correct-horse")
     cluster.write(format_agent("Web", envFile="web.env") + "- {agentType: Other, executablePath: /not/installed}\n")

@@ -134,6 +134,7 @@ def test__burst_fills_the_disk__is_cut_to_the_limit_of_its_logs(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__full_disk__is_an_alert(tmp_path):
     notify = f"notify: {{ops: {{program: tee {tmp_path}/alert, unhealthySeconds: 1}}}}"
     with talking(tmp_path, TALKER, "size=1m", cluster_extra=notify) as cluster:

@@ -145,6 +145,7 @@ def test__drained_host__hands_over_its_services_and_leaders_until_it_is_undraine
     assert "undrained" in run(other, f"events {name}")
 
 
+@pytest.mark.before_release
 def test__floating_members__move_with_their_state_and_between_runs(make: Make, tmp_path: Path) -> None:
     runs, hold, once = tmp_path / "runs", tmp_path / "hold", tmp_path / "once"
     job = (

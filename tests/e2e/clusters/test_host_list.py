@@ -94,6 +94,7 @@ def test__lone_host__gets_a_second_one_and_keeps_its_members(make_three):
     assert "starting the tree again" in first.output
 
 
+@pytest.mark.before_release
 def test__api__deploys_a_new_list_and_follows_it(make_three, tmp_path):
     hosts, port = make_three(2), free_port()
     first, second, *_ = hosts

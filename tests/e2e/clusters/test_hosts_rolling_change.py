@@ -53,6 +53,7 @@ def test__host_of_an_earlier_release__works_with_the_others(tmp_path, two, versi
     )
 
 
+@pytest.mark.before_release
 def test__host_of_0_3_0__gets_a_release_once_its_link_is_moved(tmp_path, request):
     agents = "- {agentType: Web, executablePath: sleep, commandLineArguments: '1000', workingDirectory: ., probe: none}"
     first, second = hosts = make_hosts(

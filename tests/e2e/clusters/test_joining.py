@@ -79,6 +79,7 @@ def hosts(tmp_path: Path) -> Iterator[GrowingCluster]:
 
 
 @pytest.mark.timeout(900)
+@pytest.mark.before_release
 def test__one_machine__grows_to_three_with_its_data_and_shrinks(hosts: GrowingCluster, tmp_path: Path) -> None:
     hosts.settings = {"applyChanges": "manual"}
     hosts.launch("a1", ())

@@ -104,6 +104,7 @@ def test__log_that_was_quiet__is_looked_after_as_soon_as_something_happens_to_it
 
 @pytest.mark.long
 @pytest.mark.timeout(1500)
+@pytest.mark.before_release
 def test__hundreds_of_agents__nothing_is_killed_for_being_one_of_many(cluster: Cluster) -> None:
     agents = [*sleepers(MANY - SERVICES), *(SERVICE.format(number=number) for number in range(SERVICES))]
     cluster.configure_balancer()

@@ -123,6 +123,7 @@ def connect_to_daemon(stack: ExitStack, groups: Groups, cookie: bytes) -> Callab
     return answers
 
 
+@pytest.mark.before_release
 def test__three_hosts_with_etcd_and_groups__lose_nothing_and_refuse_the_old_cookie(
     tmp_path: Path, stack: ExitStack
 ) -> None:

@@ -60,6 +60,7 @@ def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HurtHosts]:
     ]
 )
 @given(schedule=schedules)
+@pytest.mark.before_release
 def test__any_schedule__at_most_one_copy_and_a_healthy_end(three: HurtHosts, schedule: Sequence[Step]) -> None:
     three.begin_schedule()
     try:

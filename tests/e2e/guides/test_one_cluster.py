@@ -84,6 +84,7 @@ def lose_a3(machines):
     type_in(a1, "quaestor wait")
 
 
+@pytest.mark.before_release
 def test__guides__combine__and_their_deploys_fail_no_call(machines):
     a1, a2, a3 = machines.shells.values()
     web_stack, _, its_hosts = (GUIDES / "web-stack.md").read_text().partition("## Run it on several machines")

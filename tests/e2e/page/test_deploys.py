@@ -108,6 +108,7 @@ def test__question_about_a_deploy_that_has_ended__sends_nothing(page: Page, shop
 
 
 @pytest.mark.parametrize("shop", [2], indirect=True)
+@pytest.mark.before_release
 def test__several_hosts__change_one_after_the_other_and_all_go_back(page: Page, shop: Shop) -> None:
     deploy(page, "Apply")
     expect(page.locator("#notices")).to_contain_text("Apply: done")

@@ -372,6 +372,7 @@ def test__browser_with_another_clock_and_zone__shows_the_times_of_the_server(bro
         expect(open_member(page, "Reports/1").locator("#events time").first).to_contain_text(line[:4])
 
 
+@pytest.mark.before_release
 def test__hidden_tab__holds_no_connection_and_its_title_stays_true(page: Page, shop: Shop) -> None:
     streams = set()
     page.on("request", lambda request: streams.add(request) if "follow" in request.url else None)

@@ -135,6 +135,7 @@ def nodes(tmp_path: Path) -> Iterator[list[Groups]]:
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__the_playground_has_another_leader_after_ctrl_c_and_goes_on_after_a_restart_of_all(
     nodes: list[Groups], start: Start, tmp_path: Path
 ) -> None:

@@ -76,6 +76,7 @@ def test__peers_daemon_is_killed__its_etcd_and_the_leader_go_on(hosts: PeerHosts
     assert answer(members[leader], "cluster.term and cluster.term.token") == token
 
 
+@pytest.mark.before_release
 def test__two_machines_with_new_disks__wait_until_an_operator_has_the_third_go_on_alone(hosts: PeerHosts) -> None:
     members = hosts.start()
     assert [answer(members[0], ADD) for _ in range(3)] == [1, 2, 3]

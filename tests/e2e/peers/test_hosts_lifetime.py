@@ -23,6 +23,7 @@ def noted(host: PeerHost) -> str:
     return note.read_text() if note.exists() else ""
 
 
+@pytest.mark.before_release
 def test__host_without_members__keeps_its_etcd_until_all_have_ended(hosts: PeerHosts) -> None:
     for host in hosts:
         host.groups.start_daemon("--idle", "10", inside=host.prefix)

@@ -191,6 +191,7 @@ def test__member_that_fails_alone__is_ejected_until_it_has_recovered(
     assert set(world.errors) == {f"ERROR INTERNAL {bad.port}"}
 
 
+@pytest.mark.before_release
 def test__equal_stock_members__take_turns_until_a_new_one_starts_slowly(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -216,6 +217,7 @@ def test__equal_stock_members__take_turns_until_a_new_one_starts_slowly(
     assert world.errors == []
 
 
+@pytest.mark.before_release
 def test__stock_members_with_orca__get_calls_by_their_utilization(world: World) -> None:
     slow, fast = (world.stack.enter_context(run_stock_member(utilization=each)) for each in (0.8, 0.1))
     world.start_balancer()

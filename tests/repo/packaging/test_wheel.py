@@ -75,6 +75,7 @@ def launcher(installed: Path, tmp_path: Path) -> Iterator[subprocess.Popen[str]]
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__sdist_and_wheel__have_the_same_page_with_absolute_links(dist: Path) -> None:
     name = f"quaestor_actors-{VERSION}"
     with tarfile.open(dist / f"{name}.tar.gz") as sdist, zipfile.ZipFile(next(dist.glob("*.whl"))) as wheel:

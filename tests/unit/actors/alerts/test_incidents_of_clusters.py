@@ -109,6 +109,7 @@ def test__certificate_that_expires_soon(server: Webhook) -> None:
     assert message["reason"].startswith("the certificate expires on 20")
 
 
+@pytest.mark.before_release
 def test__etcd_without_an_answer(cluster: Cluster, server: Webhook, etcd: EtcdCluster) -> None:
     wait_until(lambda: cluster.status()["registry"]["state"] == "following", PATIENCE_S, "etcd to be followed")
     (node,) = etcd.nodes

@@ -26,6 +26,7 @@ LIMITED = """
 """
 
 
+@pytest.mark.before_release
 def test__configuration_that_fails(tmp_path: Path) -> None:
     cluster = Cluster(directory=tmp_path, worker_ports=(), balancer_port=0, name="shop")
     agent = "{{agentType: A, executablePath: /bin/sleep, commandLineArguments: '{}', probe: none, settleSeconds: 1}}"

@@ -52,6 +52,7 @@ def test__tree_that_hangs__is_replaced_and_members_stay(tmp_path: Path, who: str
 
 @pytest.mark.long
 @pytest.mark.parametrize("who", ["root", "agents"])
+@pytest.mark.before_release
 def test__tree_that_hangs_at_the_end__leaves_no_member_that_must_end(tmp_path: Path, who: str) -> None:
     with launched(tmp_path, SMALL) as launcher:
         before = members(launcher)
