@@ -92,6 +92,8 @@ class Member:
         """A broken member fails the real work at once, and answers the calls that take no time."""
         self.failures_in_a_row = Counter()
         """By service, as the callers see them: a deadline is one, and the answer to a cancelled call is unknown."""
+        self.failures_by_caller = Counter()
+        """Likewise, by service and caller."""
 
     def register(self, service):
         return Registration(
@@ -470,7 +472,14 @@ class Call:
 
     def _count_at(self, location, code):
         if member := self.world.find_member(location.address):
-            member.failures_in_a_row[self.service] += code in {Code.INTERNAL, Code.DEADLINE_EXCEEDED}
+            has_failed, own = (
+                code in {Code.INTERNAL, Code.DEADLINE_EXCEEDED},
+                (self.service, self.caller or self.client),
+            )
+            member.failures_in_a_row[self.service] += has_failed
+            member.failures_by_caller[own] += has_failed
+            if code is Code.OK:
+                del member.failures_by_caller[own]
             if code is Code.OK and self.work_s:
                 del member.failures_in_a_row[self.service]
 

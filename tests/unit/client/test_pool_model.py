@@ -234,16 +234,17 @@ class Story:
     def check_idle(self):
         world = self.world
         roomy = [each for each in world.members if len(each.running) < each.capacity]
-        idle = [each for each in roomy if not self._may_idle(each)] if roomy and self._is_slot_wanted() else []
+        waiting = self._list_waiting() if roomy else []
+        idle = [each for each in roomy if waiting and not self._may_idle(each, waiting)]
         self.idle_since = {each: max(self.idle_since.get(each, world.now), each.began_at) for each in idle}
         for member, since in self.idle_since.items():
             is_brief = world.now <= since + HAND_OVER_S or world.now <= since + self._find_idle_limit_s(since)
             assert is_brief, f"member {member.port} idles since {since} while a healthy client's call waits"
 
-    def _is_slot_wanted(self):
+    def _list_waiting(self):
         now, gated = self.world.now, {call for _, call in self.world.gated}
         waiting = (each for each in self.world.calls if not each.starts and not each.ends and each not in gated)
-        return not self.blind.touch(now) and any(not self.troubles[each.client].touch(now) for each in waiting)
+        return [] if self.blind.touch(now) else [each for each in waiting if not self.troubles[each.client].touch(now)]
 
     def _find_idle_limit_s(self, since):
         """A troubled client, a call that was given up, and an unread stream may each have a slot that seems used."""
@@ -254,10 +255,11 @@ class Story:
         reads_s = LAPSE_S * bool(unread) if self.world.has_sdk else max(unread, default=0)
         return HAND_OVER_S + max(2 * LAPSE_S * is_troubled, LAPSE_S * has_left, reads_s)
 
-    def _may_idle(self, member):
+    def _may_idle(self, member, waiting):
         """A member that fails calls may, while a sibling does better, or has yet to show how it does."""
         siblings = [each for each in self.world.members if each is not member]
-        is_failing = max(member.failures_in_a_row.values(), default=0) >= MIN_FAILURES_TO_EJECT
+        own_failures = min(member.failures_by_caller[each.service, _get_caller(each)] for each in waiting)
+        is_failing = max([own_failures, *member.failures_in_a_row.values()]) >= MIN_FAILURES_TO_EJECT
         if is_failing and any(each.running or self.world.now < each.began_at + HAND_OVER_S for each in siblings):
             return True
         return any(
