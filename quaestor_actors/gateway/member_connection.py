@@ -9,6 +9,7 @@ aiohttp's client adds headers and repeats requests by itself, and would take a t
 from __future__ import annotations
 
 import asyncio
+import errno
 import socket
 import ssl
 import struct
@@ -30,6 +31,7 @@ MAX_HEAD_BYTES = 100_000
 _KEEP_ALIVE_OPTIONS = (socket.TCP_KEEPIDLE, 5), (socket.TCP_KEEPINTVL, 5), (socket.TCP_KEEPCNT, 3)
 """They find a lost host within 20 s."""
 _WITHOUT_BODY = HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED
+_CUT_OFF = "the connection has ended before the answer"
 
 
 class BrokenAnswerError(Exception):
@@ -151,13 +153,19 @@ class MemberConnection(asyncio.Protocol):
             self.transport.pause_reading()
         self._has_news.set()
 
+    def eof_received(self) -> None:
+        """Look for a reset, which uvloop 0.22 takes for an ordinary end if it comes together with the last data."""
+        own = None if self.transport.is_closing() else self.transport.get_extra_info("socket")
+        if own is not None and own.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == errno.ECONNRESET:
+            self._failure = self._failure or _CUT_OFF
+
     def connection_lost(self, exc: Exception | None) -> None:
         if self._spare is not None:
             with self._spare, suppress(OSError):
                 while exc is not None and not self.is_complete and (data := self._spare.recv(BUFFER_BYTES)):
                     self.data_received(data)
         self.is_complete |= exc is None and not self._failure and bool(self.status) and self.ends_with_connection
-        self._failure = self._failure or "the connection has ended before the answer"
+        self._failure = self._failure or _CUT_OFF
         self._has_news.set()
 
     def pause_writing(self) -> None:
