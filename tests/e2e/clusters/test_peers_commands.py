@@ -83,7 +83,8 @@ def test__events__of_a_group_where_several_clusters_have_run(groups: Groups, tmp
 
 
 def test__a_group__in_every_verb(groups: Groups) -> None:
-    groups.start("shop", "server_a", metadata={"http": "10.0.0.7:8080"}).expect(leads=True)
+    first = groups.start("shop", "server_a", metadata={"http": "10.0.0.7:8080"})
+    first.expect(leads=True)
     second = groups.start("shop", "server_b")
     groups.start("shop", "spare", standby=True)
 
@@ -102,6 +103,9 @@ def test__a_group__in_every_verb(groups: Groups) -> None:
     assert refused.code == 5
     assert "spare cannot lead shop; these can: server_a" in refused.err
 
+    # The former leader is back in the line with its next write, at the latest.
+    first.ask("cluster.update(metadata={'http': 'moved'})")
+    wait_until(lambda: "moved" in quaestor("peers", "shop", "-o", "tsv").out, what="the new metadata")
     second.kill()
     wait_until(lambda: leader("shop") == "server_a", what="the next leader")
     shown = quaestor("explain", "shop")
