@@ -19,6 +19,7 @@ from quaestor_actors.client.routing import CONNECT_PATIENCE_S
 from quaestor_actors.core.balancing.calls import MAX_YIELD_S
 from quaestor_actors.core.balancing.ejection import FAILURE_MEMORY_S, MAX_EJECTION_S, MIN_FAILURES_TO_EJECT, MIN_STREAK
 from quaestor_actors.core.balancing.pool import CLIENT_SILENCE_S
+from quaestor_actors.core.spec import ServiceSpec
 
 HAND_OVER_S = 10 * WAY_S
 LAPSE_S = 0.5
@@ -481,6 +482,19 @@ def test__only_client_that_pauses_during_a_call__does_not_pass_on_the_slot_that_
         Call(other, "A", work_s=1)
         world.run(2)
         assert (world.gated, [len(each.ends) for each in world.calls]) == ([], [1, 1, 1])
+
+
+def test__only_client_with_a_full_line__does_not_pass_a_slot_on_to_the_retry_that_the_queue_refuses():
+    with World(**{**SMALL, "members": 2, "clients": 1}).running() as world:
+        (client,), lost = world.clients, world.members[0]
+        for count, work_s in (2, 0.05), (ServiceSpec(name="A").max_waiting_calls, 0.001):
+            for _ in range(count):
+                Call(client, "A", work_s=work_s)
+            world.run(0.01)
+        world.at(world.members[1].began_at + 0.05 - WAY_S, lost.kill)
+        world.run(0.1)
+        assert world.gated == []
+        assert [each.ends[0][1] for each in world.calls if each.lost_members] == [grpc.StatusCode.RESOURCE_EXHAUSTED]
 
 
 def send_steadily(client, *, rate, seconds, work_s=0.0, kind=Call, **options):
