@@ -285,6 +285,10 @@ class QueueLink:
                 loop.call_soon_threadsafe(loop.call_later, after_s, self._run, step)
 
     def _run(self, step: Callable[[], None]) -> None:
-        # The error of a pool that has just been closed.
-        with self._calls.lock, suppress(ValueError):
-            step()
+        with self._calls.lock:
+            try:
+                step()
+            except ValueError:
+                # The error of connections that have just been closed.
+                if not self._balancers.closed.is_set():
+                    raise
