@@ -42,6 +42,17 @@ def test__member_ignores_sigterm_and_has_children__all_are_killed_at_the_deadlin
     ]
 
 
+@pytest.mark.parametrize("has_xds", [False, True])
+def test__idle_member__serves_on_only_until_xds_clients_have_heard_of_its_stop(simulate, has_xds):
+    cluster = simulate(agent(count=1), balancer={"xds": {"port": 18000}} if has_xds else {})
+    process = cluster.process("Worker/1")
+    cluster.command("stop Worker/1 --no-wait")
+    cluster.advance(0.375)
+    assert (process.is_alive, cluster.offered) == (has_xds, [])
+    cluster.advance(0.125)
+    assert not process.is_alive
+
+
 @pytest.mark.parametrize("command", ["stop", "restart"])
 @pytest.mark.parametrize("target", ["group", "main"])
 @pytest.mark.parametrize("finishes", [True, False])

@@ -241,19 +241,21 @@ class WorldIdleness:
     def __init__(self, world: World, on_idle: Callable[[Target, str], None]) -> None:
         self._world = world
         self._on_idle = on_idle
-        self._asked: dict[Target, int] = {}
+        self._asked: dict[Target, tuple[int, float]] = {}
         world.idleness.append(self)
 
     def add(self, key: Target, target: IdlenessTarget) -> None:
-        self._asked[key] = int(target.address.rpartition(":")[2])
+        self._asked[key] = int(target.address.rpartition(":")[2]), self._world.clock.now() + target.delay_s
 
     def remove(self, key: Target) -> None:
         self._asked.pop(key, None)
 
     def check(self) -> None:
-        for key, port in list(self._asked.items()):
+        for key, (port, due_at) in list(self._asked.items()):
             process = self._world.processes.listener(port)
-            if process is None or process.start_ticks not in self._world.busy:
+            if self._world.clock.now() < due_at:
+                self._world.stop_clock_at(due_at)
+            elif process is None or process.start_ticks not in self._world.busy:
                 del self._asked[key]
                 self._on_idle(key, "no request is running")
 

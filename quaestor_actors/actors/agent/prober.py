@@ -277,7 +277,9 @@ def _build_grpc_target(request: WatchMember) -> HealthTarget:
 
 def _build_idleness_target(request: WatchIdleness) -> IdlenessTarget:
     plan, address = request.plan, join_address(request.plan.host_name, request.port)
-    return IdlenessTarget(address=address, service_names=plan.service_names, credentials=_build_credentials(plan))
+    return IdlenessTarget(
+        address=address, service_names=plan.service_names, credentials=_build_credentials(plan), delay_s=request.delay_s
+    )
 
 
 def _build_credentials(plan: ProbePlan) -> Credentials | None:

@@ -34,6 +34,8 @@ from quaestor_actors.core.probe import ProbeKind
 
 PING_BEFORE_DEADLINE_S = 1.0
 PING_TIMEOUT_S = 0.5
+XDS_NEWS_S = 0.5
+"""Within so long, xDS clients have heard that a member is withheld. Until then, their one retry can go to it, too."""
 
 
 class Probes:
@@ -76,7 +78,10 @@ class Probes:
             return ToMember(name, ProcessBecameIdle(member.incarnation, "its successor has the same port"))
         if plan.probe.kind is not ProbeKind.GRPC or not plan.service_names or member.port is None:
             return ToMember(name, ProcessBecameIdle(member.incarnation, "it reports no load", is_observed=False))
-        self._send(WatchIdleness(member_id=name, incarnation=member.incarnation, port=member.port, plan=plan))
+        delay_s = XDS_NEWS_S if self._agent.plan.has_xds else 0.0
+        self._send(
+            WatchIdleness(member_id=name, incarnation=member.incarnation, port=member.port, plan=plan, delay_s=delay_s)
+        )
         return None
 
     def is_current(self, update: HealthUpdate) -> bool:

@@ -60,6 +60,8 @@ class AgentPlan:
     """At most so many get `spec`, during a canary."""
     xds_control_plane: ControlPlaneTarget | None = None
     """For the members' own gRPC clients."""
+    has_xds: bool = False
+    """The balancer serves xDS, even if the members cannot use that."""
     host: str = ""
     release: str = field(default="", compare=False)
     """That of `spec`. A release that changes nothing else about the agent is not sent to its supervisor."""

@@ -74,6 +74,7 @@ class WatchIdleness:
     incarnation: int
     port: int
     plan: ProbePlan
+    delay_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

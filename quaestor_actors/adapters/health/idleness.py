@@ -46,6 +46,8 @@ class IdlenessTarget:
     scope: str = ""
     credentials: Credentials | None = None
     """None for plain text."""
+    delay_s: float = 0.0
+    """For so long, further requests may come, so the server is not asked."""
 
     @property
     def server(self) -> ServerTarget:
@@ -75,6 +77,7 @@ class IdlenessPoller(TargetTasks[Key]):
         self._on_idle(key, detail)
 
     async def _wait_until_idle(self, target: IdlenessTarget) -> str:
+        await asyncio.sleep(target.delay_s)
         started = self._loop.time()
         async with connect(target.server) as channel:
             stub = load_reporting_pb2_grpc.LoadReportingGrpcStub(channel)

@@ -137,7 +137,7 @@ class ChildPlans:
         before, self.spec = self.spec, spec
         plane_before, self._control_plane = self._control_plane, _find_control_plane(spec)
         has_new_settings = common_settings(before) != common_settings(spec)
-        if has_new_settings or plane_before != self._control_plane:
+        if has_new_settings or plane_before != self._control_plane or _has_xds(before) != _has_xds(spec):
             self._update_agents(before.agents, spec.agents)
         else:
             self._update_agents(*list_unshared_agents(before.agents, spec.agents))
@@ -344,6 +344,7 @@ class ChildPlans:
             heartbeat_interval_s=self.spec.heartbeat_interval_s,
             grant_number=0 if agent.floating is None else self.grant_number,
             xds_control_plane=self._control_plane,
+            has_xds=_has_xds(self.spec),
             host=self.spec.host,
             release=last_good.release,
             step_permission=self.step_permissions.get(name, OneOffRunPermission()),
@@ -502,6 +503,10 @@ def _uses_tls(spec: ClusterSpec) -> bool:
     balanced = () if spec.balancer is None else spec.balancer.agents
     has_certificate = spec.balancer is not None and spec.balancer.certificate is not None
     return has_certificate or any(agent.use_tls for agent in (*spec.agents, *balanced))
+
+
+def _has_xds(spec: ClusterSpec) -> bool:
+    return spec.balancer is not None and spec.balancer.xds is not None
 
 
 def _find_control_plane(spec: ClusterSpec) -> ControlPlaneTarget | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
@@ -93,6 +94,14 @@ def test__no_request_running__is_idle_at_once_and_not_asked_again(waiting: Waiti
         assert waiting.expect() == "no request is running"
         assert load.asked == 1
         assert waiting.watch._tasks == {}
+
+
+def test__delay__passes_before_the_server_is_asked(waiting: Waiting) -> None:
+    with TinyServer(report_load=Busy(0)) as server:
+        began = time.monotonic()
+        waiting.add(server.port, "Worker", delay_s=0.3)
+        waiting.expect()
+        assert time.monotonic() - began >= 0.3
 
 
 def test__requests_running__is_idle_after_the_last_one(waiting: Waiting) -> None:
