@@ -72,6 +72,7 @@ def arguments(cluster: Cluster) -> str:
 
 @pytest.mark.long
 @pytest.mark.parametrize("script", SCRIPTS)
+@pytest.mark.before_release
 def test__scripts__deploy_or_go_back(script: str, served: tuple[Cluster, ApiClient]) -> None:
     cluster, api = served
     code, said = deploy(script, cluster, api, f"{script} {{Port}} serve")

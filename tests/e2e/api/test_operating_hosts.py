@@ -54,6 +54,7 @@ def test__members_of_another_host__are_commanded_and_name_the_token(
     assert [(each["cluster_host"], each["state"]) for each in everywhere] == [("a1", "stopped"), ("a2", "stopped")]
 
 
+@pytest.mark.before_release
 def test__configuration__goes_from_host_to_host(two: tuple[list[HostCluster], ApiClient]) -> None:
     hosts, api = two
     for host in hosts:

@@ -113,6 +113,7 @@ def test__any_host__has_the_figures_of_all(hosts: list[tuple[HostCluster, ApiCli
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__location__has_the_weight_that_clients_of_xds_get(tmp_path: Path) -> None:
     with running_shop(tmp_path, service("Search", 1, 20), balancer=f"xds: {{port: {free_port()}}}") as shop:
 

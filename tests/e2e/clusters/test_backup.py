@@ -33,6 +33,7 @@ def succeed(cluster, *arguments):
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__total_loss_of_hosts__tokens_rise_and_records_return(tmp_path: Path):
     def run(name):
         (tmp_path / name).mkdir()

@@ -102,6 +102,7 @@ def test__detach__says_what_it_waits_for__and_returns_when_a_dependency_is_given
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__detach__with_files_that_wait_for_apply__says_so_once(detached: Cluster) -> None:
     (probe := detached.directory / "probe.sh").write_text("true")
     agents = f"""

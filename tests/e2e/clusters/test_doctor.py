@@ -213,6 +213,7 @@ def test__configuration__invalid_or_missing(cluster: Cluster) -> None:
     assert "not found in" in answer.stderr
 
 
+@pytest.mark.before_release
 def test__one_of_several_hosts__checks_its_port_and_cookie(tmp_path: Path) -> None:
     first = make_hosts(tmp_path)[0]
     options = ("-c", str(first.directory), "--host", "a1")

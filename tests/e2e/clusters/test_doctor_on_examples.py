@@ -181,6 +181,7 @@ def test__configuration_of_the_manual(document: Document, tmp_path: Path) -> Non
     run_doctor_on(top, tmp_path, {CLUSTER_FILE: document}, top=top)
 
 
+@pytest.mark.before_release
 def test__servers_of_the_manual__with_tls_on_several_hosts(tmp_path: Path) -> None:
     (top := tmp_path / "project").mkdir()
     authority = Authority(tmp_path)

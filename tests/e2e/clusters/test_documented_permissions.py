@@ -42,6 +42,7 @@ def etcd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[EtcdCluste
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__floating_members_and_every_command(tmp_path: Path, etcd: EtcdCluster) -> None:
     with run_hosts(tmp_path, etcd, names=("a1", "a2"), ttl_s=4, more_agents=AGENTS) as hosts, ExitStack() as stack:
         clients = [stack.enter_context(discovery(host.balancer_port)) for host in hosts.by_name.values()]

@@ -180,6 +180,7 @@ def test__killed_launcher__killed_tree(cluster: Cluster) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__another_cluster_runs__status_names_left_members__and_down_wants_a_name(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -243,6 +244,7 @@ def findings(cluster: Cluster) -> Any:
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__balancer_alone__is_ended_like_a_cluster(cluster: Cluster) -> None:
     cluster.launch("load-balancer", wait_for="balancer")
     name = f"loadbalancer-{cluster.balancer_port}"

@@ -53,6 +53,7 @@ def await_writes(acknowledged: set[str], timeout_s: float = PATIENCE_S) -> None:
 @pytest.mark.long
 @pytest.mark.timeout(200 * len(CASES))
 @pytest.mark.parametrize("is_secured", [True, False] if IS_COMPLETE else [False])
+@pytest.mark.before_release
 def test__power_cut_and_lost_disk__lose_no_acknowledged_write(
     tmp_path: Path, record_property: pytest.RecordProperty, *, is_secured: bool
 ) -> None:

@@ -52,6 +52,7 @@ def test__etcd_without_tls__is_secured_with_its_data(hosts: EtcdHosts) -> None:
 
 
 @pytest.mark.timeout(400)
+@pytest.mark.before_release
 def test__host_whose_etcd_cannot_start__costs_no_majority_and_can_be_removed(hosts: EtcdHosts) -> None:
     hosts.launch_all(["a1"])
     hosts.cut_power("a1")

@@ -95,6 +95,7 @@ CHANGING: list[tuple[tuple[str, ...], str]] = [
 """Verbs that change the cluster and restore it, and a part of their output."""
 
 
+@pytest.mark.before_release
 def test__every_verb__in_a_terminal(cluster: Cluster, window: Tmux, tmp_path: Path) -> None:
     window.start(str(QUAESTOR), "cluster", "-c", str(cluster.directory))
     window.expect(lambda shown: "all 2 members serve" in shown, "all members to serve")

@@ -23,6 +23,7 @@ def run(script: str, *arguments: object) -> tuple[int, str]:
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__scripts__tell_where_a_service_is_and_how_it_is(shared: Cluster) -> None:
     balancer = f"127.0.0.1:{shared.balancer_port}"
     first, second = sorted(f"localhost:{port}" for port in shared.worker_ports)

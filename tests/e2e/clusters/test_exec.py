@@ -44,6 +44,7 @@ def run_shell(cluster: Cluster, name: str, script: str) -> str:
     return done.stdout
 
 
+@pytest.mark.before_release
 def test__command__starts_as_members_do_whatever_the_shell_has(cluster: Cluster) -> None:
     user = "nobody" if os.geteuid() == 0 else None
     write_secret(cluster, "correct-horse")
@@ -105,6 +106,7 @@ def test__exit_codes_pipes_and_refusals(cluster: Cluster) -> None:
     assert subprocess.run(command, input=data, env=cluster.environment, capture_output=True, check=True).stdout == data
 
 
+@pytest.mark.before_release
 def test__command__outlives_new_supervisors_and_the_cluster(cluster: Cluster) -> None:
     cluster.write(format_agent("Web"))
     cluster.launch()
@@ -136,6 +138,7 @@ def test__canary__each_member_has_its_own_settings(cluster: Cluster) -> None:
     assert releases == ["new\n", "old\n", "old\n", "old\n"]
 
 
+@pytest.mark.before_release
 def test__directory_of_another_cluster__is_refused(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -209,6 +212,7 @@ def wait_for_prompt(window: Tmux) -> None:
 
 
 @AS_EACH_USER
+@pytest.mark.before_release
 def test__terminal__keys_size_and_job_control_pass_through(shell: Tmux, tmp_path: Path) -> None:
     enter(shell, "before=$(stty -g)")
     enter(shell, """x sh -c 'echo RE"AD"Y; while read a; do echo "got $a $(stty size)"; done'""", "READY")

@@ -60,7 +60,11 @@ def alike(screen: str) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.long] * (name not in QUICK)) for name in FAILURES]
+    "name",
+    [
+        pytest.param(name, marks=[pytest.mark.long, pytest.mark.before_release] * (name not in QUICK))
+        for name in FAILURES
+    ],
 )
 def test__each_failure__is_explained_by_the_first_command(name: str, folder: Path) -> None:
     if name == "A disk is full" and (reason := why_not()):

@@ -70,7 +70,7 @@ def cut_off(host: Host) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("lose", [power_off, lose_tree, cut_off])
+@pytest.mark.parametrize("lose", [power_off, pytest.param(lose_tree, marks=pytest.mark.before_release), cut_off])
 def test__lost_host__its_member_has_ended_before_another_host_starts_it(
     tmp_path: Path, etcd: EtcdCluster, record_property: Callable[[str, object], None], lose: Callable[[Host], None]
 ) -> None:
@@ -94,6 +94,7 @@ def test__lost_host__its_member_has_ended_before_another_host_starts_it(
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__continued_host__runs_its_member_only_until_the_kill(
     tmp_path: Path, etcd: EtcdCluster, record_property: Callable[[str, object], None]
 ) -> None:

@@ -200,6 +200,7 @@ def test__floating_members__move_with_their_state_and_between_runs(make: Make, t
     assert "is on trial with configuration 2 of a2" in run(first, "hosts drain a2", 5)
 
 
+@pytest.mark.before_release
 def test__api__drains_a_host_without_etcd(make: Make, tmp_path: Path) -> None:
     first, second = hosts = make(2, server())
     port, file = free_port(), first.directory / "quaestor.cluster.config.yml"

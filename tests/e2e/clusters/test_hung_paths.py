@@ -107,6 +107,7 @@ def test__directory_or_program_hangs__only_its_agent_waits_and_recovers(cluster,
     assert len([each for each in cluster.processes() if each.name() == "sleep"]) == len(before)
 
 
+@pytest.mark.before_release
 def test__files_hang_at_the_first_launch__their_agents_follow_later(cluster, mounts, share):
     write(share / "app.env", "PASSWORD=tulip-garden\n")
     write(share / "more.yml", json.dumps({"agents": {"Included": SLEEPER}}))
@@ -155,6 +156,7 @@ def configure_with_api(cluster: Cluster) -> int:
     return port
 
 
+@pytest.mark.before_release
 def test__log_directory_hangs_beyond_sigkill__members_are_kept_and_down_works(cluster, mounts):
     port = configure_with_api(cluster)
     cluster.launch()

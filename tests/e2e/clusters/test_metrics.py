@@ -91,6 +91,7 @@ def test__port_taken_at_the_start__is_an_error_that_names_the_process(cluster: C
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__changed_configuration__starts_moves_and_stops_the_endpoint(cluster: Cluster, port: int) -> None:
     cluster.configure()
     cluster.launch()

@@ -183,6 +183,7 @@ def names_of_rules() -> set[str]:
     return {rule["alert"] for rule in rules} - {"QuaestorCallsLost", "QuaestorBadInput"}
 
 
+@pytest.mark.before_release
 def test__healthy_cluster__wakes_nobody(story: Story, tmp_path: Path) -> None:
     assert story.early == set()
     expect_firing(tmp_path, [Phase(story.healthy, 24 * 60)], set())

@@ -75,6 +75,7 @@ def test__down_with_members__without_a_cluster__stops_each_in_its_way(cluster: C
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_cluster_running", [True, False])
+@pytest.mark.before_release
 def test__stop_for_good__ends_hidden_children_of_all_incarnations_and_of_jobs(
     cluster: Cluster, *, is_cluster_running: bool
 ) -> None:

@@ -126,6 +126,7 @@ def _restore(etcd: EtcdCluster) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__paused_machine__leaves_the_answers_and_returns_with_the_same_processes(tmp_path: Path) -> None:
     with run_etcd(tmp_path) as etcd:
         endpoints = etcd.spec().endpoints

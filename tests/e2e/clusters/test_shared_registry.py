@@ -33,6 +33,7 @@ def wait_keys(etcd: EtcdCluster, expected: list[str]) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__two_clusters__see_each_other_but_not_one_that_lost_its_power(tmp_path: Path, etcd: EtcdCluster) -> None:
     endpoints = etcd.spec().endpoints
     with run_site(tmp_path / "a", "a", endpoints) as a, run_site(tmp_path / "b", "b", endpoints) as b:

@@ -116,6 +116,7 @@ def test__notify__gunicorn_and_redis__serve_with_their_status_as_the_reason(clus
 @pytest.mark.parametrize(
     ("program", "language"), [("haproxy", "haproxy"), (str(NEW_NGINX), "nginx")], ids=["haproxy", "nginx"]
 )
+@pytest.mark.before_release
 def test__proxy_that_follows_dns__reaches_all_members__also_in_a_rolling_restart(
     cluster: Cluster, program: str, language: str
 ) -> None:

@@ -65,6 +65,7 @@ def test__failed_check__exits_1_and_keeps_the_evidence(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__ctrl_c__prints_the_verdict_so_far(tmp_path: Path) -> None:
     output = tmp_path / "err"
     with output.open("wb") as err:

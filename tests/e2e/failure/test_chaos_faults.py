@@ -59,6 +59,7 @@ def test__stolen_port__of_a_member_without_a_fixed_port__is_skipped(tmp_path: Pa
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__configuration_replaced_while_read__only_valid_changes_apply(tmp_path: Path) -> None:
     variants = range(len(ConfigVariant))
     steps = [
@@ -71,6 +72,7 @@ def test__configuration_replaced_while_read__only_valid_changes_apply(tmp_path: 
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__clock_is_set__members_restart_and_commands_work(tmp_path: Path) -> None:
     # One seed sets the clock back, the other one forward.
     steps = [

@@ -16,6 +16,7 @@ PAGE = ROOT / "examples" / "node" / "README.md"
 
 @pytest.mark.long
 @pytest.mark.skipif(shutil.which("npm") is None, reason="no Node.js with npm")
+@pytest.mark.before_release
 def test__page__leads_to_a_balanced_service_that_survives_a_kill(reader: Shell, tmp_path: Path) -> None:
     # The reader has quaestor already. test_worker_pool.py installs it.
     given = {"python3 -m venv .venv && . .venv/bin/activate": "true", "pip install": "true"}

@@ -112,6 +112,7 @@ def test__pool__keeps_its_processes_and_requests_through_an_upgrade__and_returns
         assert "hello world" in type_in(reader, REQUEST)
 
 
+@pytest.mark.before_release
 def test__production__upgrade_fails_no_request__and_reboot_cuts_no_task(machine):
     user = read_sections(PRODUCTION, "Install quaestor, and make a user")
     follow_on(machine, user + read_sections(RECIPES, "The web stack") + read_sections(PRODUCTION, "Start at boot"))

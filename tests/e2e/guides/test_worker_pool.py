@@ -80,24 +80,23 @@ def test__guide__makes_a_pool_of_a_plain_server__for_http_and_for_grpc(empty, ch
     assert (answers.count("hello world"), len(set(re.findall(r"process (\d+)", answers)))) == (6, 2)
     type_in(empty, "quaestor doctor")
     follow_sections("Stop it")
-    install_from_the_other_sources(empty, checkout)
 
 
-def install_from_the_other_sources(reader: Shell, checkout: Path) -> None:
-    """Replace the package in each way, while its dependencies stay, and run the sample."""
+@pytest.mark.before_release
+def test__other_sources__give_a_package_that_runs_the_sample(empty: Shell, checkout: Path) -> None:
     from_git, *others = re.findall(r"(?m)^\| [a-z ]+ \| `(pip .*)` \|$", INSTALL)
     assert (from_git, len(others)) == ("pip install git+URL", 2)
-    type_in(reader, "mkdir ../sample && cd ../sample")
+    type_in(empty, "python3 -m venv venv && . venv/bin/activate")
     for way in others:
-        type_in(reader, "pip uninstall -qy quaestor-actors")
-        type_in(reader, replaced(way, {"CHECKOUT": str(checkout)}))
-        assert str(checkout) not in type_in(reader, "python -c 'import quaestor_actors as q; print(q.__file__)'")
+        type_in(empty, "pip uninstall -qy quaestor-actors")
+        type_in(empty, replaced(way, {"CHECKOUT": str(checkout)}))
+        assert str(checkout) not in type_in(empty, "python -c 'import quaestor_actors as q; print(q.__file__)'")
     with sample_ports():
-        outputs = [type_in(reader, f"quaestor {each}") for each in ("cluster --detach", "status", "down")]
+        outputs = [type_in(empty, f"quaestor {each}") for each in ("cluster --detach", "status", "down")]
     assert "cluster hello-world: 4/4 members serving" in "".join(outputs)
     # A whole minute of faults proves no more about the installation.
     (chaos,) = re.findall(r"`(quaestor chaos --minutes) 1`", INSTALL)
-    type_in(reader, f"{chaos} 0.1")
+    type_in(empty, f"{chaos} 0.1")
 
 
 def test__install__lists_every_extra() -> None:

@@ -79,6 +79,7 @@ def test__queue__shows_its_waiting_and_lost_calls__and_the_return_of_its_members
             os.kill(balancer, signal.SIGCONT)
 
 
+@pytest.mark.before_release
 def test__service_at_rest__is_not_marked_as_down__until_its_members_are_stopped(browser, tmp_path):
     agent = failing_agent("Cart", tmp_path, keys="minProcessCount: 0")
     with (

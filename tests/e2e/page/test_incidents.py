@@ -66,6 +66,7 @@ def test__crash_loop(shop, follow_alert):
         expect_line(page, "#log p", "ConnectionRefusedError: smtp.internal:587")
 
 
+@pytest.mark.before_release
 def test__bad_deploy(shop, follow_alert):
     shop.edit("{Port} 10", "{Port} many")
     assert shop.apis[1].post("/v1/apply", wait=60).status == 424
@@ -76,6 +77,7 @@ def test__bad_deploy(shop, follow_alert):
         expect_line(page, "#merged-log p", re.compile(r"Checkout/1@a2.*shop_worker\.py.*line \d+"))
 
 
+@pytest.mark.before_release
 def test__failed_job(shop, follow_alert):
     (shop.directory / "Backup.fails").write_text("pg_dump: error: No space left on device\n")
     shop.apis[0].post("/v1/run-now", select="Backup@a2")

@@ -12,6 +12,7 @@ from testbed.shop import job, running_shop, sleepers
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.before_release
 def test__job__shows_its_schedule_and_runs_and_is_run_and_paused(browser, tmp_path):
     agents = sleepers(2) + job("Backup", tmp_path, schedule="30 2 29 2 *")
     with running_shop(tmp_path, agents) as shop, opened(browser, shop.url) as page:

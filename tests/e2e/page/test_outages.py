@@ -23,6 +23,7 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "hung"])
+@pytest.mark.before_release
 def test__api_is_away__the_last_state_stays_and_the_log_misses_nothing(
     browser: Browser, shop: Shop, number: signal.Signals
 ) -> None:
@@ -55,6 +56,7 @@ def test__root_hangs__members_are_unknown_until_it_answers(browser: Browser, sho
         expect(page.locator("#verdict")).to_have_text("All 2 members are serving")
 
 
+@pytest.mark.before_release
 def test__host_is_lost__its_members_are_unknown_and_the_others_live(browser: Browser, tmp_path: Path) -> None:
     with running_shop(tmp_path, program("Mailer", 1, tmp_path), hosts=2) as shop, opened(browser, shop.url) as page:
         other = shop.hosts[1]

@@ -117,6 +117,7 @@ def test__restore__in_place__readers_follow_and_other_groups_keep_their_values(g
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__restore__killed__nobody_leads_or_writes_meanwhile_and_it_can_be_repeated(groups: Groups, tmp_path: Path):
     file = tmp_path / "shop.backup"
     write_stock(file, 10_000)
@@ -155,6 +156,7 @@ def test__restore__the_leaders_work_does_not_end__changes_nothing(groups: Groups
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__backup__moves_from_an_external_etcd_to_three_machines_and_to_one(hosts: PeerHosts, tmp_path, monkeypatch):
     file = tmp_path / "shop.backup"
     with run_etcd(tmp_path) as etcd, run_groups(tmp_path / "first") as first:

@@ -89,6 +89,7 @@ def test__the_daemon_hangs__its_leader_steps_down_before_a_member_elsewhere_lead
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__the_daemon_keeps_crashing__a_member_elsewhere_leads(groups: Groups) -> None:
     with run_etcd(groups.folder.parent) as etcd, run_groups(groups.folder.with_name("elsewhere")) as elsewhere:
         address = [node.address for node in etcd.nodes]

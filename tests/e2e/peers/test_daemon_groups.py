@@ -101,6 +101,7 @@ time_t time(time_t *now) {
 
 @pytest.mark.long
 @pytest.mark.skipif(shutil.which("gcc") is None, reason="there is no C compiler")
+@pytest.mark.before_release
 def test__the_wall_clock_is_set_by_a_day_and_back__the_leader_goes_on(
     groups: Groups, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

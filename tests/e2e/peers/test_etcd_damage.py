@@ -35,6 +35,7 @@ def damage(data: Path, scratch: Path) -> None:
     shutil.copy(scratch / "data" / "member" / "snap" / "db", data / "member" / "snap" / "db")
 
 
+@pytest.mark.before_release
 def test__data_of_a_host_are_damaged__it_begins_anew_with_those_of_the_others(hosts: PeerHosts, tmp_path: Path) -> None:
     first, _, _ = hosts.start()
     first.ask("cluster.state('stock').write('apple', 5)")

@@ -77,6 +77,7 @@ def test__hosts_that_fail_in_every_way__lose_no_write_and_show_no_wrong_value(
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__host_without_a_majority__says_why_and_goes_on_with_its_memory(hosts: PeerHosts) -> None:
     cut_off, other, _ = hosts.start(lease_s=2)
     assert "error" not in other.ask("cluster.state('stock').write('apple', 1)")

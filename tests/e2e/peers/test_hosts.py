@@ -60,6 +60,7 @@ def test__machine_of_the_leader__is_lost_and_comes_back(hosts: PeerHosts) -> Non
     assert answer(back, READ) == 2
 
 
+@pytest.mark.before_release
 def test__peers_daemon_is_killed__its_etcd_and_the_leader_go_on(hosts: PeerHosts) -> None:
     members = hosts.start()
     leader = leader_of(members)
@@ -94,6 +95,7 @@ def test__two_machines_with_new_disks__wait_until_an_operator_has_the_third_go_o
         assert answer(member, READ) in {2, 3}
 
 
+@pytest.mark.before_release
 def test__firewall_between_the_etcds__is_named_with_the_port(hosts: PeerHosts) -> None:
     for host in hosts:
         host.block_port(17170)

@@ -84,6 +84,7 @@ def test__port_that_another_program_has__is_refused(groups: Groups, cookie: Path
         (["127.0.0.1", "127.0.0.1:7170"], "hosts has 127.0.0.1:7170 twice"),
     ],
 )
+@pytest.mark.before_release
 def test__hosts_without_this_machine__are_refused(
     groups: Groups, cookie: Path, hosts: list[str], reason: str
 ) -> None:  # fmt: skip

@@ -39,6 +39,7 @@ def answer(member: MemberProcess, question: str) -> object:
     return wait_until(lambda: member.ask(question).get("answer"), what=question)
 
 
+@pytest.mark.before_release
 def test__machine_that_is_replaced__gives_its_place_to_the_new_one(four: PeerHosts) -> None:
     before, after = four.addresses[:3], [*four.addresses[:2], four.addresses[3]]
     members = [host.begin(hosts=before) for host in four[:3]]

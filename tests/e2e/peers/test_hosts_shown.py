@@ -27,6 +27,7 @@ def read_changes(host: PeerHost, other: PeerHost) -> list[str]:
     return [each["after"] for each in events if each["subject"] == f"host at {other.address}:7170"]
 
 
+@pytest.mark.before_release
 def test__hosts_that_are_missing__are_named_with_the_consequence(
     hosts: PeerHosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -18,6 +18,7 @@ ASK = (
 )
 
 
+@pytest.mark.before_release
 def test__message_whose_network_fails__is_handled_once_and_answered_later(hosts: PeerHosts) -> None:
     first, second, _ = hosts.start(lease_s=20)
     assert "error" not in second.ask(HANDLER)

@@ -93,6 +93,7 @@ def agree(services: list[Service]) -> str:
     return next(iter(leader), "")
 
 
+@pytest.mark.before_release
 def test__the_example_files_on_three_machines__one_leads_and_another_one_after_its_machine(
     hosts: PeerHosts, start: Start
 ) -> None:

@@ -251,6 +251,7 @@ def owners_of(members: Iterable[Member], service: str) -> dict[str, set[int]]:
     return owners
 
 
+@pytest.mark.before_release
 def test__affinity__keeps_each_key_at_one_member_whatever_the_weights(world: World, monkeypatch) -> None:
     members = world.start_members(3, run_sdk_member)
     world.start_balancer(affinity_key="user")
@@ -299,6 +300,7 @@ def test__go__accepts_the_policy_and_its_retries(world: World, run: Callable[[],
     assert len(member.keys) == 3
 
 
+@pytest.mark.before_release
 def test__same_host_first__spills_over_while_the_member_there_is_full_or_fails(world: World) -> None:
     if reason := namespaces.why_not():
         pytest.skip(reason)

@@ -50,6 +50,7 @@ def has_ipv6() -> bool:
         ("two names, tls", "envoy"),
     ],
 )
+@pytest.mark.before_release
 def test__running_client__follows_the_second_balancer(form: str, languages: str, tmp_path: Path) -> None:
     if form == "ipv6" and not has_ipv6():
         pytest.skip("no IPv6 here")

@@ -61,6 +61,7 @@ def outcomes(folder: Path, text: str) -> dict[str, int]:
 @pytest.mark.parametrize(
     ("example", "text", "expected"), [(0, RANKING, {"passed": 7, "skipped": 3}), (1, HARDER, {"passed": 10})]
 )
+@pytest.mark.before_release
 def test__ranking__keeps_the_contract(package: Path, example: int, text: str, expected: dict[str, int]) -> None:
     (package / "rankings.py").write_text(RANKINGS[example])
     assert outcomes(package.parent, text.replace("max_examples=1000", "max_examples=20")) == expected

@@ -45,6 +45,7 @@ def ports_of_connections(channel: Any) -> set[int]:
     return {location.port for location in connections_of(channel)._active}
 
 
+@pytest.mark.long
 def test__proxy_in_the_environment__is_ignored(
     make_field: Any, open_channel: Open, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -122,6 +123,7 @@ def test__generated_stubs_and_processes_killed_by_sigkill__the_client_goes_on(
     assert len(list(answers)) == 1
 
 
+@pytest.mark.long
 def test__worker_that_refuses__another_is_asked_and_the_connection_closed(make_field: Any, open_channel: Open) -> None:
     field = make_field(workers=2)
     refusing, willing = field.workers
@@ -145,6 +147,7 @@ def test__worker_that_refuses__another_is_asked_and_the_connection_closed(make_f
     assert connections_of(channel)._retired == []
 
 
+@pytest.mark.long
 def test__every_worker_refuses__tries_are_limited(make_field: Any, open_channel: Open) -> None:
     field = make_field(workers=2)
     for worker in field.workers:
@@ -200,6 +203,7 @@ def test__worker_stops_between_messages__the_stream_ends_there(make_field: Any, 
     assert sum(b"hold" in one.requests for one in field.workers) == 0
 
 
+@pytest.mark.long
 def test__only_worker_comes_back_on_its_port__the_next_call_reaches_it(make_field: Any, open_channel: Open) -> None:
     field = make_field(workers=0)
     port = free_port()
@@ -215,6 +219,7 @@ def test__only_worker_comes_back_on_its_port__the_next_call_reaches_it(make_fiel
     assert successor.requests == [b"b"]
 
 
+@pytest.mark.long
 def test__no_location_offers_the_service__failed_call_of_its_kind(make_field: Any, open_channel: Open) -> None:
     channel = open_channel(make_field(workers=0).addresses)
     with pytest.raises(NoLocationError):
@@ -224,6 +229,7 @@ def test__no_location_offers_the_service__failed_call_of_its_kind(make_field: An
     assert caught.value.code() is grpc.StatusCode.UNAVAILABLE
 
 
+@pytest.mark.long
 def test__connection_that_has_gone_silent__costs_one_call_and_is_replaced(make_field: Any, open_channel: Open) -> None:
     """After a host's return, TCP may retry an old connection only half a minute later."""
     field = make_field(workers=1)
@@ -241,6 +247,7 @@ def test__connection_that_has_gone_silent__costs_one_call_and_is_replaced(make_f
         assert unary(b"c", timeout=DEADLINE_S) == field.workers[0].answer("c")
 
 
+@pytest.mark.long
 def test__deadline__covers_all_tries_and_the_discovery(make_field: Any, open_channel: Open) -> None:
     field = make_field(workers=1)
     unary = open_channel(field.addresses).unary_unary("/Echo/UnaryUnary")

@@ -186,6 +186,7 @@ def answers(balancers: Any) -> bool:
         return False
 
 
+@pytest.mark.long
 def test__balancer_hangs__costs_one_timeout_and_is_paused(
     make_field: Any, open_balancers: Any, hung_address: str
 ) -> None:
@@ -196,6 +197,7 @@ def test__balancer_hangs__costs_one_timeout_and_is_paused(
     assert answered(field) == [4]
 
 
+@pytest.mark.long
 def test__no_balancer_answers__error_names_each_with_its_reason(open_balancers: Any, hung_address: str) -> None:
     gone_address = f"127.0.0.1:{free_port()}"
     balancers = open_balancers([gone_address, hung_address], timeout_s=1)
@@ -218,6 +220,7 @@ def test__caller_s_timeout_passes__has_its_own_error(open_balancers: Any, hung_a
         balancers.discover("Worker", timeout_s=0.0)
 
 
+@pytest.mark.long
 def test__invalid_request__is_refused_and_pauses_no_balancer(make_field: Any, open_balancers: Any) -> None:
     field = make_field(workers=1, balancers=2)
     balancers = open_balancers(field.addresses)

@@ -67,6 +67,7 @@ def test__followed_balancer_ends__another_one_tells_of_new_locations(make_field,
     wait_until(lambda: channel.call() == new.port, what="a call at the new location")
 
 
+@pytest.mark.long
 def test__wait_for_ready__waits_for_a_balancer_and_then_for_a_location(make_field, connect):
     field, port = make_field(workers=0, balancers=0), free_port()
     channel = connect([f"127.0.0.1:{port}"], max_tries=1)
@@ -85,6 +86,7 @@ def test__wait_for_ready__waits_for_a_balancer_and_then_for_a_location(make_fiel
     assert waiting.result() == worker.answer("a")
 
 
+@pytest.mark.long
 def test__wait_for_ready__tries_without_a_connection_do_not_count(make_field, connect):
     field, port = make_field(workers=0), free_port()
     worker = field.start_worker(port)

@@ -137,6 +137,7 @@ def test__call_that_waits__can_be_cancelled__ends_at_its_deadline__or_goes_to_a_
     assert (patient.result(), worker.requests) == (worker.answer("b"), [b"b"])
 
 
+@pytest.mark.long
 def test__call_that_runs_for_long__keeps_its_slot(make_pool, connect):
     field = make_pool(workers=1)
     (held,) = fill(field, connect(field.addresses))

@@ -143,6 +143,7 @@ def test__synchronous_server__refuses_after_missed_deadlines__so_that_channels_k
 
 
 @pytest.mark.parametrize("method", ["on_loop", "on_thread"])
+@pytest.mark.long
 def test__asyncio_server__refuses_too(method):
     work = SlowWork()
 

@@ -121,6 +121,7 @@ def test__etcd_without_an_answer(cluster: Cluster, server: Webhook, etcd: EtcdCl
     assert told(server, "etcd_away", "resolve")["summary"].startswith("shop: resolved after ")
 
 
+@pytest.mark.before_release
 def test__etcd_that_is_nearly_full(cluster: Cluster, server: Webhook, etcd: EtcdCluster) -> None:
     etcd.expect_ready()
     # The quota limits the file, which has free pages beside those in use.
@@ -143,6 +144,7 @@ def test__refused_alert__arrives_shorter__and_is_repeated(cluster: Cluster, chat
     assert "in a shorter form" in cluster.run("events", "notifier").stdout
 
 
+@pytest.mark.before_release
 def test__repaired_members(cluster: Cluster, server: Webhook) -> None:
     (cluster.directory / "repaired").touch()
     assert cluster.run("start", "Limited").returncode == 0

@@ -77,6 +77,7 @@ def silenced(host: HostCluster) -> list[str]:
     return [each["target"] for each in json.loads(answer.stdout)["silences"]]
 
 
+@pytest.mark.before_release
 def test__lost_host__is_told_by_the_first_of_the_others_when_its_silence_has_ended(tmp_path: Path) -> None:
     with webhook() as server:
         notify = f"notify: {{ops: {{webhook: {{url: '{server.url}'}}, unhealthySeconds: 3}}}}"

@@ -62,6 +62,7 @@ def status(folder: Path) -> tuple[int, str]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("damages", [DAMAGES[:1], DAMAGES[1:]])
+@pytest.mark.before_release
 def test__folder_of_a_running_cluster__is_restored(tmp_path: Path, damages: Sequence[Callable[[Path], object]]) -> None:
     run = tmp_path / "run"
     with launched(tmp_path, SMALL) as launcher:
@@ -104,6 +105,7 @@ def test__second_launcher__is_refused_before_the_folder_is_restored(tmp_path: Pa
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__killed_launcher_and_a_removed_folder__the_next_one_takes_over(tmp_path: Path) -> None:
     with launched(tmp_path, SMALL) as launcher:
         launcher.expect("all 1 members serve")
