@@ -24,6 +24,8 @@ from quaestor_actors.adapters.machine.package_version import VERSION
 
 URL = "https://git.example/team/quaestor"
 
+pytestmark = [pytest.mark.long, pytest.mark.before_release]
+
 
 @pytest.fixture(scope="module")
 def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
@@ -74,8 +76,6 @@ def launcher(installed: Path, tmp_path: Path) -> Iterator[subprocess.Popen[str]]
             process.wait(30)
 
 
-@pytest.mark.long
-@pytest.mark.before_release
 def test__sdist_and_wheel__have_the_same_page_with_absolute_links(dist: Path) -> None:
     name = f"quaestor_actors-{VERSION}"
     with tarfile.open(dist / f"{name}.tar.gz") as sdist, zipfile.ZipFile(next(dist.glob("*.whl"))) as wheel:
@@ -87,7 +87,6 @@ def test__sdist_and_wheel__have_the_same_page_with_absolute_links(dist: Path) ->
     assert f"]({URL}/blob/v{VERSION}/docs/" in metadata
 
 
-@pytest.mark.long
 def test__installed_package__is_the_wheel_s(installed: Path, tmp_path: Path) -> None:
     program = "import quaestor_actors; print(quaestor_actors.__file__)"
     answer = subprocess.run(
@@ -96,7 +95,6 @@ def test__installed_package__is_the_wheel_s(installed: Path, tmp_path: Path) -> 
     assert Path(answer.stdout.strip()).is_relative_to(installed.parent)
 
 
-@pytest.mark.long
 def test__installed_wheel__has_every_file_of_the_page(installed: Path) -> None:
     page = next(installed.parent.glob("lib/python*/site-packages/quaestor_actors/web/page"))
     assert {each.name for each in page.iterdir()} == {
@@ -104,7 +102,6 @@ def test__installed_wheel__has_every_file_of_the_page(installed: Path) -> None:
     }
 
 
-@pytest.mark.long
 def test__installed_wheel__runs_the_sample(launcher: subprocess.Popen[str]) -> None:
     with discovery(BALANCER_PORT) as client:
 

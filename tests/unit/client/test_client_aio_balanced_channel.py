@@ -127,6 +127,7 @@ def test__generated_stubs_and_processes_killed_by_sigkill__the_client_goes_on(ma
     run(field.addresses, story)
 
 
+@pytest.mark.long
 def test__worker_that_refuses__another_is_asked(make_field: Any) -> None:
     field = make_field(workers=2)
     refusing, willing = field.workers
@@ -144,6 +145,7 @@ def test__worker_that_refuses__another_is_asked(make_field: Any) -> None:
     run(field.addresses, story)
 
 
+@pytest.mark.long
 def test__location_that_failed__the_next_calls_avoid_it(make_field: Any) -> None:
     field = make_field(workers=2)
     refusing, willing = field.workers
@@ -160,6 +162,7 @@ def test__location_that_failed__the_next_calls_avoid_it(make_field: Any) -> None
     run(field.addresses, story)
 
 
+@pytest.mark.long
 def test__tries__are_limited_and_only_for_calls_that_allow_them(make_field: Any) -> None:
     field = make_field(workers=2)
     for worker in field.workers:
@@ -187,6 +190,7 @@ def test__tries__are_limited_and_only_for_calls_that_allow_them(make_field: Any)
     run(field.addresses, story)
 
 
+@pytest.mark.long
 def test__another_status_than_unavailable__is_the_answer(make_field: Any) -> None:
     field = make_field(workers=2)
 
@@ -201,6 +205,7 @@ def test__another_status_than_unavailable__is_the_answer(make_field: Any) -> Non
     assert sum(len(worker.requests) for worker in field.workers) == 2
 
 
+@pytest.mark.long
 def test__no_location_offers_the_service__failed_call_of_its_kind(make_field: Any) -> None:
     async def story(open_channel: Any) -> None:
         channel = open_channel()
@@ -245,6 +250,7 @@ def test__stick__one_location_until_it_fails(make_field: Any) -> None:
     run(field.addresses, story)
 
 
+@pytest.mark.long
 def test__only_worker_comes_back_on_its_port__the_next_call_reaches_it(make_field: Any) -> None:
     field = make_field(workers=0)
     port = free_port()

@@ -134,6 +134,7 @@ def test__locations_to_avoid__only_if_there_are_no_others(make_field: Any, open_
     assert balancers.pick("Worker", avoid={one, two}) in {one, two}
 
 
+@pytest.mark.long
 def test__balancer_killed__the_other_answers_and_later_its_successor(make_field: Any, open_balancers: Any) -> None:
     field = make_field(workers=1)
     port = free_port()

@@ -60,7 +60,8 @@ def test__call_of_another_process_on_this_host__counts_as_load(make_field, conne
             other.kill()
 
 
-@pytest.mark.parametrize("is_stock", [True, pytest.param(False, marks=pytest.mark.long)], ids=["stock", "load reports"])
+@pytest.mark.parametrize("is_stock", [True, False], ids=["stock", "load reports"])
+@pytest.mark.long
 def test__member_that_fails__is_ejected_for_all_clients_and_comes_back(make_field, connect, is_stock):
     field = make_field(workers=3, is_stock=is_stock)
     broken = field.workers[0]

@@ -29,6 +29,7 @@ def test__no_balancer_answers__calls_use_the_last_locations(make_field, connect,
     assert {channel.call(timeout=4) for _ in range(4)} == {field.workers[0].port}
 
 
+@pytest.mark.long
 def test__channel_at_rest__has_no_thread_and_still_knows_the_last_locations(make_field, connect, monkeypatch):
     monkeypatch.setattr(service_watch, "IDLE_TIMEOUT_S", 0.1)
     field = make_field(workers=1)

@@ -175,7 +175,7 @@ class Stage(grpc.GenericRpcHandler):
         return make(play.serve if play.story.streams_responses else answer)
 
 
-@pytest.fixture(params=[False, True], ids=["no queue", "queue"])
+@pytest.fixture(params=[pytest.param(False, marks=pytest.mark.long), True], ids=["no queue", "queue"])
 def field(request, make_field):
     """With a queue it has a single slot, so a story that keeps that blocks the next."""
     field = make_field(workers=1, is_stock=True, has_queue=request.param, request_capacity=1)

@@ -23,6 +23,8 @@ from quaestor_actors.worker.server import DEFAULT_REQUEST_THREADS, MAX_HEALTH_WA
 
 Status = health_pb2.HealthCheckResponse.ServingStatus
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def worker() -> Iterator[SampleWorker]:
