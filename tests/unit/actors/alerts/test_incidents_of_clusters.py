@@ -82,6 +82,7 @@ def cluster(
     found.write(agents, cluster_extra=f"notify: {json.dumps(receivers)}")
     try:
         found.launch(wait_for=None)
+        wait_until(lambda: found.run("status", "-o", "json").returncode == 0, PATIENCE_S, "the cluster")
         yield found
     finally:
         found.clean_up()
@@ -146,10 +147,11 @@ def test__refused_alert__arrives_shorter__and_is_repeated(cluster: Cluster, chat
 
 @pytest.mark.before_release
 def test__repaired_members(cluster: Cluster, server: Webhook) -> None:
+    begins = {kind: told(server, kind) for kind in ("unhealthy", "given_up")}
     (cluster.directory / "repaired").touch()
     assert cluster.run("start", "Limited").returncode == 0
-    for kind in ("unhealthy", "given_up"):
-        begin, end = told(server, kind), told(server, kind, "resolve")
+    for kind, begin in begins.items():
+        end = told(server, kind, "resolve")
         assert (end["id"], end["since"], end["output"]) == (begin["id"], begin["since"], "")
     # A message arrives before the event.
     wait_until(
