@@ -42,13 +42,18 @@ def test__member_ignores_sigterm_and_has_children__all_are_killed_at_the_deadlin
     ]
 
 
-@pytest.mark.parametrize("has_xds", [False, True])
-def test__idle_member__serves_on_only_until_xds_clients_have_heard_of_its_stop(simulate, has_xds):
-    cluster = simulate(agent(count=1), balancer={"xds": {"port": 18000}} if has_xds else {})
+@pytest.mark.parametrize(
+    ("has_xds", "stopped", "serves_on", "offered"),
+    [(True, "Worker/1", True, 1), (False, "Worker/1", False, 1), (True, "Worker", False, 0)],
+)
+def test__idle_member_beside_another__serves_on_until_xds_clients_have_heard_of_its_stop(
+    simulate, has_xds, stopped, serves_on, offered
+):
+    cluster = simulate(agent(count=2), balancer={"xds": {"port": 18000}} if has_xds else {})
     process = cluster.process("Worker/1")
-    cluster.command("stop Worker/1 --no-wait")
+    cluster.command(f"stop {stopped} --no-wait")
     cluster.advance(0.375)
-    assert (process.is_alive, cluster.offered) == (has_xds, [])
+    assert (process.is_alive, len(cluster.offered)) == (serves_on, offered)
     cluster.advance(0.125)
     assert not process.is_alive
 

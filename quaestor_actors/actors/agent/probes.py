@@ -31,6 +31,7 @@ from quaestor_actors.core.member.state import (
 )
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind
+from quaestor_actors.core.states import MemberState
 
 PING_BEFORE_DEADLINE_S = 1.0
 PING_TIMEOUT_S = 0.5
@@ -78,7 +79,9 @@ class Probes:
             return ToMember(name, ProcessBecameIdle(member.incarnation, "its successor has the same port"))
         if plan.probe.kind is not ProbeKind.GRPC or not plan.service_names or member.port is None:
             return ToMember(name, ProcessBecameIdle(member.incarnation, "it reports no load", is_observed=False))
-        delay_s = XDS_NEWS_S if self._agent.plan.has_xds else 0.0
+        # Without another process that serves, the delay would only make the outage longer.
+        is_delayed = self._agent.plan.has_xds and any(each.state is MemberState.SERVING for each in state.all_processes)
+        delay_s = XDS_NEWS_S if is_delayed else 0.0
         self._send(
             WatchIdleness(member_id=name, incarnation=member.incarnation, port=member.port, plan=plan, delay_s=delay_s)
         )
