@@ -17,10 +17,11 @@ from quaestor_actors.client.choice import Member
 from quaestor_actors.client.errors import BalancersUnavailableError, OverrunError, QueueError
 from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, CallTries
 from quaestor_actors.client.routing import BaseRouter, Waits
-from quaestor_actors.client.service_watch import WatchState
+from quaestor_actors.client.service_watch import Watches, WatchState
 from quaestor_actors.client.ticket import Ticket
 from quaestor_actors.client.waiting import Wait, block, wait_for_future, wait_on_loop
-from quaestor_actors.core.balancing.call_result import End
+from quaestor_actors.core.balancing.call_result import ANSWERS, End
+from quaestor_actors.util.recent_durations import RecentDurations
 
 _NO_QUEUE = "the service has none; check its name, and set `queue: true` for it in loadBalancerConfig.services"
 
@@ -32,6 +33,10 @@ class Loan(NamedTuple):
 
 class Lender(BaseRouter):
     """Of one service. A call takes the path `begin`, `lend`, `take_back`, and repeats the last two for each try."""
+
+    def __init__(self, service: str, watches: Watches) -> None:
+        super().__init__(service, watches)
+        self._durations = RecentDurations()
 
     def begin(
         self, wait_s: float | None, *, method: str = "", caller: str = "", request_id: str = "", size: int | None = None
@@ -69,8 +74,23 @@ class Lender(BaseRouter):
         """All calls avoid a member for a moment that was not reached."""
         if end is End.UNREACHED:
             self._preference.avoid(loan.member.location, time.monotonic())
+        if end in ANSWERS and loan.ticket.used_at is not None:
+            self._durations.record(time.monotonic() - loan.ticket.used_at)
         self.watch.end_call(loan.member, has_failed=None, lag=None, now=time.monotonic())
         self.watch.slots.leave(loan.ticket, end, is_repeated=is_repeated)
+
+    def count(self, tries: CallTries, end: End) -> None:
+        """Have a call counted that has ended without a place in the queue, also if no other call follows."""
+        with self.watch.lock:
+            self.watch.slots.report(tries, end)
+            self.watch.slots.link.start()
+
+    def estimate_wait_s(self) -> float:
+        """Return how long a new call would wait, by this lender's calls. The oldest also shows those of others."""
+        with self.watch.lock:
+            waiting, oldest_s = self.watch.slots.measure_waiting(time.monotonic())
+            slots = sum(each.capacity for each in self.watch.picker.members)
+        return max(oldest_s, waiting * self._durations.mean_s / max(1, slots))
 
     def _find_slot(self, tries: CallTries, *, is_background: bool) -> Waits[Loan]:
         try:

@@ -264,9 +264,9 @@ class QueueLink:
         self.send(SlotRequest())
 
     def _go_on(self, *, is_resumed: bool = True) -> None:
-        """While there are calls, follow the right balancer or do without, and plan the next tick."""
+        """While there are calls or uncounted results, follow the right balancer or do without, and plan a tick."""
         self._ticks += 1
-        if not any(self._calls.count_calls()) or self._balancers.closed.is_set():
+        if not (any(self._calls.count_calls()) or self._unheard) or self._balancers.closed.is_set():
             self._loop, self.outage_since = None, math.inf
             return
         self._loop = self._balancers.loop or get_timers()

@@ -98,6 +98,8 @@ class CallTries:
         self.size = size
         self.limits_work = limits_work
         """False if the deadline ends only the wait for a slot."""
+        self.patience_s = self.left_s = 0.0
+        """How long a gateway's caller says that it waits, and the age at which it has left unanswered; or 0."""
         self.sent, self.worked_s, self.last_address = 0, 0.0, ""
         """How many of its ended tries have used a slot, their time at members, and the member of the last one."""
         self.is_uncounted = False

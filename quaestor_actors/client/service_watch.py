@@ -135,7 +135,8 @@ class ServiceWatch:
         """The number of the one that answered most recently."""
         self._version = ""
         """That of the list of members. A balancer answers a request without one at once."""
-        self._is_cut_off = False
+        self.is_cut_off = self.is_resting = False
+        """As a balancer has last said, in `PollServiceResponse`."""
         self._poll_unsupported_until = -math.inf
         self._call_failed_at = -math.inf
         self._quick_report_at = math.inf
@@ -235,7 +236,7 @@ class ServiceWatch:
             channel.close()
         failover = watches.begin_failover(None)
         last, survey = self._last_balancer, self._survey
-        survey.refresh(watches.addresses, is_cut_off=self._is_cut_off, now=time.monotonic())
+        survey.refresh(watches.addresses, is_cut_off=self.is_cut_off, now=time.monotonic())
         passed_over = {number for number, each in enumerate(watches.addresses) if each in survey.passed_over}
         if last in passed_over:
             last = None
@@ -294,7 +295,7 @@ class ServiceWatch:
             self._discover(number, stub, timeout_s)
             return
         answer = call.result()
-        self._version, self._is_cut_off = answer.version, answer.is_cut_off
+        self._version, self.is_cut_off, self.is_resting = answer.version, answer.is_cut_off, answer.is_resting
         self._watches.rotation.record_success(number)
         self._publish(answer)
         if answer.version == version and time.monotonic() < began + MIN_LONG_POLL_S / 2:

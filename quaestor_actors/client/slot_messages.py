@@ -13,6 +13,7 @@ from quaestor_actors.core.balancing.call_result import End
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
 
 _MAX_UINT32 = 2**32 - 1
+_CALLERS_FAULTS = End.REJECTED, End.INVALID
 _WIRE_ENDS = {
     End.ANSWERED: SlotRequest.ANSWERED,
     End.REJECTED: SlotRequest.ANSWERED,
@@ -25,6 +26,7 @@ _WIRE_ENDS = {
     End.WITHDRAWN: SlotRequest.UNUSED,
     End.EXPIRED_WAITING: SlotRequest.UNUSED,
     End.UNREACHED: SlotRequest.UNUSED,
+    End.INVALID: SlotRequest.UNUSED,
 }
 
 
@@ -41,7 +43,7 @@ def describe_ticket(ticket: Ticket, now: float) -> SlotRequest:
     timeout_ms = (ticket.deadline - tries.began_at) * 1000
     request.call, request.place = ticket.number, ticket.turn.since
     request.timeout_ms = math.ceil(timeout_ms) if timeout_ms < _MAX_UINT32 and tries.limits_work else 0
-    request.is_background = ticket.turn.is_background
+    request.is_background, request.patience_ms = ticket.turn.is_background, _to_ms(tries.patience_s)
     request.avoid.extend(each.address for each in ticket.avoided)
     if ticket.member is not None:
         request.runs_at, request.running_ms = ticket.member.location.address, _to_ms(now - (ticket.used_at or now))
@@ -50,7 +52,7 @@ def describe_ticket(ticket: Ticket, now: float) -> SlotRequest:
 
 def describe_end(ticket: Ticket, end: End, *, is_repeated: bool) -> SlotRequest:
     request = SlotRequest(call=ticket.number, end=_WIRE_ENDS[end], result="repeated" if is_repeated else end.result)
-    request.is_rejected = end is End.REJECTED
+    request.is_rejected, request.left_ms = end in _CALLERS_FAULTS, _to_ms(ticket.tries.left_s)
     if end is End.UNREACHED and ticket.member is not None:
         request.avoid.append(ticket.member.location.address)
     return request
@@ -59,7 +61,7 @@ def describe_end(ticket: Ticket, end: End, *, is_repeated: bool) -> SlotRequest:
 def describe_result(tries: CallTries, end: End, now: float) -> SlotRequest:
     """Return the request that has a call counted of which the balancer has no ticket."""
     request = _describe_call(tries, tries.worked_s, now)
-    request.result, request.runs_at = end.result, tries.last_address
+    request.result, request.runs_at, request.is_rejected = end.result, tries.last_address, end in _CALLERS_FAULTS
     return request
 
 

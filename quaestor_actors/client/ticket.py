@@ -38,6 +38,8 @@ class Ticket:
     """Its own, or that of the call from which it has its slot. A gateway's call counts as having one."""
     pass_on_s: float = 0.0
     """Not 0: its slot may go to the next call, which has so long to use it."""
+    unproven_s: float = math.inf
+    """For how long its member has been offered, if that has not yet answered such a request of a gateway."""
     used_at: float | None = None
     overrun: str = ""
     """Why its member is being ended, if that is because of this call."""

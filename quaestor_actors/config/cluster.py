@@ -38,7 +38,7 @@ from quaestor_actors.config.digest import compute_config_digest, compute_step_di
 from quaestor_actors.config.env_files import EnvFileReader
 from quaestor_actors.config.etcd_data import DataLocator
 from quaestor_actors.config.files import ConfigFiles, open_files
-from quaestor_actors.config.gateway import build_gateways, refuse_gateways
+from quaestor_actors.config.gateway import build_gateways, mark_http_services, refuse_gateways
 from quaestor_actors.config.hosts import ConfiguredHosts, check_cookie, expects_others, read_hosts
 from quaestor_actors.config.includes import IncludedFile, read_includes
 from quaestor_actors.config.keys.agents import AgentSection, check_unique_types, read_agents
@@ -260,10 +260,11 @@ def _read_balancer(
     files.warn_of_unread(file, LOAD_BALANCER_FILE, report)
     contents = _read_balancer_keys(file, files, config, agents, context, report)
     _check_balancer(agent, contents, context.report)
-    spec = _build_balancer(agent, contents, context.ca_file)
+    sections = {} if contents is None else contents.gateways
+    spec = mark_http_services(_build_balancer(agent, contents, context.ca_file), sections, agents)
     stores = () if contents is None else contents.stores
     gateways = build_gateways(
-        {} if contents is None else contents.gateways,
+        sections,
         spec,
         agents,
         own_address=None if context.hosts.own_host is None else context.hosts.own_host.address,

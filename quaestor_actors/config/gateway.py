@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import shlex
 import sys
-from dataclasses import replace
+from dataclasses import fields, replace
 from typing import TYPE_CHECKING, Final
 
 import yaml
@@ -24,11 +24,11 @@ from quaestor_actors.config.yaml.report import ConfigReport
 from quaestor_actors.core.gateway import GatewaySpec
 from quaestor_actors.core.keys.agent import AgentKeys
 from quaestor_actors.core.location import ClientTls, join_address
-from quaestor_actors.core.probe import ProbeKind
+from quaestor_actors.core.probe import AUTO_PATH, HEALTH_PATHS, ProbeKind
 from quaestor_actors.util import records
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Collection, Iterator, Mapping, Sequence
     from pathlib import Path
 
     from quaestor_actors.config.keys.entries import KeyEntry
@@ -37,6 +37,11 @@ if TYPE_CHECKING:
 
 WATCHDOG_S: Final = 30.0
 LAST_ANSWER_S: Final = 45.0
+NEXT_CALL_S: Final = 60.0
+"""By default, a request may wait for a call that takes all of `maxCallSeconds`, and for so much longer."""
+
+_FIRST_FIELDS: Final = 10
+"""Those of `GatewaySpec` in 0.5.0."""
 
 
 def build_gateways(
@@ -63,7 +68,7 @@ def build_gateways(
             continue
         if problem := try_handshake(balancer, host, report):
             report.add_error(section.place, f"could not connect to the balancer: {problem}")
-        workers = [each for each in agents if belongs_in_registry(each) and name in each.keys.service_names]
+        workers = _list_workers(name, agents)
         if not scope and not any(each.keys.service_names for each in agents):
             report.warn(section.place, f"no agent offers this service; give one serviceNames: [{service}]")
         if workers and all(each.keys.probe is ProbeKind.GRPC for each in workers):
@@ -74,11 +79,19 @@ def build_gateways(
         files = (
             check_client_tls(each, default_ca_file=ca_file, directory=directory, report=ignored) for each in with_tls
         )
+        limits = [each.keys.max_call_seconds or 0.0 for each in workers]
+        max_call_s, max_wait_s = max(limits, default=0.0), section.keys.max_wait_seconds
+        paths = [each.keys.probe_path for each in workers if each.keys.probe is ProbeKind.HTTP]
+        startup_s = max((each.keys.startup_wait_seconds for each in workers), default=max_wait_s)
         spec = build_spec(
             GatewaySpec,
             section.keys,
             port=section.keys.port or 0,
-            max_call_s=min(filter(None, (each.keys.max_call_seconds for each in workers)), default=None),
+            max_wait_s=max_wait_s if "maxWaitSeconds" in section.entries else max(max_wait_s, max_call_s + NEXT_CALL_S),
+            # The gateway does not know which agent a member belongs to.
+            max_call_s=max_call_s if limits and all(limits) else None,
+            probe_paths=tuple(sorted({at for each in paths for at in (HEALTH_PATHS if each == AUTO_PATH else [each])})),
+            loading_s=startup_s if section.keys.retry_when_not_ready else 0.0,
             service=service,
             scope=scope,
             balancer=join_address(host, balancer.port),
@@ -86,6 +99,16 @@ def build_gateways(
             member_tls=next(files, None),
         )
         yield replace(beside, section=_build_section(spec, section), agent_type=agent_type, place=section.place)
+
+
+def mark_http_services(
+    balancer: BalancerSpec, with_gateway: Collection[str], agents: Sequence[AgentSection]
+) -> BalancerSpec:
+    def is_http(name: str) -> bool:
+        probes = (each.keys.probe for each in _list_workers(name, agents))
+        return name in with_gateway and ProbeKind.GRPC not in probes
+
+    return replace(balancer, services=tuple(replace(each, is_http=is_http(each.name)) for each in balancer.services))
 
 
 def find_gateways(config: yaml.Node) -> list[yaml.Node]:
@@ -99,6 +122,10 @@ def refuse_gateways(config: KeyEntry, report: ConfigReport) -> None:
     """For the `loadBalancerConfig` of a cluster without a balancer, which is not read otherwise."""
     if find_gateways(config.value_node):
         report.add_error(config.key_place, "a gateway needs the balancer; add `LoadBalancer: {}` to the agents")
+
+
+def _list_workers(service: str, agents: Sequence[AgentSection]) -> list[AgentSection]:
+    return [each for each in agents if belongs_in_registry(each) and service in each.keys.service_names]
 
 
 def _explain_name(name: str, agents: Sequence[AgentSection]) -> str:
@@ -120,8 +147,9 @@ def _build_balancer_tls(balancer: BalancerSpec) -> ClientTls | None:
 def _build_argument(spec: GatewaySpec) -> str:
     """A gateway is replaced when its argument changes. So a key that 0.5.0 lacks is left out unless it is set."""
     settings = records.encode(spec)
-    if spec.caller_header is None:
-        del settings["caller_header"]
+    for field in fields(spec)[_FIRST_FIELDS:]:
+        if getattr(spec, field.name) == field.default:
+            del settings[field.name]
     return json.dumps(settings, separators=(",", ":"))
 
 

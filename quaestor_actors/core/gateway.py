@@ -1,9 +1,20 @@
-"""The settings of a gateway's process. The loader writes them into its only argument."""
+"""What a gateway's process and the cluster tell each other.
+
+The loader writes the settings into its only argument. It answers with one line of status, which `status` shows, and
+which a drain and `doctor` read.
+"""
 
 from __future__ import annotations
 
-from quaestor_actors.core.location import ClientTls
+from collections.abc import Iterable
+from enum import StrEnum
+
+from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.util.data_classes import dataclass
+
+_FORWARDS, _DRAINED = "forwards http://", "drained"
+MISFIT_MINUTES = 10
+"""For so long, the status tells of a `Misfit`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,3 +34,52 @@ class GatewaySpec:
     balancer_tls: ClientTls | None = None
     member_tls: ClientTls | None = None
     caller_header: str | None = None
+    max_spool_bytes: int = 10_000_000_000
+    free_paths: tuple[str, ...] = ()
+    probe_paths: tuple[str, ...] = ()
+    """Those of the members' health checks."""
+    cancels_on_disconnect: bool = False
+    loading_s: float = 0.0
+    """For so long, the status 503 of a new member may mean that it still loads. 0 without `retryWhenNotReady`."""
+
+
+def is_free_path(path: str, patterns: Iterable[str]) -> bool:
+    """A pattern may end with `*`. What that stands for must not lead to another path, however a server reads it."""
+    return any(
+        path.startswith(each[:-1]) and not any(map(path[len(each) - 1 :].__contains__, ("..", "%", "\\")))
+        if each.endswith("*")
+        else path == each
+        for each in patterns
+    )
+
+
+class Misfit(StrEnum):
+    """What a gateway has seen of a server that does not fit a pool."""
+
+    WEB_SOCKET = "has refused a WebSocket"
+    SESSION = "has got 404 from one member for an id that another has given out"
+
+
+def describe_gateway(spec: GatewaySpec, *remarks: str) -> str:
+    return "; ".join(filter(None, (f"{_FORWARDS}{join_address(spec.host, spec.port)}", *remarks)))
+
+
+def describe_drain(requests: int | None) -> str:
+    """`requests` are those for which a drain waits. None means that a proxy may still send some."""
+    if requests is None:
+        return f"{_DRAINED}, and waits for the proxy in front to notice"
+    return f"{_DRAINED}, and finishes {requests} request{'s' * (requests > 1)}" if requests else _DRAINED
+
+
+def read_misfits(status: str) -> list[Misfit]:
+    return [each for each in Misfit if is_gateway(status) and each in status.split("; ")]
+
+
+def read_drain(status: str) -> str | None:
+    """Return what a gateway still does for a drain, or "", or None if it does not know of the drain."""
+    remark = next((each for each in status.split("; ") if each.startswith(_DRAINED)), None)
+    return remark and remark.partition(", and ")[2]
+
+
+def is_gateway(status: str) -> bool:
+    return status.startswith(_FORWARDS)

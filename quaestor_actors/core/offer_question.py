@@ -69,3 +69,5 @@ class LocationCallCounts(WireMessage):
     """With a queue: its own calls by method or path, without bad input."""
     has_bad_input: bool = False
     """A caller has lately sent some to the service, so `total` may count failures that are not the members'."""
+    is_loading: bool = False
+    """The member has lately said so to a gateway, which has given the request to another."""

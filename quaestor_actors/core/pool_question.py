@@ -39,6 +39,8 @@ class PoolQuestion(TypedDict):
     failure: str
     """Why a member cannot start."""
     has_given_up: bool
+    keeps_failing: NotRequired[bool]
+    """Each member that should run has failed its last starts."""
     crashed: NotRequired[tuple[str, ...]]
     """Their processes have just ended by themselves."""
 

@@ -8,6 +8,11 @@ from enum import StrEnum
 from quaestor_actors.core.placeholders import PORT_PLACEHOLDER
 from quaestor_actors.util.data_classes import dataclass
 
+AUTO_PATH = "auto"
+"""In the place of a path: the check asks for `HEALTH_PATHS`, and takes the first that the server has, or else `/`."""
+HEALTH_PATHS = "/readyz", "/ready", "/health", "/healthz", "/health-check", "/healthcheck"
+"""A server that has both tells by the first ones whether it has loaded, and by the others only that it runs."""
+
 
 class ProbeKind(StrEnum):
     GRPC = "grpc"
@@ -55,7 +60,7 @@ class ProbeSpec:
 
     kind: ProbeKind = ProbeKind.GRPC
     path: str = "/"
-    """The path that an `http` check requests, on the member's own port."""
+    """The path that an `http` check requests, on the member's own port, or `AUTO_PATH`."""
     command: str = ""
     """The command of an `exec` check, split as in a shell. It may contain placeholders."""
     interval_s: float | None = None

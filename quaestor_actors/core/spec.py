@@ -545,6 +545,8 @@ class ServiceSpec:
     """Whether calls wait at the balancer until a member has a free slot."""
     max_waiting_calls: int = 1_000
     """The most calls of one client that may wait there, and the most clients."""
+    is_http: bool = False
+    """Whether it has a gateway, and no agent that is checked by gRPC. Nobody then tests its members for gRPC."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import re
 from hashlib import blake2b
 from ipaddress import ip_address
 from uuid import uuid4
@@ -18,6 +20,16 @@ _OF_ONE_HOP = (
     *(hdrs.CONNECTION, hdrs.KEEP_ALIVE, hdrs.TE, hdrs.TRAILER, hdrs.TRANSFER_ENCODING, hdrs.UPGRADE),
     *(hdrs.PROXY_AUTHENTICATE, hdrs.PROXY_AUTHORIZATION, "Proxy-Connection"),
 )
+_TIMEOUT_UNITS_S = {
+    "Request-Timeout": 1.0,
+    "X-Request-Timeout": 1.0,
+    "X-Stainless-Timeout": 1.0,
+    "X-Stainless-Read-Timeout": 1.0,
+    "X-Envoy-Expected-Rq-Timeout-Ms": 0.001,
+    "Connect-Timeout-Ms": 0.001,
+}
+"""The clients of OpenAI and Anthropic send those of Stainless."""
+_NUMBER = re.compile(r"[0-9]{1,9}(\.[0-9]*)?")
 
 
 def build_request_headers(request: web.BaseRequest, member_address: str, request_id: str) -> CIMultiDict[str]:
@@ -57,6 +69,14 @@ def count_forwards_left(request: web.BaseRequest) -> int | None:
     text = request.headers.get(hdrs.MAX_FORWARDS, "")
     is_limited = request.method in {hdrs.METH_OPTIONS, hdrs.METH_TRACE} and text.isascii() and text.isdigit()
     return int(text[:9]) if is_limited else None
+
+
+def read_timeout_s(request: web.BaseRequest) -> float:
+    """Return how long the caller says that it waits, or infinity."""
+    given = ((text, unit_s) for name, unit_s in _TIMEOUT_UNITS_S.items() if (text := request.headers.get(name)))
+    return min(
+        (float(text) * unit_s or math.inf for text, unit_s in given if _NUMBER.fullmatch(text)), default=math.inf
+    )
 
 
 def name_request(request: web.BaseRequest) -> str:

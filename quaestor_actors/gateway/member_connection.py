@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import re
 import socket
 import ssl
 import struct
@@ -27,9 +28,17 @@ from quaestor_actors.client.service_location import ServiceLocation
 BUFFER_BYTES = 65_536
 CONNECT_TIMEOUT_S = 2.0
 MAX_HEAD_BYTES = 100_000
+KEPT_BYTES = 32_000
+LOST_HOST_S = 20
+PATH_CHECK_S = 2.0
 
 _KEEP_ALIVE_OPTIONS = (socket.TCP_KEEPIDLE, 5), (socket.TCP_KEEPINTVL, 5), (socket.TCP_KEEPCNT, 3)
-"""They find a lost host within 20 s."""
+"""They find a lost host within `LOST_HOST_S`, unless something is still to be sent."""
+_TCP_INFO = struct.Struct("=2xBB52xI")
+"""`tcpi_retransmits`, `tcpi_probes` and `tcpi_last_ack_recv` in Linux's `tcp_info`."""
+_END_OF_HEAD = re.compile(rb"\n\r?\n")
+_BLANKS_BEFORE_COLON = re.compile(rb"(\n[^\s:]+)[ \t]+(?=:)")
+"""RFC 9112, section 5.1, has a proxy remove them."""
 _WITHOUT_BODY = HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED
 _CUT_OFF = "the connection has ended before the answer"
 
@@ -46,8 +55,12 @@ class MemberConnection(asyncio.Protocol):
     def __init__(self, method: str) -> None:
         self.status, self.reason, self.headers = 0, "", CIMultiDict[str]()
         self.is_complete = False
+        self.beginning = b""
+        """The first `KEPT_BYTES` of the body."""
         self._method, self._parser = method, httptools.HttpResponseParser(self)
-        self._head_bytes, self._unread, self._failure = 0, bytearray(), ""
+        self._parser.set_dangerous_leniencies(lenient_optional_cr_before_lf=True)
+        self._head, self._head_bytes, self._unread, self._failure = b"", 0, bytearray(), ""
+        self._path_check: asyncio.TimerHandle | None = None
         self._has_news, self._has_room = asyncio.Event(), asyncio.Event()
         self._has_room.set()
         self._upload: asyncio.Task[None] | None = None
@@ -65,7 +78,7 @@ class MemberConnection(asyncio.Protocol):
         return connection
 
     def send(self, target: str, fields: CIMultiDict[str], body: bytes | AsyncIterator[bytes]) -> None:
-        """A stream is sent while the answer is read. If it raises a `ConnectionError`, the connection ends."""
+        """A stream is sent while the answer is read. If it raises an `OSError`, the connection ends."""
         is_chunked = not isinstance(body, bytes) and hdrs.CONTENT_LENGTH not in fields
         lines = [f"{self._method} {target} HTTP/1.1", *map(": ".join, fields.items()), "Connection: close"]
         if is_chunked:
@@ -80,6 +93,7 @@ class MemberConnection(asyncio.Protocol):
         self.transport.write(head + body if isinstance(body, bytes) else head)
         if not isinstance(body, bytes):
             self._upload = asyncio.create_task(self._send_stream(body, is_chunked=is_chunked))
+        self._path_check = asyncio.get_running_loop().call_later(LOST_HOST_S, self._check_path)
         # The error of a connection that has just ended.
         with suppress(OSError):
             own.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -99,9 +113,20 @@ class MemberConnection(asyncio.Protocol):
             self.transport.resume_reading()
         return piece
 
+    def hang_up(self) -> None:
+        """Close only the sending side, if possible. The member's own end of the connection then shows that it stops."""
+        if self._upload is not None:
+            self._upload.cancel()
+        if not self.transport.can_write_eof():
+            self._fail("its caller has left")
+        elif not self.transport.is_closing():
+            self.transport.write_eof()
+
     def close(self) -> None:
         if self._upload is not None:
             self._upload.cancel()
+        if self._path_check is not None:
+            self._path_check.cancel()
         if self.is_complete:
             self.transport.abort()
         else:
@@ -122,14 +147,36 @@ class MemberConnection(asyncio.Protocol):
     async def _send_stream(self, body: AsyncIterator[bytes], *, is_chunked: bool) -> None:
         try:
             async for piece in body:
-                if piece and not self.transport.is_closing():
-                    self.transport.write(b"%x\r\n%b\r\n" % (len(piece), piece) if is_chunked else piece)
+                if self.transport.is_closing():
+                    return
+                self.transport.write(b"%x\r\n%b\r\n" % (len(piece), piece) if is_chunked else piece)
                 await self._has_room.wait()
-        except ConnectionError:
+        except OSError:
             self._fail("the request is incomplete")
         else:
             if is_chunked and not self.transport.is_closing():
                 self.transport.write(b"0\r\n\r\n")
+
+    def _check_path(self) -> None:
+        """TCP repeats unsent data for a quarter of an hour. TCP_USER_TIMEOUT would also cut off a late reader."""
+        if not self.transport.is_closing():
+            own = self.transport.get_extra_info("socket")
+            info = own.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+            retransmits, probes, silence_ms = _TCP_INFO.unpack(info)
+            if max(retransmits, probes) > 1 and silence_ms >= 1000 * LOST_HOST_S:
+                self._fail(f"its host has not answered for {LOST_HOST_S} s")
+            self._path_check = asyncio.get_running_loop().call_later(PATH_CHECK_S, self._check_path)
+
+    def _feed(self, data: bytes) -> None:
+        """The parser gets each head as a whole, so that it can be mended."""
+        while not self.status:
+            self._head += data
+            if (end := _END_OF_HEAD.search(self._head, max(0, len(self._head) - len(data) - 2))) is None:
+                return
+            head, data, self._head = self._head[: end.end()], self._head[end.end() :], b""
+            self._parser.feed_data(_BLANKS_BEFORE_COLON.sub(rb"\1", head))
+        if data:
+            self._parser.feed_data(data)
 
     def _fail(self, reason: str) -> None:
         self._failure = self._failure or reason
@@ -143,7 +190,7 @@ class MemberConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         try:
-            self._parser.feed_data(data)
+            self._feed(data)
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
             self._fail(f"its answer is not HTTP/1: {error}")
         self._head_bytes += len(data)
@@ -195,6 +242,7 @@ class MemberConnection(asyncio.Protocol):
     def on_body(self, piece: bytes) -> None:
         if not self.is_complete:
             self._unread += piece
+            self.beginning += piece[: KEPT_BYTES - len(self.beginning)]
 
     def on_message_complete(self) -> None:
         self.is_complete = bool(self.status)

@@ -201,6 +201,7 @@ class PollServiceResponse(google.protobuf.message.Message):
     HAS_QUEUE_FIELD_NUMBER: builtins.int
     QUEUE_BALANCERS_FIELD_NUMBER: builtins.int
     IS_CUT_OFF_FIELD_NUMBER: builtins.int
+    IS_RESTING_FIELD_NUMBER: builtins.int
     version: builtins.str
     """Changes with the locations, their shares and capacities, and the settings, but not with the loads."""
     affinity_key: builtins.str
@@ -215,6 +216,8 @@ class PollServiceResponse(google.protobuf.message.Message):
     """The balancer fails to reach at least half of the service's locations, or has no list of them from etcd. Use
     another, if that offers more.
     """
+    is_resting: builtins.bool
+    """The service has no location, and one starts when a call waits."""
     @property
     def members(self) -> google.protobuf.internal.containers.RepeatedCompositeFieldContainer[Global___MemberMsg]: ...
     @property
@@ -232,8 +235,9 @@ class PollServiceResponse(google.protobuf.message.Message):
         has_queue: builtins.bool = ...,
         queue_balancers: collections.abc.Iterable[builtins.str] | None = ...,
         is_cut_off: builtins.bool = ...,
+        is_resting: builtins.bool = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["affinity_key", b"affinity_key", "has_own_ranking", b"has_own_ranking", "has_queue", b"has_queue", "is_cut_off", b"is_cut_off", "members", b"members", "queue_balancers", b"queue_balancers", "same_host_first", b"same_host_first", "version", b"version"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["affinity_key", b"affinity_key", "has_own_ranking", b"has_own_ranking", "has_queue", b"has_queue", "is_cut_off", b"is_cut_off", "is_resting", b"is_resting", "members", b"members", "queue_balancers", b"queue_balancers", "same_host_first", b"same_host_first", "version", b"version"]) -> None: ...
 
 Global___PollServiceResponse: typing_extensions.TypeAlias = PollServiceResponse
 
@@ -351,6 +355,8 @@ class SlotRequest(google.protobuf.message.Message):
     IS_BACKGROUND_FIELD_NUMBER: builtins.int
     PLACE_FIELD_NUMBER: builtins.int
     CALLER_FIELD_NUMBER: builtins.int
+    PATIENCE_MS_FIELD_NUMBER: builtins.int
+    LEFT_MS_FIELD_NUMBER: builtins.int
     CLIENT_NAME_FIELD_NUMBER: builtins.int
     METHOD_FIELD_NUMBER: builtins.int
     REQUEST_ID_FIELD_NUMBER: builtins.int
@@ -395,6 +401,12 @@ class SlotRequest(google.protobuf.message.Message):
     waiting calls that a client has. Give it with each request for the call, except that with `end`.
     Such a client has no other work that could delay it, so it is asked for no receipt.
     """
+    patience_ms: builtins.int
+    """With `caller`: how long that has said that it waits for an answer. Unlike `timeout_ms`, it ends nothing, and only
+    orders the calls of an overload.
+    """
+    left_ms: builtins.int
+    """With `end`: the caller has left at this age of the call, before any answer. The queue learns their patience so."""
     client_name: builtins.str
     """The rest is only for the figures of the service, and for its log of calls.
     In a first request: the program, as `quaestor explain` shows it beside the client's address.
@@ -418,7 +430,9 @@ class SlotRequest(google.protobuf.message.Message):
     describe the call may come with it, and `runs_at` is then the member of its last try.
     """
     is_rejected: builtins.bool
-    """With ANSWERED: the answer is an error of the caller. It then does not show that the method works."""
+    """With ANSWERED: the answer is an error of the caller. It then does not show that the method works.
+    With the result `refused`: the call itself is the cause, and not a lack of slots.
+    """
     is_moving: builtins.bool
     """With `call` 0: the client goes on with its calls on another stream, so they are not cancelled. This one then ends."""
     @property
@@ -444,6 +458,8 @@ class SlotRequest(google.protobuf.message.Message):
         is_background: builtins.bool = ...,
         place: builtins.float | None = ...,
         caller: builtins.str = ...,
+        patience_ms: builtins.int = ...,
+        left_ms: builtins.int = ...,
         client_name: builtins.str = ...,
         method: builtins.str = ...,
         request_id: builtins.str = ...,
@@ -456,7 +472,7 @@ class SlotRequest(google.protobuf.message.Message):
         is_moving: builtins.bool = ...,
     ) -> None: ...
     def HasField(self, field_name: typing.Literal["_place", b"_place", "_size", b"_size", "place", b"place", "size", b"size"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["_place", b"_place", "_size", b"_size", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "is_background", b"is_background", "is_moving", b"is_moving", "is_rejected", b"is_rejected", "is_resumed", b"is_resumed", "method", b"method", "next_call", b"next_call", "place", b"place", "request_id", b"request_id", "result", b"result", "running_ms", b"running_ms", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "size", b"size", "timeout_ms", b"timeout_ms", "tries", b"tries", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["_place", b"_place", "_size", b"_size", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "is_background", b"is_background", "is_moving", b"is_moving", "is_rejected", b"is_rejected", "is_resumed", b"is_resumed", "left_ms", b"left_ms", "method", b"method", "next_call", b"next_call", "patience_ms", b"patience_ms", "place", b"place", "request_id", b"request_id", "result", b"result", "running_ms", b"running_ms", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "size", b"size", "timeout_ms", b"timeout_ms", "tries", b"tries", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]) -> None: ...
     @typing.overload
     def WhichOneof(self, oneof_group: typing.Literal["_place", b"_place"]) -> typing.Literal["place"] | None: ...
     @typing.overload
@@ -480,6 +496,7 @@ class SlotResponse(google.protobuf.message.Message):
     IS_CUT_OFF_FIELD_NUMBER: builtins.int
     OBSTACLE_FIELD_NUMBER: builtins.int
     OVERRUN_FIELD_NUMBER: builtins.int
+    UNPROVEN_MS_FIELD_NUMBER: builtins.int
     call: builtins.int
     address: builtins.str
     """The member at which the call has its slot, as `host:port`."""
@@ -512,6 +529,10 @@ class SlotResponse(google.protobuf.message.Message):
     """For a call that runs: it has exceeded `maxCallSeconds`, so its member is about to be ended. If it then fails, give
     its caller this text, and do not repeat it.
     """
+    unproven_ms: builtins.int
+    """With `address`, for a call with `caller`: the member has not yet answered a request with this HTTP method, so it may
+    still load. It has been offered for so long.
+    """
     def __init__(
         self,
         *,
@@ -527,7 +548,10 @@ class SlotResponse(google.protobuf.message.Message):
         is_cut_off: builtins.bool = ...,
         obstacle: builtins.str = ...,
         overrun: builtins.str = ...,
+        unproven_ms: builtins.int | None = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "is_cut_off", b"is_cut_off", "obstacle", b"obstacle", "overrun", b"overrun", "pass_on_ms", b"pass_on_ms", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]) -> None: ...
+    def HasField(self, field_name: typing.Literal["_unproven_ms", b"_unproven_ms", "unproven_ms", b"unproven_ms"]) -> builtins.bool: ...
+    def ClearField(self, field_name: typing.Literal["_unproven_ms", b"_unproven_ms", "address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "is_cut_off", b"is_cut_off", "obstacle", b"obstacle", "overrun", b"overrun", "pass_on_ms", b"pass_on_ms", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "unproven_ms", b"unproven_ms", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]) -> None: ...
+    def WhichOneof(self, oneof_group: typing.Literal["_unproven_ms", b"_unproven_ms"]) -> typing.Literal["unproven_ms"] | None: ...
 
 Global___SlotResponse: typing_extensions.TypeAlias = SlotResponse

@@ -180,6 +180,7 @@ class Balancer:
             traffic=self.traffic,
             on_client=bool,
             on_demand=world.on_demand,
+            on_rest=bool,
             on_traffic=self._publish,
             on_ended=lambda _, calls: world.counted.extend(calls),
             poll_load=self._poll,

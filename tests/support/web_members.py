@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import select
 import socket
 import struct
 import threading
@@ -101,6 +102,27 @@ class _Handler(BaseHTTPRequestHandler):
             time.sleep(0.01)
         self.wfile.write(b"0\r\n\r\n")
 
+    def answer_quiet(self):
+        self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\ndata: hello\n\n")
+        self.answer_watching()
+
+    def answer_watching(self):
+        """Work until the connection closes."""
+        select.select([self.connection], [], [], PATIENCE_S)
+
+    def answer_loading(self):
+        """`/loading/503` has that status until `released`."""
+        self.answer_echo(200 if self.server.released.is_set() else int(self.path[-3:]))
+
+    def answer_tidying(self):
+        self.answer_echo(409 if self.server.requests.count(self.path) == 1 else 200)
+
+    def answer_page(self):
+        """Allow one origin."""
+        self.server.requests[-1] = f"{self.command} {self.path}"
+        allowed = "Access-Control-Allow-Origin: http://good\r\nAccess-Control-Allow-Headers: Content-Type"
+        self.wfile.write(f"HTTP/1.1 200 OK\r\n{allowed}\r\nContent-Length: 0\r\n\r\n".encode())
+
     def answer_zeros(self):
         self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\n")
         for _ in range(int(self.path.rpartition("/")[2])):
@@ -113,8 +135,12 @@ class WebMember(ThreadingHTTPServer):
         if tls is not None:
             self.socket = tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
         self.port, self.requests, self.ended = self.server_address[1], [], []
-        self.released, self.body_sizes = threading.Event(), []
+        self.released, self.body_sizes, self.connections = threading.Event(), [], 0
         threading.Thread(target=self.serve_forever, args=(0.01,)).start()
+
+    def verify_request(self, *_):
+        self.connections += 1
+        return True
 
     def handle_error(self, *_):
         """The balancer's checks end their connections early."""
@@ -141,6 +167,9 @@ class WebPool(ExitStack):
 
     def find_overruns(self, *, max_call_s):
         """Ask as the members' supervisor does. The balancer then also tells the callers of the stuck requests."""
+        return self.ask(max_call_s=max_call_s).overruns
+
+    def ask(self, **changes):
         question = PoolQuestion(
             agent="Worker",
             host="127.0.0.1",
@@ -148,7 +177,7 @@ class WebPool(ExitStack):
             serving=tuple(registration(each.port).location.address for each in self.members),
             closed=(),
             shared=(),
-            max_call_s=max_call_s,
+            max_call_s=None,
             is_on_demand=False,
             is_on_trial=False,
             starting=0,
@@ -156,8 +185,8 @@ class WebPool(ExitStack):
             failure="",
             has_given_up=False,
         )
-        (answer,) = self.running.balancer.ask_pools(question)
-        return answer.overruns
+        (answer,) = self.running.balancer.ask_pools(question | changes)
+        return answer
 
     def expect_waiting(self, count):
         def count_waiting():

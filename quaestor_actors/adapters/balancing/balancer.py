@@ -86,7 +86,7 @@ from quaestor_actors.core.metrics.counter_files import name_discovery_file
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery, LocationCallCounts, ServiceAddress
 from quaestor_actors.core.pool_question import PoolAnswer, PoolQuestion
 from quaestor_actors.core.service_report import ServiceReport
-from quaestor_actors.core.spec import BalancerSpec
+from quaestor_actors.core.spec import BalancerSpec, ServiceSpec
 from quaestor_actors.core.xds.clients import XdsClient, XdsRejected
 from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.util.data_classes import dataclass
@@ -292,7 +292,7 @@ class _Engine:
             timing=HealthTiming(response_timeout_s=spec.response_timeout_s, heartbeat_interval_s=HEARTBEAT_INTERVAL_S),
             on_report=self._on_health,
             has_dns=spec.dns is not None,
-            has_queue=self._has_queue,
+            find_service=self._find_service,
             is_full=lambda location: self.queues.is_full(location),  # noqa: PLW0108 - it is made below
             complete_tls=self._complete_tls,
         )
@@ -315,6 +315,7 @@ class _Engine:
             view=lambda: self.view,
             traffic=self.traffic,
             on_report=self._on_polled_report,
+            is_resting=lambda service: self.queues.tell_rest(service),  # noqa: PLW0108 - it is made below
             has_own_ranking=not isinstance(ranking, LeastLoaded),
             queue_balancers=queue_balancers,
         )
@@ -326,7 +327,8 @@ class _Engine:
             on_traffic=self._publish_shares,
             on_ended=self._on_calls_ended,
             on_demand=lambda service: on_notice(MembersWanted(service)),
-            poll_load=self._load_watch.poll_now,
+            on_rest=lambda service: self._polls.refresh([service]),
+            poll_load=self._poll_now,
             post=loop.post,
         )
         self.poll_service, self.take_slots = self._polls.poll, self.queues.serve
@@ -434,7 +436,7 @@ class _Engine:
         registration, health = report.key, report.health
         # A queue takes any server, and many report only their health as a whole.
         is_unlisted = any(each.is_unlisted for each in report.services)
-        is_unknown = report.is_unknown or (is_unlisted and self._has_queue(registration.location))
+        is_unknown = report.is_unknown or (is_unlisted and self._find_service(registration.location).has_queue)
         reconnects = self._reconnects.pop(registration, 0)
         says_no = health is Health.NOT_SERVING and not is_unknown
         if says_no and reconnects < MAX_RECONNECTS and is_last_usable(self.view, registration):
@@ -458,10 +460,14 @@ class _Engine:
     def _complete_tls(self, tls: ClientTls) -> ClientTls:
         return replace(tls, ca_certificate_file=tls.ca_certificate_file or self._spec.ca_certificate_file)
 
-    def _has_queue(self, location: Location) -> bool:
-        return self._spec.find_service(build_resource_name(*get_service_key(location))).has_queue
+    def _find_service(self, location: Location) -> ServiceSpec:
+        return self._spec.find_service(build_resource_name(*get_service_key(location)))
 
     # Load
+
+    def _poll_now(self, location: Location) -> None:
+        self._load_watch.poll_now(location)
+        self._health_watch.check_now(location)
 
     def _watch_load(self, registration: Registration) -> None:
         if registration in self._non_grpc_servers:
@@ -470,7 +476,7 @@ class _Engine:
         channel = self._health_watch.get_channel(registration)
         assert channel is not None  # noqa: S101 - it has just reported the health
         is_watchable = not self._health_watch.has_low_stream_limit(registration)
-        has_queue = self._has_queue(registration.location)
+        has_queue = self._find_service(registration.location).has_queue
         self._load_watch.start(registration, channel, is_watchable=is_watchable, has_queue=has_queue)
 
     def on_load_requested(self, registration: Registration) -> None:
@@ -649,6 +655,7 @@ class _Engine:
             is_in_xds=None if self.xds is None else self.xds.is_published,
             has_dns_address=None if self._dns is None else self._dns.has_address,
             non_grpc_servers=self._non_grpc_servers,
+            list_loading=self.queues.list_loading,
         )
         return tuple(find_objection(self.view, question, published) for question in questions)
 

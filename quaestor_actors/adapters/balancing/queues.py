@@ -80,6 +80,8 @@ class _Queue:
     """Ejection has yet to hear of them. It lives on the loop."""
     has_served: bool = False
     is_cut_off: bool = False
+    is_resting: bool = False
+    """As polls were last told."""
     told_obstacle: str = ""
 
     @property
@@ -100,13 +102,18 @@ class ServiceQueues:
         on_traffic: Callable[[Iterable[TrafficEffect]], None],
         on_ended: Callable[[str, Sequence[CallRecord]], None],
         on_demand: Callable[[str], None],
+        on_rest: Callable[[ServiceKey], None],
         poll_load: Callable[[Location], None],
         post: Callable[[Callable[[], None]], None],
     ) -> None:
-        """`post` brings a function to the owner's loop, on which all callbacks but `on_ended` run."""
+        """`post` brings a function to the owner's loop, on which all callbacks but `on_ended` run.
+
+        `on_rest` hears that a supervisor's word has changed whether a service rests.
+        """
         self._view, self._traffic, self._post, self._on_ended = view, traffic, post, on_ended
         self._on_client, self._on_traffic, self._poll_load = on_client, on_traffic, poll_load
         self._on_demand, self._is_bypassed = on_demand, spec.xds is not None or spec.dns is not None
+        self._on_rest = on_rest
         self._started_at = time.monotonic()
         self._queues: dict[str, _Queue] = {}
         pools: list[Pool] = []
@@ -150,6 +157,7 @@ class ServiceQueues:
             is_silent=entry.busy_candidate is not None,
             name=registration.member,
             release=registration.release,
+            incarnation=registration.incarnation,
         )
 
     def record_load(self, location: Location, report: LoadReport) -> None:
@@ -165,6 +173,8 @@ class ServiceQueues:
             with self._lock:
                 answer = queue.supervisors.answer(question, now := time.monotonic())
                 self._grant(queue)
+                if queue.is_resting != queue.pool.is_resting(now):
+                    self._post(partial(self._on_rest, ("", queue.service)))
             is_known = now >= self._started_at + RETURN_S and not self._is_closed
             answers.append(replace(answer, is_known=is_known, is_bypassed=self._is_bypassed))
         return tuple(answers)
@@ -172,6 +182,19 @@ class ServiceQueues:
     def has_served(self, service: ServiceKey) -> bool:
         """Return whether the clients of a service have come to this balancer for their slots."""
         return (queue := self._find_queue(service)) is not None and queue.has_served
+
+    def tell_rest(self, service: ServiceKey) -> bool:
+        """Return for the answer to a poll whether a service has no member, and starts one on demand."""
+        if (queue := self._find_queue(service)) is None:
+            return False
+        with self._lock:
+            queue.is_resting = queue.pool.is_resting(time.monotonic())
+            return queue.is_resting
+
+    def list_loading(self, service: str) -> list[str]:
+        with self._lock:
+            queue = self._queues.get(service)
+            return [] if queue is None else pool_views.list_loading(queue.pool, time.monotonic())
 
     def is_full(self, location: Location) -> bool:
         if (queue := self._find_queue(get_service_key(location))) is None:

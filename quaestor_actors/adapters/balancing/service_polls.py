@@ -40,11 +40,12 @@ class ServicePolls:
         view: Callable[[], LiveView],
         traffic: TrafficTracker,
         on_report: Callable[[ClientReport], None],
+        is_resting: Callable[[ServiceKey], bool],
         has_own_ranking: bool,
         queue_balancers: Sequence[str],
     ) -> None:
         self._spec, self._view, self._traffic, self._on_report = spec, view, traffic, on_report
-        self._has_own_ranking = has_own_ranking
+        self._is_resting, self._has_own_ranking = is_resting, has_own_ranking
         self._queue_balancers = queue_balancers
         self._waiting: dict[ServiceKey, dict[Reply, tuple[str, asyncio.TimerHandle]]] = {}
         """Each with the version that its client has."""
@@ -118,6 +119,7 @@ class ServicePolls:
             has_own_ranking=self._has_own_ranking,
             has_queue=spec.has_queue,
             is_cut_off=is_cut_off(self._view(), service),
+            is_resting=self._is_resting(service),
         )
         # The balancers of other hosts do not know a member that only this host can reach.
         if spec.has_queue and not any(each.registration.is_local for each in entries):

@@ -62,12 +62,15 @@ def decode_end(request: SlotRequest) -> End | None:
     end, result = request.end, request.result
     if request.is_rejected and end == SlotRequest.ANSWERED:
         return End.REJECTED
+    if request.is_rejected and result == CallResult.REFUSED:
+        return End.INVALID
     return _BY_BOTH.get((end, result)) or _BY_RESULT.get(result) or _BY_WIRE_END.get(end)
 
 
 def _tell_end(pool: Pool, client: Client, request: SlotRequest, now: float) -> None:
     if (call := client.calls.get(request.call)) is not None:
         end = decode_end(request) or call.name_end(may_be_sent=request.end != SlotRequest.UNUSED, now=now)
+        call.left_s = request.left_ms / 1000 or math.inf
         pool.end(call, end, is_repeated=request.result == _REPEATED, now=now)
     if request.avoid:
         pool.avoid(client, request.avoid, now=now)
@@ -87,6 +90,7 @@ def _parse_call(pool: Pool, client: Client, request: SlotRequest, now: float) ->
         size=request.size if request.HasField("size") else None,
         began_at=began_at,
         deadline=began_at + (request.timeout_ms / 1000 or math.inf),
+        patience_s=request.patience_ms / 1000 or math.inf,
         place=Turn(is_background=request.is_background, since=since, number=request.call),
         avoided=set(request.avoid),
         earlier_tries=request.tries,
@@ -100,13 +104,14 @@ def encode_pong(*, is_cut_off: bool, obstacle: str) -> bytes:
 
 def encode_effect(effect: Grant | EndPassingOn | Refuse | Overrun | AskForPing) -> tuple[Client, SlotResponse]:
     match effect:
-        case Grant(slot, may_pass_on):
+        case Grant(slot, may_pass_on, unproven_s):
             return slot.call.client, SlotResponse(
                 call=slot.call.number,
                 address=slot.address,
                 use_by_ms=math.ceil((slot.lapses_at - slot.call.began_at) * 1000),
                 wants_receipt=slot.state is SlotState.GRANTED,
                 pass_on_ms=round(slot.call.grant_s * 1000) if may_pass_on else 0,
+                unproven_ms=None if unproven_s is None else round(unproven_s * 1000),
             )
         case EndPassingOn(client):
             return client, SlotResponse(ends_passing_on=True)

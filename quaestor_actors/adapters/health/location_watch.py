@@ -3,6 +3,9 @@
 Their clusters find them healthy, or would not register them. The balancer cannot confirm that by gRPC. So it connects
 by TCP each second, and tries gRPC ever more seldom, because servers log what they do not understand. Such a server is
 of use only to a queue, which offers it like any other, and to DNS.
+
+The members behind a gateway are known to speak HTTP. They get only the TCP check, and that seldom, because the gateway
+tells of a connection that fails.
 """
 
 from __future__ import annotations
@@ -14,6 +17,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
+import grpc
+
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.health.grpc_health import (
     GRPC_RETRY_DELAYS_S,
@@ -23,13 +28,16 @@ from quaestor_actors.adapters.health.grpc_health import (
     HealthWatch,
     is_non_http2_error,
 )
-from quaestor_actors.adapters.health.plain_probes import check_tcp_connect
+from quaestor_actors.adapters.health.plain_probes import CheckResult, check_tcp_connect
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.member.state import Health
+from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.util.backoff import grow_delay
 
 TCP_CHECK_INTERVAL_S = 1.0
 """The seconds between two TCP health checks of a location that does not answer by gRPC."""
+HTTP_CHECK_INTERVAL_S = 60.0
+"""The same behind a gateway, while the location accepts connections."""
 
 _NO_GRPC_DETAIL = "accepts connections, but speaks no gRPC: it is offered only by DNS"
 _NO_HTTP2_IN_TLS = re.compile("ALPN|NO_APPLICATION_PROTOCOL")
@@ -60,7 +68,7 @@ class LocationWatch:
         timing: HealthTiming,
         on_report: Callable[[HealthReport[Registration]], None],
         has_dns: bool,
-        has_queue: Callable[[Location], bool],
+        find_service: Callable[[Location], ServiceSpec],
         is_full: Callable[[Location], bool],
         complete_tls: Callable[[ClientTls], ClientTls],
     ) -> None:
@@ -69,7 +77,7 @@ class LocationWatch:
         self._loop = loop
         self._health_timing = timing
         self._on_health_report = on_report
-        self._has_dns, self._has_queue, self._is_full = has_dns, has_queue, is_full
+        self._has_dns, self._find_service, self._is_full = has_dns, find_service, is_full
         self._grpc_watch: HealthWatch[Registration] = HealthWatch(
             loop=loop,
             timing=timing,
@@ -82,11 +90,18 @@ class LocationWatch:
         self.non_grpc_servers: set[Registration] = set()
         """The registrations of the healthy servers that use another protocol than gRPC."""
         self._unconfirmed_locations: dict[Registration, _PossiblyNonGrpcLocation] = {}
+        self._http_checks: dict[Registration, tuple[asyncio.Task[None], asyncio.Event]] = {}
+        """Each with the event that makes its next check due."""
 
     def add(self, key: Registration, target: HealthTarget) -> None:
         """Watch a location."""
         self.remove(key)
-        if not key.is_static and (self._has_dns or self._has_queue(key.location)):
+        service = self._find_service(key.location)
+        if not key.is_static and service.is_http:
+            is_due = asyncio.Event()
+            self._http_checks[key] = self._loop.spawn(self._check_http_server(key, is_due)), is_due
+            return
+        if not key.is_static and (self._has_dns or service.has_queue):
             self._unconfirmed_locations[key] = _PossiblyNonGrpcLocation(target=target)
         self._grpc_watch.add(key, target)
 
@@ -95,14 +110,20 @@ class LocationWatch:
         self._stop_tcp_checks(key)
         self._grpc_watch.remove(key)
 
+    def check_now(self, location: Location) -> None:
+        """Check a location behind a gateway. All others are checked often enough."""
+        for key, (_, is_due) in self._http_checks.items():
+            if key.location == location and key in self.non_grpc_servers:
+                is_due.set()
+
     async def close(self) -> None:
         """Stop watching all locations."""
-        for key in list(self._unconfirmed_locations):
+        for key in [*self._unconfirmed_locations, *self._http_checks]:
             self._stop_tcp_checks(key)
         await self._grpc_watch.close()
 
     def _on_grpc_report(self, report: HealthReport[Registration]) -> None:
-        if _speaks_grpc(report):
+        if self._speaks_grpc(report):
             if report.key in self.non_grpc_servers:
                 # What the balancer has assumed of it ends here.
                 self._on_health_report(replace(report, health=Health.UNREACHABLE, detail="has begun to speak gRPC"))
@@ -116,22 +137,53 @@ class LocationWatch:
         if server.tcp_check_task is None:
             server.tcp_check_task = self._loop.spawn(self._check_by_tcp(report.key, server))
 
+    def _speaks_grpc(self, report: HealthReport[Registration]) -> bool:
+        if report.health is Health.BUSY:
+            # Any server that is slow to refuse HTTP/2 seems busy.
+            channel = self.get_channel(report.key)
+            return channel is not None and channel.get_state() is grpc.ChannelConnectivity.READY
+        is_answer = report.health not in {Health.UNREACHABLE, Health.TIMEOUT}
+        return is_answer and not any(service.has_failed for service in report.services)
+
     def _stop_tcp_checks(self, key: Registration) -> None:
         self.non_grpc_servers.discard(key)
+        if key in self._http_checks:
+            self._http_checks.pop(key)[0].cancel()
         server = self._unconfirmed_locations.pop(key, None)
         if server is not None and server.tcp_check_task is not None:
             server.tcp_check_task.cancel()
 
+    async def _check_http_server(self, key: Registration, is_due: asyncio.Event) -> None:
+        while True:
+            is_due.clear()
+            result = await self._connect(key)
+            report = HealthReport(key=key, health=result.health, detail=result.detail, services=())
+            if result.health is Health.SERVING and key.location.use_tls:
+                report = await self._check_tls(key, None) or report
+            if report.health is not Health.SERVING:
+                self.non_grpc_servers.discard(key)
+                self._on_health_report(replace(report, health=Health.UNREACHABLE))
+            elif key not in self.non_grpc_servers:
+                self.non_grpc_servers.add(key)
+                self._on_health_report(replace(report, detail="serving"))
+            interval_s = HTTP_CHECK_INTERVAL_S if key in self.non_grpc_servers else TCP_CHECK_INTERVAL_S
+            with suppress(TimeoutError):
+                await asyncio.wait_for(is_due.wait(), interval_s)
+            await self._await_room(key)
+
+    async def _await_room(self, key: Registration) -> None:
+        """A server with one thread accepts nothing during a call, and the checks would fill its backlog."""
+        while key in self.non_grpc_servers and self._is_full(key.location):  # noqa: ASYNC110 - the checks' own pace
+            await asyncio.sleep(TCP_CHECK_INTERVAL_S)
+
     async def _check_by_tcp(self, key: Registration, server: _PossiblyNonGrpcLocation) -> None:
         """Check a server by TCP repeatedly, until an answer by gRPC cancels this task."""
         delay_s, max_delay_s = GRPC_RETRY_DELAYS_S
-        grpc_at, has_queue = math.inf, self._has_queue(key.location)
+        grpc_at, has_queue = math.inf, self._find_service(key.location).has_queue
         while True:
-            # A server with one thread accepts nothing during a call, and the checks would fill its backlog.
-            while key in self.non_grpc_servers and self._is_full(key.location):  # noqa: ASYNC110 - the checks' own pace
-                await asyncio.sleep(TCP_CHECK_INTERVAL_S)
+            await self._await_room(key)
             server.health_report_arrived_event.clear()
-            accepts = await self._accepts_tcp_connections(key)
+            accepts = (await self._connect(key)).health is Health.SERVING
             report = server.report
             if accepts and has_queue and key.location.use_tls and (failure := await self._check_tls(key, report)):
                 accepts, report = False, failure
@@ -145,7 +197,7 @@ class LocationWatch:
                 self._on_health_report(HealthReport(key=key, health=health, detail=detail, services=()))
             # A silent one may be a gRPC server that hangs, and has to be found as soon as it answers. But a queue
             # offers it anyway, and the open connection may take its only thread.
-            if accepts and report is not None and (has_queue or report.health is not Health.TIMEOUT):
+            if accepts and report is not None and (has_queue or report.health not in {Health.TIMEOUT, Health.BUSY}):
                 self._grpc_watch.remove(key)
                 server.report = None
                 if is_non_http2_error(report.detail):
@@ -175,18 +227,11 @@ class LocationWatch:
             return None
         return HealthReport(key=key, health=result.health, detail=result.detail, services=())
 
-    async def _accepts_tcp_connections(self, key: Registration) -> bool:
+    async def _connect(self, key: Registration) -> CheckResult:
         location, timeout_s = key.location, self._health_timing.response_timeout_s
-        verdict = await check_tcp_connect(location.host_name, location.port, timeout_s=timeout_s)
-        return verdict.health is Health.SERVING
+        return await check_tcp_connect(location.host_name, location.port, timeout_s=timeout_s)
 
 
 def _may_be_tls_error(report: HealthReport[Registration]) -> bool:
     shows_protocol = is_non_http2_error(report.detail) or _NO_HTTP2_IN_TLS.search(report.detail)
     return report.health is Health.UNREACHABLE and not shows_protocol
-
-
-def _speaks_grpc(report: HealthReport[Registration]) -> bool:
-    if report.health in {Health.UNREACHABLE, Health.TIMEOUT}:
-        return False
-    return not any(service.has_failed for service in report.services)

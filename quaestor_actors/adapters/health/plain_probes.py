@@ -3,8 +3,8 @@
 `PlainProbes` has the interface of `HealthWatch`.
 
 - TCP: the server accepts a connection.
-- HTTP: GET is answered with a status from 200 to 399 (RFC 9110, section 15). The code needs only the status line, while
-  an HTTP client library would also follow redirects, keep connections and read bodies.
+- HTTP: GET is answered with a status from 200 to 399 (RFC 9110, section 15). The code needs little more than the
+  status line, while an HTTP client library would also follow redirects and keep connections.
 - Command: it exits with code 0 in time. It runs in its own session and is reaped through its pidfd. asyncio's
   subprocesses are reaped the moment they end, and then the rest of their process group can no longer be killed safely.
 """
@@ -25,6 +25,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Hashable, Mapping
 from contextlib import suppress
 from dataclasses import asdict, field, replace
 from functools import partial
+from http import HTTPStatus
 from typing import Any, Generic
 from urllib.parse import quote
 
@@ -40,7 +41,7 @@ from quaestor_actors.adapters.members.launching import drop_risky_pwd, drop_unin
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.placeholders import fill_placeholders
-from quaestor_actors.core.probe import ProbeKind, ProbeSpec
+from quaestor_actors.core.probe import AUTO_PATH, HEALTH_PATHS, ProbeKind, ProbeSpec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded, system_calls
@@ -60,8 +61,8 @@ COMMAND_STARTUP_DELAYS_S = (0.1, 2.0)
 """A command costs more than a connection."""
 MAX_UNREACHABLE_DELAY_S = 1.0
 """A refused connection costs almost nothing."""
-DISCARD_MAX_BYTES = 65_536
-DISCARD_TIMEOUT_S = 0.2
+REST_MAX_BYTES = 65_536
+REST_TIMEOUT_S = 0.2
 """The rest of an HTTP response is read within these limits, because a server that is cut off logs errors."""
 OUTPUT_TAIL_BYTES = 4_096
 """Kept of a command's output, to quote its last line."""
@@ -71,6 +72,13 @@ KILL_TIMEOUT_S = 1.0
 """A killed command normally ends within milliseconds, but the kernel may delay it."""
 
 _STATUS_LINE = re.compile(rb"HTTP/1\.[01] ([1-9][0-9]{2})(?: .*)?\r?\n", re.DOTALL)
+_UNREADY_BODY = re.compile(
+    rb'[^{]*\{[^{]*?"status"\s*:\s*"(starting|loading|initiali[sz]ing|not.?ready|setup.failed|defunct|unhealthy)',
+    re.IGNORECASE,
+)
+"""A JSON object whose own `status` says so. Some servers answer with 200 whatever their state is."""
+_UNKNOWN_PATH = "/quaestor-probe"
+_UNREADY_STATUSES = HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT
 
 # Characters with a meaning in a request target stay. Everything else, above all line breaks, is percent-encoded.
 _SAFE_URL_CHARACTERS = "/?:@!$&'()*+,;=~%[]"
@@ -81,6 +89,9 @@ class CheckResult:
     health: Health
     detail: str
     """One printable line for users."""
+    status: int = field(default=0, compare=False)
+    """That of an HTTP answer, like `body`."""
+    body: bytes = field(default=b"", repr=False, compare=False)
 
 
 Check = Callable[[], Awaitable[CheckResult]]
@@ -231,7 +242,9 @@ def _build_check(target: PlainTarget) -> Check:
     port = target.port or 0
     if target.probe_spec.kind is ProbeKind.TCP:
         return partial(check_tcp_connect, target.host_name, port, timeout_s=target.timeout_s)
-    return partial(_check_http, target, port)
+    if target.probe_spec.path == AUTO_PATH:
+        return _PathFinder(partial(_check_http, target, port)).check
+    return partial(_check_http, target, port, target.probe_spec.path)
 
 
 async def _check_through(relay: ProcessRelay, target: PlainTarget, check: Check) -> CheckResult:
@@ -274,8 +287,37 @@ def _unreachable(host_name: str, port: int, cause: str) -> CheckResult:
     return CheckResult(health=Health.UNREACHABLE, detail=f"{cause} (connection to {join_address(host_name, port)})")
 
 
-async def _check_http(target: PlainTarget, port: int) -> CheckResult:
-    host_name, path, timeout_s = target.host_name, target.probe_spec.path, target.timeout_s
+class _PathFinder:
+    """Checks a server whose health path is not known. One that has none serves once it gives any answer of its own."""
+
+    def __init__(self, ask: Callable[[str], Awaitable[CheckResult]]) -> None:
+        self._ask, self._path, self._has_passed = ask, HEALTH_PATHS[0], False
+
+    async def check(self) -> CheckResult:
+        """A server that loads may say 503 for a path that it does not have, so the search goes on until one passes."""
+        later = () if self._has_passed else (each for each in HEALTH_PATHS if each != self._path)
+        for path in self._path, *later, "/":
+            result = await self._ask(path)
+            if path == "/" and result.status and result.status not in _UNREADY_STATUSES:
+                result = replace(result, health=Health.SERVING)
+            elif result.health is Health.SERVING and (found := _UNREADY_BODY.match(result.body)):
+                detail = to_printable_line(f'GET {path} is answered with the status "{found[1].decode("latin-1")}"')
+                result = CheckResult(health=Health.NOT_SERVING, detail=detail)
+            if self._has_passed or path == "/" or not await self._is_missing(result.status):
+                break
+        self._has_passed |= result.health is Health.SERVING
+        self._path = path if self._has_passed or path != "/" else HEALTH_PATHS[0]
+        return result
+
+    async def _is_missing(self, status: int) -> bool:
+        if status == HTTPStatus.INTERNAL_SERVER_ERROR:
+            # Some handlers take every path for a call, and fail without its input.
+            return (await self._ask(_UNKNOWN_PATH)).status == status
+        return status >= HTTPStatus.MULTIPLE_CHOICES and status not in _UNREADY_STATUSES
+
+
+async def _check_http(target: PlainTarget, port: int, path: str) -> CheckResult:
+    host_name, timeout_s, rest = target.host_name, target.timeout_s, b""
     try:
         tls = _load_context(target.tls if target.use_tls else None)
         async with AwakeTimeout(timeout_s) as limit, open_tcp_connection(host_name, port, tls=tls) as (reader, writer):
@@ -283,11 +325,11 @@ async def _check_http(target: PlainTarget, port: int) -> CheckResult:
             line = await _read_status_line(reader)
             limit.cancel()
             if line.endswith(b"\n"):
-                await _discard_rest(reader)
+                rest = await _read_rest(reader)
     except (OSError, OperationError) as error:
         return _judge_error(error, host_name, port, timeout_s)
     if line:
-        return _judge_status_line(path, line)
+        return replace(_judge_status_line(path, line), body=rest.partition(b"\r\n\r\n")[2])
     detail = f"{join_address(host_name, port)} closed the connection without an answer"
     return CheckResult(health=Health.UNREACHABLE, detail=detail)
 
@@ -315,11 +357,13 @@ async def _read_status_line(reader: asyncio.StreamReader) -> bytes:
         return await reader.read(MAX_LINE_BYTES)
 
 
-async def _discard_rest(reader: asyncio.StreamReader) -> None:
-    # The status is known, so the rest of the answer cannot change the verdict.
-    with suppress(TimeoutError, OSError, asyncio.IncompleteReadError):
-        async with asyncio.timeout(DISCARD_TIMEOUT_S):
-            await reader.readexactly(DISCARD_MAX_BYTES)
+async def _read_rest(reader: asyncio.StreamReader) -> bytes:
+    rest = b""
+    with suppress(TimeoutError, OSError):
+        async with asyncio.timeout(REST_TIMEOUT_S):
+            while len(rest) < REST_MAX_BYTES and (piece := await reader.read(REST_MAX_BYTES - len(rest))):
+                rest += piece
+    return rest
 
 
 def _judge_status_line(path: str, line: bytes) -> CheckResult:
@@ -329,7 +373,8 @@ def _judge_status_line(path: str, line: bytes) -> CheckResult:
         return CheckResult(health=Health.NOT_SERVING, detail=f'the answer is not HTTP: "{answer}"')
     status = int(found[1])
     health = Health.SERVING if 200 <= status < 400 else Health.NOT_SERVING  # noqa: PLR2004 - RFC 9110's classes
-    return CheckResult(health=health, detail=to_printable_line(f"GET {path} is answered with status {status}"))
+    detail = to_printable_line(f"GET {path} is answered with status {status}")
+    return CheckResult(health=health, detail=detail, status=status)
 
 
 # Commands

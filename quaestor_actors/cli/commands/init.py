@@ -36,6 +36,7 @@ from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, MAX_MEMBER
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.views.starter import (
     GATEWAY_PORT,
+    POOL_LIMIT,
     InitialConfig,
     PoolProtocol,
     list_starter_warnings,
@@ -114,10 +115,12 @@ def init(
 
     {Port} in COMMAND stands for the port of each member, and {MemberNumber} for its number. If the program reads its
     port from a variable, write: -- PORT={Port} node server.js. With --service, clients find the program through the
-    balancer. With --pool, their calls also wait in a queue, and each member gets one call at a time.
+    balancer. With --pool, their calls also wait in a queue, and each member gets one call at a time. A server that
+    keeps sessions or needs WebSockets does not fit a pool.
 
-    The health check is `tcp`. It is gRPC's with --service and without --pool, and `none` if COMMAND has no {Port}. For
-    well-known programs, the command adds the keys that they need, such as `neverRunTwice` or the stop signal.
+    The health check is `tcp`. It is `http` with --pool http, gRPC's with --service and without --pool, and `none` if
+    COMMAND has no {Port}. For well-known programs, the command adds the keys that they need, such as `neverRunTwice` or
+    the stop signal.
 
     Example: quaestor init --pool http --count 3 -- uvicorn app:app --port {Port}
     """
@@ -146,6 +149,8 @@ def init(
     click.echo(f"wrote {directory / file.name}{', in a new directory' if is_new else ''}")
     for warning in list_starter_warnings(starter):
         click.echo(f"warning: {warning}", err=True)
+    if pool == "http":
+        click.echo(f"note: {POOL_LIMIT}", err=True)
     where = format_config_option(directory)
     click.echo(f"next: `quaestor cluster{where}` runs it, and `quaestor status` shows it", err=True)
 

@@ -31,6 +31,7 @@ from quaestor_actors.config.keys.placeholders import find_misspelt_placeholder
 from quaestor_actors.config.yaml.values import excerpt, parse_boolean, parse_number
 from quaestor_actors.core.job.schedule import CRON_FIELD_COUNT, find_next_scheduled_time
 from quaestor_actors.core.keys import value_types
+from quaestor_actors.core.probe import AUTO_PATH
 from quaestor_actors.core.spec import NEVER, UNLIMITED
 
 RLIMIT_NAMES: Final = tuple(
@@ -342,6 +343,16 @@ def _check_url_path(text: str) -> str:
     return text
 
 
+def _check_probe_path(text: str) -> str:
+    return text if text == AUTO_PATH else _check_url_path(text)
+
+
+def _check_free_path(text: str) -> str:
+    if re.search(r"[?#]|\*.", _check_url_path(text)):
+        raise _expected_text("a path without a query, which may have * only at its end", text)
+    return text
+
+
 def _check_url(text: str) -> str:
     # The whole address may be a secret, so no message shows it.
     if not re.fullmatch(r"https?://[!-~]+|\{secret:[\w.-]+\}[!-~]*", text, re.ASCII | re.IGNORECASE):
@@ -499,7 +510,8 @@ _VALIDATORS: Final[Mapping[object, tuple[object, ...]]] = {
     value_types.SubsectionOrBoolean: (BeforeValidator(_to_section),),
     value_types.TimeZone: (AfterValidator(_check_zone),),
     value_types.Umask: (PlainValidator(_parse_umask),),
-    value_types.UrlPath: (AfterValidator(_check_url_path),),
+    value_types.ProbePath: (AfterValidator(_check_probe_path),),
+    value_types.FreePath: (AfterValidator(_check_free_path),),
     value_types.UserName: (AfterValidator(_check_user),),
     value_types.VariableName: (AfterValidator(_check_variable),),
     value_types.PageAddress: (AfterValidator(_check_page_url),),

@@ -143,12 +143,14 @@ class CallMonitor:
     first_calls_until: float = 0.0
     few_calls_since: float | None = None
     has_few_calls: bool = False
+    is_loading: bool = False
+    """A new process has said so in place of an answer. After `startupWaitSeconds`, that counts as a failure."""
     has_waited: bool = False
     """Enough first calls have come, or their time is over."""
 
     def is_in_doubt(self, now: float) -> bool:
         """Return whether a new process is suspect or ejected, or has had too few calls."""
-        if any(each.is_in_doubt for each in self.paces.values()):
+        if self.is_loading or any(each.is_in_doubt for each in self.paces.values()):
             return True
         if any(each.is_ejected for each in self.comparisons.values()):
             return True
@@ -290,6 +292,7 @@ def compare(
                 failures[each] = reason
     monitor.comparisons = comparisons
     monitor.offered |= {each.service for each in poll.counts if each.is_offered}
+    monitor.is_loading = any(counted.is_loading for each in new for counted in counts.get(each.address, ()))
     _wait_for_calls(monitor, new, now)
     return freeze(monitor, before), failures
 

@@ -80,8 +80,10 @@ class ProgramNeeds:
     exit_code_after_stop: int = 0
     notifies: bool = False
     """By systemd's protocol, in every usual build."""
-    listens_early: bool = False
-    """It accepts connections before its application has loaded, so an open port does not show that it serves."""
+    stops_without_caller: bool = False
+    """It ends its work on an HTTP request when the connection closes."""
+    keeps_sessions: bool = False
+    """Its clients must return to the same process, so it does not fit a pool."""
     foreground_remedy: str = ""
     """How to keep it in the foreground, if its command may send it to the background."""
     needs_own_address: bool = False
@@ -94,7 +96,7 @@ _NEEDS_BY_PROGRAM: Final = {
     "huey_consumer": ProgramNeeds(
         name="Huey", stop_signal=("SIGINT", "SIGTERM would cut off running tasks"), ends_own_workers=True
     ),
-    "gunicorn": ProgramNeeds(name="gunicorn", ends_own_workers=True, notifies=True, listens_early=True),
+    "gunicorn": ProgramNeeds(name="gunicorn", ends_own_workers=True, notifies=True),
     "nginx": ProgramNeeds(
         name="nginx",
         needs_own_address=True,
@@ -114,6 +116,11 @@ _NEEDS_BY_PROGRAM: Final = {
         ends_own_workers=True,
     ),
     "redis-server": ProgramNeeds(name="Redis", ends_own_workers=True, needs_own_address=True),
+    "llama-server": ProgramNeeds(name="llama-server", stops_without_caller=True),
+    "cog.server.http": ProgramNeeds(name="Cog", stops_without_caller=True),
+    "gradio": ProgramNeeds(name="Gradio", keeps_sessions=True),
+    "streamlit": ProgramNeeds(name="Streamlit", keeps_sessions=True),
+    "docling-serve": ProgramNeeds(name="docling-serve", keeps_sessions=True),
     "java": ProgramNeeds(name="the JVM", exit_code_after_stop=143),
 }
 

@@ -46,4 +46,7 @@ class CallRecord(NamedTuple):
     kind: str = ""
     """The method without the ids in its path, as `kinds.py` names it. Empty for an answer that proves nothing."""
     is_bad_input: bool = False
-    """The call has failed like the earlier ones of its caller, while those of other callers were answered."""
+    """The call has failed like the earlier ones of its caller, while those of other callers were answered.
+
+    Or a gateway has refused it for what it is.
+    """

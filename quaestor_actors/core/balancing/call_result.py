@@ -30,7 +30,7 @@ class End(Enum):
     FAILED = auto()
     """The member has answered with an error of its own."""
     REFUSED = auto()
-    """The member has not begun the call, because it is full or ending. Or the queue has not let the call wait."""
+    """The member has not begun the call: it is full, loading or ending. Or the queue has not let the call wait."""
 
     # The member may still work on the call.
     CANCELLED = auto()
@@ -44,6 +44,8 @@ class End(Enum):
     EXPIRED_WAITING = auto()
     UNREACHED = auto()
     """There was no connection to the member."""
+    INVALID = auto()
+    """A gateway has refused the request for what it is, such as too large."""
 
     @property
     def result(self) -> CallResult:
@@ -52,7 +54,7 @@ class End(Enum):
 
 ANSWERS = End.ANSWERED, End.REJECTED, End.UNREAD
 GIVEN_UP = End.CANCELLED, End.EXPIRED_RUNNING, End.LOST
-UNSENT = End.WITHDRAWN, End.EXPIRED_WAITING, End.UNREACHED
+UNSENT = End.WITHDRAWN, End.EXPIRED_WAITING, End.UNREACHED, End.INVALID
 
 _RESULTS = {
     End.ANSWERED: CallResult.ANSWERED,
@@ -66,4 +68,5 @@ _RESULTS = {
     End.WITHDRAWN: CallResult.CANCELLED,
     End.EXPIRED_WAITING: CallResult.EXPIRED_WAITING,
     End.UNREACHED: CallResult.FAILED,
+    End.INVALID: CallResult.REFUSED,
 }

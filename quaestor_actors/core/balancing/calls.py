@@ -157,6 +157,10 @@ class Call:
     began_at: float
     """When its client was asked to make it. A call that comes back keeps its turn by this."""
     deadline: float = math.inf
+    patience_s: float = math.inf
+    """How long a gateway's caller has said that it waits."""
+    left_s: float = math.inf
+    """The age at which a gateway's caller has left without an answer. It is known only at the end."""
     place: Turn
     """Among the calls of its client. It is exact, while `began_at` has the delay of a message."""
     avoided: Collection[str] = ()
@@ -175,6 +179,15 @@ class Call:
     @property
     def is_background(self) -> bool:
         return self.place.is_background
+
+    @property
+    def is_proxied(self) -> bool:
+        """Whether a gateway makes it for another caller."""
+        return self.caller is not self.client.caller
+
+    @property
+    def http_method(self) -> str:
+        return self.method.partition(" ")[0]
 
     @property
     def timeout_s(self) -> float:

@@ -11,6 +11,8 @@ class Grant(NamedTuple):
     slot: Slot
     may_pass_on: bool
     """The client may give the slot to its next call by itself."""
+    unproven_s: float | None = None
+    """For how long the member has been offered, if it has not yet answered such a request of a gateway."""
 
 
 class EndPassingOn(NamedTuple):
@@ -39,6 +41,8 @@ class Disconnect(NamedTuple):
 
 
 class PollLoad(NamedTuple):
+    """Ask a member for its load now. One that has a gateway is checked instead."""
+
     address: str
 
 

@@ -24,6 +24,8 @@ KEEP_S = 3.0
 """How long a pool remembers a member that has left, and what a supervisor has said."""
 MAX_UNSEEN = 8
 """The given-up slots that are kept at a member without load reports: the first, and the latest."""
+LOADING_S = 10.0
+"""For so long after it has said that it loads, a member is taken to do so."""
 
 
 class Offer(NamedTuple):
@@ -37,6 +39,7 @@ class Offer(NamedTuple):
     """The member is too busy to answer the balancer."""
     name: str = ""
     release: str = ""
+    incarnation: int = 0
 
 
 @dataclass(eq=False)
@@ -157,6 +160,12 @@ class Member:
     """It has refused a call. That lasts until another one ends there."""
     kept_until: float = -math.inf
     """After it has left, its supervisor may ask about its calls."""
+    offered_at: float = -math.inf
+    """When its present process was first offered."""
+    proven: set[str] = field(default_factory=set)
+    """The HTTP methods of the gateways' requests that this process has answered with success."""
+    loads_until: float = -math.inf
+    """It has refused a gateway's request, and has answered no request with a new method since."""
     granted_at: float = -math.inf
     answered_at: float = -math.inf
     used_at: float = -math.inf
@@ -184,6 +193,10 @@ class Member:
         """Return whether the last few calls here have failed, of all callers or of this one."""
         return max(self.failures_in_a_row, caller.count_failures(self.address)) >= MIN_FAILURES_TO_EJECT
 
+    def prove(self, http_method: str) -> None:
+        if http_method not in self.proven:
+            self.proven, self.loads_until = {*self.proven, http_method}, -math.inf
+
     def add(self, slot: Slot, now: float) -> None:
         self.granted_at = now
         self.load.expect_call()
@@ -209,6 +222,7 @@ class Member:
         self.failed = [each for each in self.failed if each.left_at > slot.since] + [slot] * (end is End.FAILED)
         if end is End.REFUSED:
             self.refuses_until = math.inf if self.held else now + AVOID_S
+            self.loads_until = now + LOADING_S if slot.call.is_proxied else self.loads_until
         if not self.has_reports:
             # Nothing else shows that given-up calls have ended. The latest may have run beside this one.
             self.forget_given_up(now, kept=1)
@@ -260,6 +274,8 @@ class Members(dict[str, Member]):
                 member.used_at = now
                 if not member.has_reports:
                     member.forget_given_up(now)
+            if member.offered_at == -math.inf or offer.incarnation != member.offer.incarnation:
+                member.offered_at, member.proven, member.loads_until = now, set(), -math.inf
             member.offer, member.is_offered = offer, True
             if offer.report is not None and not member.has_reports:
                 self.record_load(member, offer.report, now=now)

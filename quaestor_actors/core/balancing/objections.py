@@ -33,12 +33,21 @@ class PublishedLocations:
     has_dns_address: Callable[[Registration], bool] | None = None
     non_grpc_servers: Container[Registration] = ()
     """Only those that serve."""
+    list_loading: Callable[[str], Sequence[str]] = lambda _: ()
+    """Returns the addresses at which a service's queue has found that the member still loads."""
 
 
 def find_objection(view: LiveView, question: IsSuccessorOfferedQuery, published: PublishedLocations) -> str:
     """Return why a new location cannot yet replace the old ones for clients, or "" if it can."""
     if not question.replaced:
         return ""
+    loading = [each for each in published.list_loading(question.service) if each not in question.replaced]
+    if loading and not question.is_rollback:
+        return f"still gets status 503 from {question.service} at {loading[0]}"
+    return _compare_ways(view, question, published)
+
+
+def _compare_ways(view: LiveView, question: IsSuccessorOfferedQuery, published: PublishedLocations) -> str:
     service = "", question.service
     entries = {each.registration.location.address: each for each in view.services.get(service, {}).values()}
     usable = list_usable(view, service)

@@ -93,7 +93,13 @@ def add_figures(pool: Pool, counts: LocationCallCounts, now: float) -> LocationC
         slots=(pace.slots, sum(each.slots for each in pool.members.values())),
         kinds=tuple(map(count, kinds)),
         has_bad_input=now < pool.kinds.bad_input_at + FAILURE_MEMORY_S,
+        is_loading=counts.address in list_loading(pool, now),
     )
+
+
+def list_loading(pool: Pool, now: float) -> list[str]:
+    """Return the addresses of the members that pass their health checks, but tell a gateway that they still load."""
+    return [each.address for each in pool.members.list_open() if now < each.loads_until]
 
 
 def _weigh(now: float, kind: Kind) -> tuple[bool, float]:

@@ -61,6 +61,7 @@ def make_record(
         result=end.result if end is not None and state is CallState.ENDED else None,
         is_background=call.is_background,
         kind=call.kinds[-1].name,
+        is_bad_input=end is End.INVALID,
     )
 
 
@@ -85,6 +86,8 @@ def _take_answer(slot: Slot, member: Member, ended: EndedTry, kinds: Kinds, now:
     kind.record_answer(call.caller, member.address, sent_at=slot.since, work_s=work_s, now=now)
     call.caller.record_answer(member.address, sent_at=slot.since)
     member.failures_in_a_row, member.answered_at = 0, now
+    if call.is_proxied and ended.end is End.ANSWERED:
+        member.prove(call.http_method)
     _count_try([every] if is_cheap else call.kinds, member, has_failed=False)
     is_telling = kinds.is_telling(kind, now) and not is_cheap
     evidence = Evidence(member, call.client.network, has_failed=False, counts=is_telling, affects_streak=is_telling)

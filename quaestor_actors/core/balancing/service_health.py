@@ -108,7 +108,7 @@ class KindTallies:
         """By kind and caller."""
 
     def count_call(self, call: CallRecord) -> None:
-        if call.is_bad_input:
+        if call.is_bad_input and call.result in FAILURES:
             self._bad_inputs.use((call.kind, call.caller), self._make).count_call(call)
         elif call.result in FAILURES:
             self._kinds.use(call.kind, self._make).count_call(call)

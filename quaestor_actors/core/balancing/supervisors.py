@@ -21,6 +21,8 @@ from quaestor_actors.core.pool_question import ASK_INTERVAL_S, PoolAnswer, PoolQ
 
 OFFER_WAIT_S = 5.0
 """For so long, a member that serves counts as starting if the balancer does not offer it."""
+FAILED_STARTS_WAIT_S = 10.0
+"""How long a gateway's call waits while all members keep failing to start. Unlike other calls, it has no deadline."""
 
 _Key = tuple[str, str]
 """An agent and its host."""
@@ -73,13 +75,18 @@ class Supervisors:
             return False
         if any(now >= each.heard_at + KEEP_S for each in self._supplies.values()):
             self._update_pool(now)
-        pool, supplies = self._pool, self._supplies.values()
-        has_no_member = not any(each.is_offered for each in pool.members.values())
-        if pool.waiting and has_no_member and supplies and all(each.question["has_given_up"] for each in supplies):
-            for call in [each for line in pool.waiting.iter_lines() for each in line]:
-                pool.refuse(call, End.REFUSED, pool.orders.obstacle, now=now)
+        if self._pool.waiting and self._supplies and not any(each.is_offered for each in self._pool.members.values()):
+            self._refuse_hopeless(now)
         before, self._announced = self._announced, self._plan_starts(now)
         return not self._announced <= before
+
+    def _refuse_hopeless(self, now: float) -> None:
+        pool, questions = self._pool, [each.question for each in self._supplies.values()]
+        has_given_up = all(each["has_given_up"] for each in questions)
+        if has_given_up or all(each.get("keeps_failing") for each in questions):
+            for call in [each for line in pool.waiting.iter_lines() for each in line]:
+                if has_given_up or (call.is_proxied and now >= call.began_at + FAILED_STARTS_WAIT_S):
+                    pool.refuse(call, End.REFUSED, pool.orders.obstacle, now=now)
 
     def _hear(self, question: PoolQuestion, now: float) -> int:
         """Replace what a supervisor has said before, and return how many members it should wake."""

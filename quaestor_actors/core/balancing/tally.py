@@ -34,9 +34,11 @@ _WORK = _WAIT + BUCKETS.counter_count
 
 def is_unserved(call: CallRecord) -> bool:
     """Return whether a call was lost for lack of a slot. Background calls may starve."""
+    if call.is_background or call.is_bad_input:
+        return False
     if call.result is CallResult.CANCELLED:
-        return not call.is_background and call.wait_s >= max(LONG_WAIT_S, call.work_s)
-    return not call.is_background and call.result in {CallResult.EXPIRED_WAITING, CallResult.REFUSED}
+        return call.wait_s >= max(LONG_WAIT_S, call.work_s)
+    return call.result in {CallResult.EXPIRED_WAITING, CallResult.REFUSED}
 
 
 class Row(NamedTuple):

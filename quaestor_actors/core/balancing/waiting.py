@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from operator import attrgetter
 
 from quaestor_actors.core.balancing.calls import Call, Caller, Client
+from quaestor_actors.core.balancing.patience import Patience
 from quaestor_actors.core.balancing.turn import Turn
 from quaestor_actors.util.recent_durations import DurationsByTimeout, RecentDurations
 
@@ -46,6 +47,7 @@ class WaitingCalls:
         self._count = 0
         self._durations = RecentDurations()
         self._durations_by_timeout = DurationsByTimeout()
+        self._patience = Patience()
 
     def __len__(self) -> int:
         return self._count
@@ -84,6 +86,11 @@ class WaitingCalls:
         caller.durations.record(capped_s)
         caller.used_s, caller.used_at = self._measure_use_s(caller, slots, now) + capped_s, now
 
+    def record_patience(self, call: Call, now: float) -> None:
+        """Learn from a gateway's call that has ended. A caller that has left when it said it would teaches nothing."""
+        has_left = call.left_s < FRESH_SHARE * call.patience_s
+        self._patience.record(min(call.left_s, now - call.began_at), has_left=has_left)
+
     def find_next(
         self, filter_startable: Callable[[Line], Iterable[Call]], *, slots: int, now: float
     ) -> tuple[Turn, Call] | None:
@@ -109,7 +116,8 @@ class WaitingCalls:
     def is_overloaded(self, *, slots: int, now: float) -> bool:
         """Return whether a call may lose its turn."""
         return any(
-            self._estimate_wait_s(line, slots, now) > LONG_WAIT * line[0].timeout_s for line in self.iter_lines()
+            self._estimate_wait_s(line, slots, now) > LONG_WAIT * self._expect_timeout_s(line[0], age_s=0.0)
+            for line in self.iter_lines()
         )
 
     def _find_in_line(self, line: Line, startable: Iterable[Call], slots: int, now: float) -> tuple[Call, bool] | None:
@@ -120,11 +128,16 @@ class WaitingCalls:
         """
         wait_s, newest = self._estimate_wait_s(line, slots, now), None
         for newest in startable:
-            timeout_s = newest.timeout_s
-            needed_s = min(self._durations_by_timeout[timeout_s].ample_s, FRESH_SHARE * timeout_s)
-            if wait_s <= LONG_WAIT * timeout_s or newest.deadline - now >= needed_s:
+            timeout_s = self._expect_timeout_s(newest, age_s := now - newest.began_at)
+            needed_s = min(self._durations_by_timeout[newest.timeout_s].ample_s, FRESH_SHARE * timeout_s)
+            if wait_s <= LONG_WAIT * timeout_s or timeout_s - age_s >= needed_s:
                 return newest, False
         return None if newest is None else (newest, True)
+
+    def _expect_timeout_s(self, call: Call, age_s: float) -> float:
+        """A gateway's caller may leave sooner than it says, because a proxy in front has its own timeout."""
+        learned_s = self._patience.expect_timeout_s(age_s) if call.is_proxied else math.inf
+        return min(call.timeout_s, call.patience_s, learned_s)
 
     def _is_backlog(self, line: Line, least_demand_s: float, slots: int, now: float) -> bool:
         """Return whether a line is longer than chance explains.

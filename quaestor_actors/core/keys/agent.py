@@ -28,6 +28,7 @@ from quaestor_actors.core.keys.value_types import (
     Port,
     PositiveProcessCount,
     PositiveSeconds,
+    ProbePath,
     ProcessCount,
     RestartCount,
     RlimitName,
@@ -40,7 +41,6 @@ from quaestor_actors.core.keys.value_types import (
     Subsection,
     TimeZone,
     Umask,
-    UrlPath,
     UserName,
     VariableName,
     ZeroToOneFraction,
@@ -346,9 +346,10 @@ class AgentKeys(SectionKeys):
         fills={ProbeSpec: "kind"},
         only_for=AgentKind.SERVICE,
     )
-    probe_path: ConfigKey[UrlPath] = ConfigKey(
+    probe_path: ConfigKey[ProbePath] = ConfigKey(
         "/",
         "the path that the health check requests, with `probe: http`",
+        details="With `auto`, the check [finds the server's health path](health.md#finding-the-health-path) by itself",
         fills={ProbeSpec: "path"},
         display=ValueDisplayStyle.COMMAND_LINE,
         only_for=AgentKind.SERVICE,

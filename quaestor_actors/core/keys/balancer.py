@@ -18,6 +18,7 @@ from quaestor_actors.core.keys.value_types import (
     Capacity,
     DnsDomain,
     FileName,
+    FreePath,
     FrontendCount,
     HeaderName,
     HostName,
@@ -79,6 +80,7 @@ class GatewayKeys(SectionKeys):
         300.0,
         "how long a request may wait for a free member. After that time, the gateway responds with status 504",
         details="The agent's `maxCallSeconds` limits the request's time at the member",
+        default_text="300, or a minute more than `maxCallSeconds` if that is longer",
         fills={GatewaySpec: "max_wait_s"},
     )
     max_body_megabytes: ConfigKey[Megabytes] = ConfigKey(
@@ -93,6 +95,30 @@ class GatewayKeys(SectionKeys):
         "a request header, such as `Authorization`, whose value tells the clients of one address apart",
         details="The value may be a secret. Logs and listings show only a digest of it",
         fills={GatewaySpec: "caller_header"},
+    )
+    max_spool_megabytes: ConfigKey[Megabytes] = ConfigKey(
+        10_000,
+        "the disk space that the gateway may use for [bodies and responses](http.md#bodies-and-streams)",
+        details="With 0, the gateway writes nothing to disk",
+        fills={GatewaySpec: "max_spool_bytes"},
+        unit=BYTES_PER_MEGABYTE,
+    )
+    free_paths: ConfigKey[tuple[FreePath, ...]] = ConfigKey(
+        (),
+        "the paths whose requests [take no slot](http.md#requests-that-take-no-slot), such as `/v1/models`",
+        details="A path that ends with `*` stands for all paths with that beginning",
+        fills={GatewaySpec: "free_paths"},
+    )
+    cancel_on_disconnect: ConfigKey[bool] = ConfigKey(
+        False,
+        "if true, the gateway tells the member [when a client disconnects](http.md#when-a-client-disconnects)",
+        details="Set it only for a server that then stops its work",
+        fills={GatewaySpec: "cancels_on_disconnect"},
+    )
+    retry_when_not_ready: ConfigKey[bool] = ConfigKey(
+        False,
+        "if true, the gateway [repeats a request](http.md#members-that-are-not-ready) that a member has turned away "
+        "because it still loads, or has only just finished a call",
     )
 
 

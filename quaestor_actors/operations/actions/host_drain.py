@@ -20,7 +20,7 @@ from quaestor_actors.core.hosts.selector import match_name_ignoring_case
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.group import GroupState, apply_group_events
-from quaestor_actors.core.spec import StoreSpec
+from quaestor_actors.core.spec import StopSpec, StoreSpec
 from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.store import KeyValue
 from quaestor_actors.errors import ConflictError, OperationError
@@ -38,6 +38,7 @@ from quaestor_actors.operations.queries.registry_store import query_store
 from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.operations.waiting.drain_rules import (
     HostsSnapshot,
+    find_gateway_blockers,
     find_group_blockers,
     find_objections,
     find_run_blockers,
@@ -254,6 +255,8 @@ class _Drain:
         if out_s < CLIENT_UPDATE_DELAY_S:
             yield "clients follow the change"
             return
+        if not self._force or out_s < StopSpec().drain_s:
+            yield from find_gateway_blockers(hosts.tree, out_s)
         servers = {m.member: m.agent for m in hosts.list_servers() if m.member not in self._idle_members}
         request = RunningCallsRequest(request_id="", members=tuple(servers))
         _, answers = self._cluster.ask_hosts({self._host: request}, timeout_s=SLOW_REPLY_TIMEOUT_S)

@@ -15,10 +15,13 @@ from quaestor_actors.util.data_classes import dataclass
 BALANCER_PORT = 5150
 FIRST_MEMBER_PORT = 5161
 GATEWAY_PORT = 8000
+POOL_LIMIT = "Each request may go to another member. A server that keeps sessions or needs WebSockets does not fit."
 
 PoolProtocol = Literal["grpc", "http"]
 
 _YAML_KEYWORDS = frozenset({"true", "false", "yes", "no", "on", "off", "null", "y", "n"})
+
+_FREE_PATHS = "/ping", "/metrics", "/v1/models", "/openapi.json", "/favicon.ico"
 
 _NOTIFY_PROBE = "    probe: notify  # the program itself reports when it is ready"
 _STARTUP_WAIT = "    startupWaitSeconds: 30  # a new member must serve within this time, also on a busy machine"
@@ -62,10 +65,6 @@ class InitialConfig:
         return self.needs is not None and self.needs.notifies and not self.services
 
     @property
-    def has_http_probe(self) -> bool:
-        return self.needs is not None and self.needs.listens_early and self.pool == "http"
-
-    @property
     def takes_port(self) -> bool:
         return self.uses(PORT_PLACEHOLDER)
 
@@ -80,10 +79,10 @@ def list_starter_warnings(starter: InitialConfig) -> list[str]:
     warnings = []
     if needs.foreground_remedy:
         warnings.append(f"{needs.name} has to stay in the foreground, or it counts as ended; {needs.foreground_remedy}")
-    if starter.has_http_probe:
+    if needs.keeps_sessions and starter.pool:
         warnings.append(
-            f"{needs.name} listens before your application has loaded, so the health check requests the path /; "
-            "if that does not return 200, write another path into probePath"
+            f"{needs.name} keeps sessions or jobs for its clients, which a pool may send to another member; "
+            "use only its requests that stand alone, or run it without --pool"
         )
     members_differ = starter.takes_port or starter.uses(MEMBER_NUMBER_PLACEHOLDER)
     if needs.needs_own_address and starter.count > 1 and not members_differ:
@@ -180,13 +179,15 @@ def _render_probe(starter: InitialConfig) -> list[str]:
 
 
 def _render_pool_agent(starter: InitialConfig) -> list[str]:
-    """Check only the port if that is enough, because a server may have no health check, or one under any name."""
-    better = "http with probePath" if starter.pool == "http" else "grpc"
-    by_port = [f"    probe: tcp  # ready when its port is open; write {better} if it listens before it can take calls"]
-    by_http = ["    probe: http", "    probePath: /  # any path that returns 200 when the application has loaded"]
+    """A server may have no health check, or one under any name."""
+    by_port = ["    probe: tcp  # ready when its port is open; write grpc if it listens before it can take calls"]
+    by_http = [
+        "    probe: http",
+        "    probePath: auto  # tries the usual health paths; without one, any answer but 503 means ready",
+    ]
     return [
         f"    serviceNames: [{_format_scalar(starter.services[0])}]  # the pool's name",
-        *(by_http if starter.has_http_probe else by_port),
+        *(by_http if starter.pool == "http" else by_port),
         *_CHECK_TIMING,
         *_POOL_LIMITS,
     ]
@@ -230,7 +231,6 @@ def _render_balancer(starter: InitialConfig) -> list[str]:
 
 
 def _render_pool_balancer(starter: InitialConfig) -> list[str]:
-    gateway = f"      gateway: {{port: {GATEWAY_PORT}}}  # for HTTP clients; add `host: 0.0.0.0` for other machines"
     return [
         "  - agentType: LoadBalancer  # holds the queue",
         "",
@@ -241,7 +241,21 @@ def _render_pool_balancer(starter: InitialConfig) -> list[str]:
         "      queue: true  # each call waits for the first free member",
         "      requestCapacity: 1  # how many calls one member gets at once",
         "      # maxWaitingCalls: 1000  # further calls of one client are refused",
-        *([gateway] if starter.pool == "http" else []),
+        *(_render_gateway(starter) if starter.pool == "http" else []),
+    ]
+
+
+def _render_gateway(starter: InitialConfig) -> list[str]:
+    stops = starter.needs is not None and starter.needs.stops_without_caller
+    return [
+        f"      # {POOL_LIMIT}",
+        "      gateway:  # for HTTP clients",
+        f"        port: {GATEWAY_PORT}",
+        "        # host: 0.0.0.0  # for other machines",
+        f"        freePaths: [{', '.join(_FREE_PATHS)}]  # like health checks, they take no slot",
+        "        retryWhenNotReady: true  # a request that a loading member turns away is sent again, even a POST",
+        f"        {'' if stops else '# '}cancelOnDisconnect: true  # if the server stops when its client leaves",
+        "        # maxWaitSeconds: 300  # a request that has waited so long for a member gets status 504",
     ]
 
 

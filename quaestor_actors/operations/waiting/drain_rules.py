@@ -16,6 +16,7 @@ from quaestor_actors.actors.messages.view import (
     collect_current_trees,
 )
 from quaestor_actors.actors.problems import find_release_differences
+from quaestor_actors.core.gateway import is_gateway, read_drain
 from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.core.hosts.placement import place_members, plan_rebalance
 from quaestor_actors.core.member_name import MemberName
@@ -23,6 +24,8 @@ from quaestor_actors.core.peers.group import GroupState
 from quaestor_actors.core.peers.peer import PeerRecord
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.states import ConfigurationOutcome, MemberState
+
+GATEWAY_NOTICE_S = 5.0
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -201,3 +204,14 @@ def find_run_blockers(tree: TreeView) -> Iterator[str]:
         is_job = member.job is not None and member.member not in tree.floating and not member.job.is_held_and_idle
         if is_job or (member.agent in steps and member.pid is not None):
             yield f"{member.member} has not finished its run"
+
+
+def find_gateway_blockers(tree: TreeView, drained_s: float) -> Iterator[str]:
+    """Yield what the gateways of a drained host have yet to do. One of 0.5.0 never learns of the drain."""
+    for member in tree.members:
+        if member.state == MemberState.SERVING and is_gateway(member.check):
+            task = read_drain(member.check)
+            if task is None and drained_s < GATEWAY_NOTICE_S:
+                task = "has not noticed the drain"
+            if task := task or (member.beside and "has a previous process that finishes its requests"):
+                yield f"{member.member} {task}"

@@ -2,11 +2,13 @@
 
 import http.client
 import json
+import os
 import socket
 import subprocess
 import sys
 import tempfile
 from contextlib import ExitStack, closing, contextmanager, suppress
+from pathlib import Path
 
 import psutil
 import pytest
@@ -18,9 +20,10 @@ from quaestor_actors.core.gateway import GatewaySpec
 from quaestor_actors.util import records
 
 WITH_PATIENCE = """
-import runpy
-from quaestor_actors.gateway import exchange
-exchange.CALLER_PATIENCE_S = {}
+import resource, runpy
+from quaestor_actors.gateway import upload
+upload.CALLER_PATIENCE_S = {}
+resource.setrlimit(resource.RLIMIT_NOFILE, [{}] * 2)
 runpy.run_module("quaestor_actors.gateway", run_name="__main__")
 """
 
@@ -62,12 +65,14 @@ class Caller:
 
 
 class GatewayPool(WebPool):
-    def start_gateway(self, *, port=None, patience_s=PATIENCE_S, **spec):
+    def start_gateway(self, *, port=None, patience_s=PATIENCE_S, files=1_000, environment=None, **spec):
         self.port = port or free_port()
         spec = GatewaySpec(**{"port": self.port, "service": "Worker", "balancer": self.address, **spec})
         self._log = self.enter_context(tempfile.TemporaryFile("a+"))  # noqa: SIM115 - the stack closes it
-        command = [sys.executable, "-c", WITH_PATIENCE.format(patience_s), records.dumps(spec)]
-        self.gateway = self.enter_context(subprocess.Popen(command, stderr=self._log))
+        command = [sys.executable, "-c", WITH_PATIENCE.format(patience_s, files), records.dumps(spec)]
+        self.gateway = self.enter_context(
+            subprocess.Popen(command, stderr=self._log, env=os.environ | (environment or {}))
+        )
         self.callback(self.gateway.kill)
         wait_until(self._listens, what="the gateway")
         return self
@@ -84,6 +89,10 @@ class GatewayPool(WebPool):
     def send(self, *request, source="127.0.0.1", **options):
         return self.enter_context(closing(Caller(self.port, source))).send(*request, **options)
 
+    def list_spool_files(self):
+        paths = (os.path.realpath(each) for each in Path(f"/proc/{self.gateway.pid}/fd").iterdir())
+        return [each for each in paths if each.endswith("(deleted)") and "/spool/" in each]
+
     def fill(self):
         """Give each member a request that waits for `released`."""
         callers = [self.send("GET /hold") for _ in self.members]
@@ -93,7 +102,7 @@ class GatewayPool(WebPool):
 
 @contextmanager
 def run_pool(members=1, *, service=None, **gateway):
-    with GatewayPool(members, **service or {}) as pool:
+    with GatewayPool(members, **{"is_http": True, **(service or {})}) as pool:
         yield pool.start_gateway(**gateway)
         assert "Traceback" not in pool.log
 

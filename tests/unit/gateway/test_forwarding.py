@@ -2,24 +2,19 @@
 
 import hashlib
 import http.client
+import socket
 import ssl
-import time
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 from support.certificates import Authority
 from support.grpc_servers import registration
 from support.web_members import WebMember
-from testbed.waiting import PATIENCE_S, wait_until
 
+from quaestor_actors.core.balancing.tally import Row
 from quaestor_actors.core.location import ClientTls, Registration
 
 CHUNKED = "Transfer-Encoding: chunked"
-
-
-def read_peak_mb(process):
-    return int(Path(f"/proc/{process.pid}/status").read_text().partition("VmHWM:")[2].split()[0]) / 1000
 
 
 def test__headers_of_one_hop__stay_behind__and_the_member_learns_who_calls(pool):
@@ -70,6 +65,8 @@ def test__target__goes_unchanged_to_a_member__whatever_host_it_names(pool, line,
         (b"HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:1/\r\nContent-Length: 0\r\n\r\n", 302, b""),
         (b"HTTP/1.1 200 OK\r\nContent-Encoding: gzip\r\nContent-Length: 2\r\n\r\nno", 200, b"no"),
         (b"HTTP/1.1 200 OK\r\nName: \xe4\r\nContent-Length: 1\r\n\r\na", 200, b"a"),
+        (b"HTTP/1.0 200 OK\nContent-Type: text/plain\n\nbare", 200, b"bare"),
+        (b"HTTP/1.1 100 Go on\n\nHTTP/1.1 200 OK\r\nContent-Length : 5\r\n\r\n\na :b", 200, b"\na :b"),
         (b"SSH-2.0\r\n\r\n", 502, b"the member has given no complete answer\n"),
     ],
 )
@@ -92,6 +89,12 @@ def test__headers_of_an_answer__pass__except_those_of_one_hop(pool):
         "Server-Timing",
         "X-Request-ID",
     }
+
+
+@pytest.mark.parametrize("framing", [b"Content-Length: 1\r\n\r\na", b"\r\na"])
+def test__header_in_latin_1__keeps_its_letters(pool, framing):
+    answer = pool.send("POST /raw", body=b"HTTP/1.1 200 OK\r\nName: r\xe9sum\xe9\r\n" + framing).read()
+    assert (answer.headers["Name"], answer.body) == ("r\xe9sum\xe9", b"a")
 
 
 def test__head__has_the_length_without_the_body(pool):
@@ -135,6 +138,28 @@ def test__request_that_cannot_be_forwarded__is_refused_before_any_member(pool, g
     assert "xxx" not in pool.log
 
 
+def test__own_refusal__is_counted__and_a_page_can_read_it(make_pool):
+    pool = make_pool()
+    answer = pool.send("GET /", "Connection: Upgrade", "Upgrade: websocket", "Origin: http://page").read()
+    assert answer.headers["Access-Control-Allow-Origin"] == "http://page"
+    pool.expect_results(refused=1)
+    (report,) = pool.running.balancer.report_services()
+    assert Row(report["totals"]).unserved == 0, "it is no sign of overload"
+
+
+def test__idle_connections__make_room__and_too_many_requests_get_503(make_pool):
+    pool = make_pool(files=100)
+    _idle = [pool.enter_context(socket.create_connection(("127.0.0.1", pool.port))) for _ in range(150)]
+    assert pool.send("GET /").read().status == 200
+    _held = pool.fill()
+    for number in range(1, 35):
+        pool.send("GET /")
+        pool.expect_waiting(number)
+    assert b"limit of open files" in pool.send("GET /").read().body
+    pool.members[0].released.set()
+    pool.expect_results(answered=36, refused=1)
+
+
 @pytest.mark.parametrize("size", [250_000, 3_000_000])
 def test__answer_of_a_member_that_hangs_up_on_the_body__reaches_the_caller(pool, size):
     answers = [pool.send("POST /early", body=bytes(size)).read() for _ in range(20)]
@@ -146,55 +171,6 @@ def test__caller_that_expects_100__gets_it(pool):
     assert caller.socket.recv(100) == b"HTTP/1.1 100 Continue\r\n\r\n"
     caller.socket.sendall(b"a")
     assert caller.read_echo()["sha256"] == hashlib.sha256(b"a").hexdigest()
-
-
-@pytest.mark.parametrize("framing", [CHUNKED, "Content-Length: 100000000"])
-def test__large_upload__passes_in_little_memory(pool, framing):
-    piece, digest, before_mb = bytes(range(250)) * 4_000, hashlib.sha256(), read_peak_mb(pool.gateway)
-    caller = pool.send("POST /", framing)
-    for _ in range(100):
-        caller.socket.sendall(b"%x\r\n%b\r\n" % (len(piece), piece) if framing == CHUNKED else piece)
-        digest.update(piece)
-    caller.socket.sendall(b"0\r\n\r\n" * (framing == CHUNKED))
-    assert caller.read_echo()["sha256"] == digest.hexdigest()
-    assert read_peak_mb(pool.gateway) < before_mb + 20
-
-
-@pytest.mark.long
-def test__caller_that_stops_reading__costs_little_memory__and_loses_its_connection_and_slot(pool):
-    before_mb, _stalled = read_peak_mb(pool.gateway), pool.send("GET /zeros/200")
-    wait_until(lambda: "/zeros/200" in pool.members[0].ended, what="the end of the answer")
-    assert read_peak_mb(pool.gateway) < before_mb + 20
-    assert pool.send("GET /").read().status == 200
-
-
-@pytest.mark.long
-def test__slow_bodies__get_408__and_a_small_one_holds_no_slot(pool):
-    small = pool.send("POST /small", "Content-Length: 9")
-    large = pool.send("POST /large", "Content-Length: 1000000")
-    for _ in range(3):
-        large.socket.sendall(b"a")
-        time.sleep(0.5)  # Far below the least rate.
-    assert (small.read().status, large.read().status) == (408, 408)
-    assert "/small" not in pool.members[0].requests
-
-
-@pytest.mark.long
-def test__slow_callers__lose_their_requests_before_a_member_would_be_taken_for_stuck(make_pool):
-    pool = make_pool(2, max_call_s=1)
-    began, _reader = time.monotonic(), pool.send("GET /zeros/200")
-    assert pool.send("POST /", "Content-Length: 1000000").read().status == 408
-    pool.expect_results(cancelled=2)
-    assert time.monotonic() < began + PATIENCE_S, "that is the limit for one pause"
-
-
-@pytest.mark.long
-def test__chunked_body_beyond_the_limit__gets_413__and_no_member_is_blamed(make_pool):
-    pool = make_pool(max_body_bytes=1_000_000)
-    caller = pool.send("POST /", CHUNKED)
-    caller.socket.sendall(b"%x\r\n%b\r\n" % (1_000_001, bytes(1_000_001)))
-    assert caller.read().status == 413
-    pool.expect_results(cancelled=1)
 
 
 @pytest.mark.long

@@ -1,5 +1,6 @@
 """Which member gets a gateway's request, and when. e2e/pool/test_http.py has the gateway in a cluster."""
 
+import json
 import time
 from pathlib import Path
 
@@ -47,8 +48,8 @@ def test__tokens__come_while_the_member_works__and_end_when_the_caller_leaves(po
     assert pool.send("GET /").read().status == 200
 
 
-@pytest.mark.parametrize(("method", "size", "tries"), [("PUT", 9, 2), ("POST", 9, 1), ("PUT", 300_000, 1)])
-def test__request_that_a_member_has_dropped__is_repeated_once__if_idempotent_and_small(pool, method, size, tries):
+@pytest.mark.parametrize(("method", "size", "tries"), [("PUT", 9, 2), ("POST", 9, 1), ("PUT", 300_000, 2)])
+def test__request_that_a_member_has_dropped__is_repeated_once__if_idempotent(pool, method, size, tries):
     target = f"/drop/{method}/{size}"
     assert pool.send(f"{method} {target}", body=bytes(size)).read().status == 502
     assert pool.members[0].requests.count(target) == tries
@@ -104,12 +105,43 @@ def test__each_address__has_its_own_line__and_background_work_comes_last(make_po
         pool.send(*request)
         pool.expect_waiting(number)
     refused = pool.send(*requests[-1]).read()
-    assert (refused.status, refused.headers["Retry-After"]) == (503, "1")
+    assert refused.status == 503
     pool.send("GET /single", source="127.0.0.2")
     pool.expect_waiting(9)
     pool.members[0].released.set()
     pool.expect_results(answered=10, refused=1)
     assert pool.members[0].requests == ["/hold", "/bulk", "/single", *["/bulk"] * 6, "/background"]
+
+
+def test__stated_timeout__ends_the_wait__and_retry_after_follows_the_queue(make_pool):
+    pool = make_pool(service={"max_waiting_calls": 3})
+    _held, _patient = pool.fill(), [pool.send("GET /", f"Request-Timeout: {each}") for each in ("0", "soon")]
+    answer = pool.send("GET /", "X-Stainless-Read-Timeout: 0.1", "Accept: application/json").read()
+    message = "no member has taken the request within its own timeout (0.1 s)"
+    error = {"message": message, "type": "server_error", "param": None, "code": "wait_timeout"}
+    assert (answer.status, json.loads(answer.body)) == (504, {"error": error})
+    pool.expect_waiting(2)
+    pool.send("GET /")
+    pool.expect_waiting(3)
+    refused = pool.send("GET /").read()
+    assert (refused.status, int(refused.headers["Retry-After"]) > 1) == (503, True)
+
+
+def test__callers_that_leave__teach_the_queue__which_then_serves_the_call_that_can_still_succeed(make_pool):
+    pool = make_pool()
+    (member,), _held, leaving = pool.members, pool.fill(), [pool.send("GET /leaves") for _ in range(3)]
+    pool.expect_waiting(3)
+    time.sleep(1)
+    _old = pool.send("GET /old")
+    time.sleep(1)
+    for each in leaving:
+        each.close()
+    pool.expect_waiting(1)
+    _new = pool.send("GET /new")
+    pool.expect_waiting(2)
+    member.released.set()
+    pool.expect_results(answered=3, cancelled=3)
+    assert member.requests == ["/hold", "/new", "/old"]
 
 
 @pytest.mark.long
@@ -146,19 +178,6 @@ def test__gateway_that_ends_without_a_successor__refuses_only_the_waiting_reques
     assert (answer.status, answer.body) == (503, b"the gateway stops\n")
     pool.members[0].released.set()
     assert (running.read().status, pool.gateway.wait()) == (200, 0)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("size", [300_000, 2_000_000])
-def test__caller_that_leaves_behind_its_unread_upload__costs_no_work(make_pool, size):
-    pool = make_pool()
-    _held, caller = pool.fill(), pool.send("POST /", body=bytes(size))
-    pool.expect_waiting(1)
-    caller.close()
-    pool.members[0].released.set()
-    pool.expect_results(answered=1, cancelled=1)
-    wait_until(lambda: pool.members[0].ended == pool.members[0].requests, what="the end of the request")
-    assert max(pool.members[0].body_sizes) < size
 
 
 @pytest.mark.long

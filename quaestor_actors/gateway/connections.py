@@ -1,0 +1,89 @@
+"""The connections of callers: idle ones make room for new ones, and any header of a member passes."""
+
+from __future__ import annotations
+
+import asyncio
+import resource
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from aiohttp import web
+from aiohttp.http import RawRequestMessage, StreamWriter
+from multidict import CIMultiDict
+
+from quaestor_actors.gateway.member_connection import BUFFER_BYTES
+
+IDLE_CONNECTION_S = 150.0
+"""Until the head of the next request must be complete. Proxies in front keep their connections for up to 2 minutes."""
+MIN_RESERVE, RESERVE_SHARE = 50, 0.1
+"""Both together are the part of the limit of open files that is left for members and balancers."""
+BUSY_SHARE = 0.9
+"""Of the rest, for requests. A further caller must still get a connection, to be told so."""
+
+
+class Connections(web.Server):
+    def __init__(
+        self, handle: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]], count_files: Callable[[], int]
+    ) -> None:
+        """`count_files` tells how many descriptors the requests have beside their connections."""
+        super().__init__(
+            self._run_handler,
+            request_factory=self._make_own_request,
+            handler_cancellation=True,
+            access_log=None,
+            auto_decompress=False,
+            keepalive_timeout=IDLE_CONNECTION_S,
+            read_bufsize=BUFFER_BYTES,
+        )
+        self._handle, self._count_files = handle, count_files
+        limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        self._max_descriptors = (1 - RESERVE_SHARE) * limit - MIN_RESERVE
+        self._busy: set[web.RequestHandler] = set()
+        self._idle: dict[web.RequestHandler, None] = {}
+        """The one that has been idle for the longest is first."""
+
+    def has_room(self) -> bool:
+        """Return whether the requests may have one more descriptor."""
+        while self._idle and len(self._idle) + len(self._busy) + self._count_files() > self._max_descriptors:
+            del self._idle[oldest := next(iter(self._idle))]
+            oldest.force_close()
+        return len(self._busy) + self._count_files() < BUSY_SHARE * self._max_descriptors
+
+    def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
+        super().connection_made(handler, transport)
+        self.has_room()
+        self._idle[handler] = None
+
+    def connection_lost(self, handler: web.RequestHandler, exc: BaseException | None = None) -> None:
+        super().connection_lost(handler, exc)
+        self._idle.pop(handler, None)
+
+    async def _run_handler(self, request: web.BaseRequest) -> web.StreamResponse:
+        self._idle.pop(handler := request.protocol, None)
+        self._busy.add(handler)
+        if (task := asyncio.current_task()) is not None:
+            # It also sends the answer.
+            task.add_done_callback(lambda _: self._end_request(handler))
+        return await self._handle(request)
+
+    def _end_request(self, handler: web.RequestHandler) -> None:
+        self._busy.discard(handler)
+        if handler.transport is not None:
+            self._idle[handler] = None
+
+    def _make_own_request(
+        self, message: RawRequestMessage, payload: Any, protocol: web.RequestHandler, _: Any, task: asyncio.Task[None]
+    ) -> web.BaseRequest:
+        loop = asyncio.get_running_loop()
+        return web.BaseRequest(message, payload, protocol, _Writer(protocol, loop), task, loop)
+
+
+class _Writer(StreamWriter):
+    async def write_headers(self, status_line: str, headers: CIMultiDict[str]) -> None:
+        """Aiohttp would drop the bytes that are not UTF-8, such as the letters of a file's name in Latin-1."""
+        if all(map(str.isascii, headers.values())) or self.transport is None or self.transport.is_closing():
+            await super().write_headers(status_line, headers)
+        else:
+            # The parsers have let no line break into them.
+            lines = status_line, *map(": ".join, headers.items()), "\r\n"
+            self.transport.write("\r\n".join(lines).encode(errors="surrogateescape"))

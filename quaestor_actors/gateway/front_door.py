@@ -1,0 +1,70 @@
+"""Tells a proxy in front whether to send requests to this gateway, and the gateway's supervisor how things stand."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Iterable
+from http import HTTPStatus
+from pathlib import Path
+from time import monotonic
+
+from aiohttp import web
+
+from quaestor_actors.adapters.records.drain_file import read_drain_file
+from quaestor_actors.client.service_watch import ServiceWatch, WatchState
+from quaestor_actors.gateway.refusals import make_json
+
+HEALTH_PATH = "/_quaestor/health"
+GRACE_S = 3.0
+"""Within so long, a restarted balancer is usually back. The gateway serves without it meanwhile."""
+PROXY_MEMORY_S = 120.0
+PROXY_NOTICE_S = 7.0
+"""Within so long, a proxy has seen that the route fails. By default, HAProxy needs three checks, 2 s apart."""
+
+log = logging.getLogger(__name__)
+
+
+class FrontDoor:
+    def __init__(self, watch: ServiceWatch, runtime_directory: Path | None) -> None:
+        self._watch, self._directory = watch, runtime_directory
+        self._asked_at = self._fine_at = -math.inf
+        self._closed_at = math.inf
+        """From when on no proxy sends requests, if the host is drained."""
+
+    @property
+    def is_drained(self) -> bool:
+        return self._closed_at < math.inf
+
+    def refresh(self) -> None:
+        now = monotonic()
+        self._fine_at = self._fine_at if self._find_lack() else now
+        try:
+            is_drained = self._directory is not None and read_drain_file(self._directory) is not None
+        except OSError as error:
+            log.warning("cannot see whether the host is drained: %s", error)
+            return
+        if is_drained != self.is_drained:
+            notice_s = PROXY_NOTICE_S if now < self._asked_at + PROXY_MEMORY_S else 0.0
+            self._closed_at = now + notice_s if is_drained else math.inf
+
+    def answer(self, request: web.BaseRequest) -> web.Response:
+        now = self._asked_at = monotonic()
+        lack = self._find_lack() if now >= self._fine_at + GRACE_S else ""
+        status = "drained" if self.is_drained else lack or "ok"
+        return make_json(
+            request, HTTPStatus.OK if status == "ok" else HTTPStatus.SERVICE_UNAVAILABLE, {"status": status}
+        )
+
+    def count_awaited(self, began_at: Iterable[float]) -> int | None:
+        """Return for how many of these requests a drain waits, or None while a proxy may still send some.
+
+        Callers that come by themselves never stop, so later requests do not count.
+        """
+        return None if monotonic() < self._closed_at else sum(each < self._closed_at for each in began_at)
+
+    def _find_lack(self) -> str:
+        watch = self._watch
+        if watch.state is not WatchState.CURRENT or not watch.picker.has_queue:
+            return "no_queue"
+        return "cut_off" if watch.is_cut_off and not watch.picker.members and not watch.is_resting else ""

@@ -1,0 +1,209 @@
+"""One try of a call at a member, and the moment at which its slot is free again.
+
+Once the request is on its way, its slot is held whether or not the caller stays. The pool has a member ended whose slot
+is held for `maxCallSeconds`. So a try that is no sign of a stuck member ends just before that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from contextlib import ExitStack, closing
+from http import HTTPStatus
+from time import monotonic
+
+from aiohttp import hdrs
+
+from quaestor_actors.client.lending import Lender, Loan
+from quaestor_actors.core.balancing.call_result import End
+from quaestor_actors.core.pool_question import OVERRUN_FOUND_S
+from quaestor_actors.gateway.exchange import Exchange
+from quaestor_actors.gateway.member_connection import BrokenAnswerError, MemberConnection
+from quaestor_actors.gateway.refusals import Refusal
+from quaestor_actors.gateway.upload import refuse_slow_body
+
+CALLER_SHARE = 0.5
+"""Of `maxCallSeconds`, for which a member may wait for its caller."""
+SENDING_SHARE = 0.5
+"""Of `maxCallSeconds`. A stream that has sent a piece within so long still sends."""
+EARLY_S, EARLY_SHARE = 1.0, 0.2
+"""By the lesser of these, a try ends before `maxCallSeconds` if its member is to live."""
+PACE_S = 1.0
+"""The longest that a stream without a caller is read, to learn how long its pauses are."""
+MAX_WIND_DOWN_S = 10.0
+"""The longest that a slot is held for a member to notice that its stream has no reader."""
+CANCEL_S = 0.2
+"""A member that hangs up in turn may need so long to stop its work."""
+TIDYING_S = 0.1
+"""A server may answer a call so long before it has room for the next. It then says 409 at once, as Cog does."""
+
+
+class MemberTry:
+    """Call `run`, and then `give_back` with what that has returned or raised. It may have done so itself."""
+
+    def __init__(self, exchange: Exchange, loan: Loan, lender: Lender) -> None:
+        self._exchange, self._spec, self._loan, self._lender = exchange, exchange.shared.spec, loan, lender
+        self._has_slot = True
+        self._member: MemberConnection | None = None
+        self._began_at, self._limit_s = monotonic(), self._spec.max_call_s or math.inf
+        self._early_s = min(EARLY_S, EARLY_SHARE * self._limit_s)
+        # Until then, the pool finds the overrun, and the member's own host ends it.
+        self._timeout = asyncio.timeout(self._spec.max_call_s and self._limit_s + OVERRUN_FOUND_S)
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_running = self._is_spared = False
+        self._piece_at, self._pause_s = math.inf, 0.0
+        """When the last piece of the answer has come, and the longest time between two."""
+
+    async def run(self, *, may_repeat: bool) -> End:
+        """Return REFUSED if the member still loads. Raise a `Refusal`, an `UnreachedError` or a `BrokenAnswerError`."""
+        exchange = self._exchange
+        try:
+            return await self._run_in_time(may_repeat=may_repeat)
+        except Refusal:
+            self.give_back(End.REJECTED)
+            raise
+        except TimeoutError:
+            return await self._end_early()
+        except BrokenAnswerError:
+            if exchange.upload.fault is not None:
+                self.give_back(End.CANCELLED)
+                raise exchange.upload.fault from None
+            if self._loan.ticket.overrun:
+                self.give_back(End.EXPIRED_RUNNING)
+                raise self._refuse_overrun() from None
+            if exchange.has_caller or not self._spec.cancels_on_disconnect:
+                raise
+            await self._wind_down(CANCEL_S)
+            return End.UNREAD
+
+    def lose_caller(self) -> None:
+        if self._member is not None and self._is_running:
+            if self._spec.cancels_on_disconnect:
+                self._member.hang_up()
+            if self._member.status:
+                self._spare_member(after_s=PACE_S)
+
+    def give_back(self, end: End, *, is_repeated: bool = False) -> None:
+        if self._has_slot:
+            self._has_slot = False
+            self._lender.take_back(self._loan, end, is_repeated=is_repeated)
+
+    def measure_work_s(self, now: float) -> float:
+        ticket = self._loan.ticket
+        return ticket.measure_work_s(now) if self._has_slot else ticket.tries.worked_s
+
+    async def _run_in_time(self, *, may_repeat: bool) -> End:
+        exchange, location = self._exchange, self._loan.member.location
+        async with self._timeout:
+            with ExitStack() as stack:
+                self._is_running = True
+                stack.callback(self._stop_watching)
+                self._watch()
+                member = await self._send(stack, may_repeat=may_repeat)
+                if self._is_turned_away(member, HTTPStatus.CONFLICT) and monotonic() < self._began_at + TIDYING_S:
+                    member.close()
+                    self._member = None
+                    await asyncio.sleep(TIDYING_S)
+                    member = await self._send(stack, may_repeat=may_repeat)
+                is_new = self._loan.ticket.unproven_s < self._spec.loading_s
+                if is_new and self._is_turned_away(member, HTTPStatus.SERVICE_UNAVAILABLE):
+                    return End.REFUSED
+                if not exchange.has_caller:
+                    self._spare_member(after_s=PACE_S)
+                await exchange.relay(member, lambda: self._on_piece(member))
+        if self._loan.ticket.overrun and member.ends_with_connection:
+            raise BrokenAnswerError("it has been ended")
+        exchange.shared.signs.record_answer(exchange.request.method, exchange.target, location.address, member)
+        return self._name_end(member)
+
+    async def _send(self, stack: ExitStack, *, may_repeat: bool) -> MemberConnection:
+        """Return when the head of the answer has come."""
+        may_repeat = may_repeat or self._spec.loading_s > 0
+        member = self._member = await self._exchange.send_to(self._loan.member.location, may_repeat=may_repeat)
+        await stack.enter_context(closing(member)).read_head()
+        return member
+
+    def _is_turned_away(self, member: MemberConnection, status: HTTPStatus) -> bool:
+        can_repeat = self._spec.loading_s > 0 and self._exchange.upload.can_repeat and self._exchange.has_caller
+        return can_repeat and member.status == status
+
+    def _on_piece(self, member: MemberConnection) -> None:
+        now, has_pace = monotonic(), self._piece_at < math.inf
+        self._piece_at, self._pause_s = now, max(self._pause_s, now - self._piece_at)
+        if member.is_complete and not (self._loan.ticket.overrun and member.ends_with_connection):
+            # What is left depends on the caller alone.
+            self._stop_watching()
+            self.give_back(self._name_end(member))
+        elif has_pace and not self._exchange.has_caller:
+            self._spare_member()
+
+    def _name_end(self, member: MemberConnection) -> End:
+        if member.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+            # It may only say that it was cancelled.
+            return End.FAILED if self._exchange.has_caller or not self._spec.cancels_on_disconnect else End.UNREAD
+        if not self._exchange.has_caller:
+            return End.UNREAD
+        return End.REJECTED if member.status >= HTTPStatus.BAD_REQUEST else End.ANSWERED
+
+    # An end before the member is done
+
+    def _watch(self) -> None:
+        """End the try if its caller has kept the member waiting for too long, or if it still streams at its limit."""
+        if self._limit_s == math.inf:
+            return
+        now, waited_s = monotonic(), self._exchange.waited_s
+        left_s = self._began_at + self._limit_s - self._early_s - now
+        if waited_s >= CALLER_SHARE * self._limit_s or (left_s <= 0 and self._still_sends(now)):
+            self._spare_member()
+        elif left_s > 0:
+            delay_s = min(left_s, CALLER_SHARE * self._limit_s - waited_s) + self._early_s / 100
+            self._timer = asyncio.get_running_loop().call_later(delay_s, self._watch)
+
+    def _still_sends(self, now: float) -> bool:
+        """A browser listens to events by GET, and these may be rare."""
+        kind = "" if self._member is None else self._member.headers.get(hdrs.CONTENT_TYPE, "")
+        is_listening = self._exchange.request.method == hdrs.METH_GET and kind.startswith("text/event-stream")
+        return is_listening or self._exchange.is_behind or 0 <= now - self._piece_at < SENDING_SHARE * self._limit_s
+
+    def _spare_member(self, *, after_s: float = 0.0) -> None:
+        if self._is_running and not self._timeout.expired():
+            at = asyncio.get_running_loop().time() + after_s
+            self._is_spared = True
+            self._timeout.reschedule(min(at, self._timeout.when() or math.inf))
+
+    def _stop_watching(self) -> None:
+        if self._is_running and not self._timeout.expired():
+            self._timeout.reschedule(None)
+        self._is_running = False
+        if self._timer is not None:
+            self._timer.cancel()
+
+    async def _end_early(self) -> End:
+        """The connection to the member is closed by now. It notices that when it next reads or writes."""
+        exchange, had_caller = self._exchange, self._exchange.has_caller
+        if not self._is_spared:
+            exchange.refuse(self._refuse_overrun())
+            return End.EXPIRED_RUNNING
+        is_slow = exchange.waited_s >= CALLER_SHARE * self._limit_s
+        if had_caller and is_slow:
+            exchange.refuse(refuse_slow_body() if exchange.response is None else _refuse_slow_reader())
+        elif had_caller:
+            exchange.refuse(self._refuse_overrun("its stream has reached maxCallSeconds"))
+        silence_s = monotonic() - (self._piece_at if self._piece_at < math.inf else self._began_at)
+        await self._wind_down(0.0 if is_slow else 2 * max(self._pause_s, silence_s))
+        if had_caller:
+            return End.CANCELLED if is_slow else End.EXPIRED_RUNNING
+        return End.UNREAD
+
+    async def _wind_down(self, seconds: float) -> None:
+        left_s = self._began_at + self._limit_s - self._early_s / 2 - monotonic()
+        await asyncio.sleep(min(seconds, MAX_WIND_DOWN_S, left_s))
+
+    def _refuse_overrun(self, detail: str = "") -> Refusal:
+        detail = detail or self._loan.ticket.overrun or f"{self._loan.member.location.address} has not answered in time"
+        text = "the request has run for longer than maxCallSeconds"
+        return Refusal(HTTPStatus.GATEWAY_TIMEOUT, "call_timeout", text, detail)
+
+
+def _refuse_slow_reader() -> Refusal:
+    return Refusal(HTTPStatus.REQUEST_TIMEOUT, "slow_caller", "the caller has kept the member waiting for too long")

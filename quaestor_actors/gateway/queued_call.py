@@ -1,0 +1,141 @@
+"""Takes a request through the queue: `run` waits for a slot, and repeats `_try_member` until a member has answered."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from http import HTTPStatus
+from time import monotonic
+
+import grpc
+
+from quaestor_actors.client.errors import ClientError
+from quaestor_actors.client.lending import Lender, Loan
+from quaestor_actors.client.retries import CallTries
+from quaestor_actors.client.routing import BACKGROUND
+from quaestor_actors.client.service_watch import WatchState
+from quaestor_actors.core.balancing.call_result import End
+from quaestor_actors.gateway import headers
+from quaestor_actors.gateway.exchange import Exchange, UnreachedError
+from quaestor_actors.gateway.member_connection import BrokenAnswerError
+from quaestor_actors.gateway.member_try import MemberTry
+from quaestor_actors.gateway.refusals import Refusal, refuse_broken_answer
+
+LEAVING_S = 1.0
+"""After the timeout that it has stated, a caller has so long to leave by itself. A proxy in front may hide that."""
+
+_IDEMPOTENT_METHODS = frozenset({"GET", "HEAD", "PUT", "DELETE", "OPTIONS", "TRACE"})
+_NO_DESCRIPTOR = "the gateway has as many requests as its limit of open files allows"
+
+
+class QueuedCall:
+    def __init__(self, exchange: Exchange, lender: Lender) -> None:
+        self._exchange, self._spec, self._lender = exchange, exchange.shared.spec, lender
+        self._may_repeat = exchange.request.method in _IDEMPOTENT_METHODS
+        self._tries: CallTries | None = None
+        self._try: MemberTry | None = None
+        self._task = asyncio.current_task()
+        exchange.on_trouble, exchange.measure = self._on_trouble, self._measure_wait_and_work
+
+    async def run(self, *, has_room: bool) -> None:
+        """`has_room` tells whether the gateway can keep one more connection."""
+        exchange, request = self._exchange, self._exchange.request
+        try:
+            if not has_room:
+                self._refuse(Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "no_room", _NO_DESCRIPTOR))
+                return
+            await exchange.receive()
+            patience_s = headers.read_timeout_s(request)
+            wait_s = min(self._spec.max_wait_s, patience_s + LEAVING_S)
+            self._tries = tries = self._begin(wait_s)
+            tries.patience_s = patience_s if patience_s < math.inf else 0.0
+            is_background = request.headers.get(BACKGROUND[0], "0") != "0"
+            while exchange.response is None and exchange.has_caller:
+                await self._try_member(await self._lender.lend_on_loop(tries, is_background=is_background), tries)
+        except ClientError as error:
+            self._refuse(self._explain_wait(error))
+        except Refusal as refusal:
+            self._refuse(refusal)
+        except asyncio.CancelledError:
+            if not exchange.has_caller:
+                raise
+            self._refuse(
+                exchange.upload.fault or Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "stopping", "the gateway stops")
+            )
+
+    def stop_waiting(self) -> None:
+        """End a call that is at no member, and has no answer."""
+        if self._try is None and self._exchange.response is None and self._task is not None:
+            self._task.cancel()
+
+    def _begin(self, wait_s: float | None) -> CallTries:
+        exchange, request = self._exchange, self._exchange.request
+        size = request.content_length if request.body_exists else 0
+        return self._lender.begin(
+            wait_s, method=exchange.name, caller=exchange.caller, request_id=exchange.id, size=size
+        )
+
+    async def _try_member(self, loan: Loan, tries: CallTries) -> None:
+        """Return with an answer, or without one if the request should go to another member."""
+        exchange, end, is_repeated = self._exchange, End.CANCELLED, False
+        self._try = one = MemberTry(exchange, loan, self._lender)
+        try:
+            end = await one.run(may_repeat=self._may_repeat)
+            if is_repeated := end is End.REFUSED:
+                tries.wait_reason = f"{loan.member.location.address} still answers with 503"
+        except UnreachedError as error:
+            end, tries.wait_reason = End.UNREACHED if exchange.has_caller else End.WITHDRAWN, str(error)
+            is_repeated = exchange.has_caller
+        except BrokenAnswerError as error:
+            end, tries.wait_reason = End.FAILED, f"{loan.member.location.address}: {error}"
+            is_unanswered = exchange.has_caller and exchange.response is None
+            is_repeated = is_unanswered and self._may_repeat and exchange.upload.can_repeat
+            if not is_repeated:
+                raise refuse_broken_answer(tries.wait_reason) from error
+            # The request itself may end each member that gets it.
+            self._may_repeat, tries.deadline = False, monotonic() + self._spec.max_wait_s
+        finally:
+            self._try = None
+            one.give_back(end, is_repeated=is_repeated)
+        if is_repeated:
+            tries.failed[loan.member.location] = None
+            if exchange.upload.fault is not None:
+                raise exchange.upload.fault
+
+    def _on_trouble(self) -> None:
+        exchange, tries = self._exchange, self._tries
+        if tries is not None and not exchange.has_caller and exchange.response is None:
+            tries.left_s = monotonic() - tries.began_at
+        if self._try is not None and not exchange.has_caller:
+            self._try.lose_caller()
+        self.stop_waiting()
+
+    def _explain_wait(self, error: ClientError) -> Refusal:
+        obstacle = self._lender.watch.slots.link.obstacle
+        cause = f": {obstacle}" if obstacle else ""
+        if self._lender.watch.state is WatchState.FAILING:
+            cause = ": no balancer answers"
+        if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+            stated_s, max_wait_s = headers.read_timeout_s(self._exchange.request), self._spec.max_wait_s
+            is_own = stated_s + LEAVING_S < max_wait_s
+            limit = f"its own timeout ({stated_s:g} s)" if is_own else f"maxWaitSeconds ({max_wait_s:g} s)"
+            text = f"no member has taken the request within {limit}{cause}"
+            return Refusal(HTTPStatus.GATEWAY_TIMEOUT, "wait_timeout", text, str(error))
+        if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED:
+            return Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "queue_full", "too many requests wait already", str(error))
+        return Refusal(
+            HTTPStatus.SERVICE_UNAVAILABLE, "no_member", f"no member can take the request{cause}", str(error)
+        )
+
+    def _refuse(self, refusal: Refusal) -> None:
+        if self._tries is None or not self._tries.ticket_number or self._tries.is_uncounted:
+            end = End.INVALID if refusal.is_callers_fault else End.REFUSED
+            self._lender.count(self._tries or self._begin(None), end)
+        self._exchange.refuse(refusal, queue_s=min(self._lender.estimate_wait_s(), self._spec.max_wait_s))
+
+    def _measure_wait_and_work(self) -> tuple[float, float]:
+        if self._tries is None:
+            return 0.0, 0.0
+        now = monotonic()
+        work_s = self._tries.worked_s if self._try is None else self._try.measure_work_s(now)
+        return now - self._tries.began_at - work_s, work_s

@@ -1,0 +1,47 @@
+"""The answers that a gateway makes itself."""
+
+from __future__ import annotations
+
+import json
+import math
+from http import HTTPStatus
+
+from aiohttp import hdrs, web
+
+from quaestor_actors.gateway import cors, headers
+
+
+class Refusal(Exception):  # noqa: N818 - it is an answer
+    """`detail` is only for the gateway's log, because callers may be strangers."""
+
+    def __init__(self, status: HTTPStatus, code: str, text: str, detail: str = "") -> None:
+        self.status, self.code, self.text, self.detail = status, code, text, detail
+
+    @property
+    def is_callers_fault(self) -> bool:
+        return self.status <= HTTPStatus.NOT_IMPLEMENTED
+
+    def render(self, request: web.BaseRequest, *, queue_s: float) -> web.Response:
+        """`queue_s` is how long a request waits by now. The JSON has the form of OpenAI's errors."""
+        if "json" in request.headers.get(hdrs.ACCEPT, "").lower():
+            kind = "invalid_request_error" if self.is_callers_fault else "server_error"
+            error = {"message": self.text, "type": kind, "param": None, "code": self.code}
+            response = make_json(request, self.status, {"error": error})
+        else:
+            response = _make_answer(request, self.status, f"{self.text}\n", "text/plain")
+        if self.status is HTTPStatus.SERVICE_UNAVAILABLE or self.code == "wait_timeout":
+            response.headers[hdrs.RETRY_AFTER] = str(max(1, math.ceil(queue_s)))
+        return response
+
+
+def refuse_broken_answer(detail: str) -> Refusal:
+    return Refusal(HTTPStatus.BAD_GATEWAY, "broken_answer", "the member has given no complete answer", detail)
+
+
+def make_json(request: web.BaseRequest, status: HTTPStatus, document: object) -> web.Response:
+    return _make_answer(request, status, f"{json.dumps(document)}\n", "application/json")
+
+
+def _make_answer(request: web.BaseRequest, status: HTTPStatus, text: str, content_type: str) -> web.Response:
+    fields = {hdrs.SERVER: headers.NAME, hdrs.CACHE_CONTROL: "no-store", **cors.let_read(request)}
+    return web.Response(status=status, text=text, content_type=content_type, headers=fields)

@@ -1,0 +1,128 @@
+"""Reads the body of a request into a spool, from its first byte on. Unread bytes would hide a hang-up."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from http import HTTPStatus
+from time import monotonic
+
+from aiohttp import hdrs, web
+
+from quaestor_actors.core.spec import BYTES_PER_MEGABYTE
+from quaestor_actors.gateway.refusals import Refusal
+from quaestor_actors.gateway.spool import Room, Spool
+
+CALLER_PATIENCE_S = 30.0
+"""The longest pause of a caller, while it sends a body or reads an answer."""
+MIN_BYTES_PER_S = 1_000
+"""Slower uploads use up that patience."""
+MAX_FULL_SPOOLS = 100
+"""Each has some hundred kB in memory, with the buffers of its connection."""
+
+
+def refuse_slow_body() -> Refusal:
+    return Refusal(HTTPStatus.REQUEST_TIMEOUT, "slow_caller", "the body comes too slowly")
+
+
+class Upload:
+    """Call `receive`, then `open` for each try, and `close`."""
+
+    def __init__(
+        self, request: web.BaseRequest, max_bytes: int | None, room: Room, on_fault: Callable[[], object]
+    ) -> None:
+        self._request, self._max_bytes, self._room, self._on_fault = request, max_bytes, room, on_fault
+        self._spool, self._size, self._patience_s = Spool(room), 0, CALLER_PATIENCE_S
+        self._is_ready, self._is_opened = asyncio.Event(), False
+        self._reader: asyncio.Task[None] | None = None
+        self.fault: Refusal | None = None
+
+    @property
+    def can_repeat(self) -> bool:
+        return self._spool.is_whole and self.fault is None
+
+    @property
+    def waited_s(self) -> float:
+        """For how long members have waited for the caller's next piece."""
+        return self._spool.reader_waits.measure_s()
+
+    async def receive(self) -> None:
+        """Wait for a body of known length, as far as there is room. One without may be a dialogue with the member."""
+        request = self._request
+        self._check_size(request.content_length or 0)
+        if request.content.is_eof():
+            self._append(request.content.read_nowait())
+            self._spool.end()
+            return
+        self._reader = asyncio.create_task(self._read())
+        if request.content_length is not None:
+            await self._is_ready.wait()
+
+    def open(self, *, may_repeat: bool) -> bytes | AsyncIterator[bytes]:
+        self._spool.rewind()
+        self._spool.keeps, self._is_opened = may_repeat, True
+        is_chunked = self._request.body_exists and self._request.content_length is None
+        return self._stream() if is_chunked or (body := self._spool.whole_in_memory) is None else body
+
+    def close(self) -> None:
+        if self._reader is not None:
+            self._reader.cancel()
+        self._spool.clear()
+
+    async def _read(self) -> None:
+        request, content = self._request, self._request.content
+        try:
+            if request.headers.get(hdrs.EXPECT, "").lower() == "100-continue" and request.version.minor:
+                await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+            while not content.at_eof():
+                if self._spool.is_full:
+                    self._is_ready.set()
+                    await self._spool.wait_for_room()
+                # A dialogue may pause for as long as it waits in the queue.
+                reading = content.readany()
+                self._append(await (reading if request.content_length is None else self._read_in_time(reading)))
+        except Refusal as refusal:
+            self._fail(refusal)
+        except (OSError, web.RequestPayloadError):
+            self._fail(Refusal(HTTPStatus.BAD_REQUEST, "incomplete_body", "the body is incomplete"))
+        else:
+            self._spool.end()
+            self._is_ready.set()
+
+    async def _stream(self) -> AsyncIterator[bytes]:
+        read, has_length = self._spool.read, self._request.content_length is not None
+        try:
+            while piece := await (read() if has_length else self._read_in_time(read())):
+                yield piece
+        except Refusal as refusal:
+            self._fail(refusal)
+            raise ConnectionResetError from refusal
+
+    async def _read_in_time(self, reading: Awaitable[bytes]) -> bytes:
+        began = monotonic()
+        try:
+            async with asyncio.timeout(self._patience_s):
+                piece = await reading
+        except TimeoutError:
+            raise refuse_slow_body() from None
+        earned_s = len(piece) / MIN_BYTES_PER_S - (monotonic() - began)
+        self._patience_s = min(self._patience_s + earned_s, CALLER_PATIENCE_S)
+        return piece
+
+    def _append(self, piece: bytes) -> None:
+        self._size += len(piece)
+        self._check_size(self._size)
+        self._spool.append(piece)
+        # One that a member reads already has nothing to wait for.
+        if self._spool.is_full and self._room.full_spools > MAX_FULL_SPOOLS and not self._is_opened:
+            raise Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "no_room", "the gateway has no room on its disk for the body")
+
+    def _check_size(self, size: int) -> None:
+        if (limit := self._max_bytes) is not None and size > limit:
+            text = f"the body is larger than maxBodyMegabytes ({limit // BYTES_PER_MEGABYTE})"
+            raise Refusal(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "body_too_large", text)
+
+    def _fail(self, refusal: Refusal) -> None:
+        self.fault = self.fault or refusal
+        self._spool.end(is_broken=True)
+        self._on_fault()
