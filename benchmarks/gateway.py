@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import argparse
 import heapq
-import json
 import os
 import random
 import statistics
@@ -26,8 +25,9 @@ from typing import Any, NamedTuple
 from balancing import isolation
 from balancing.children import Child, ChildError
 from balancing.goals import Goal, is_broken
-from balancing.proxies import haproxy_version, web_haproxy
+from balancing.proxies import haproxy_version
 from balancing.statistic import quantile
+from balancing.web_pool import WORKERS, configure, list_haproxy_programs, read_gateway_mb, run_cluster, run_programs
 from balancing.whole_run import BROKEN_GOAL, NOTHING_MEASURED, conditions, run, say
 from measure import processes
 from peers.packages import cache_directory, python_program
@@ -44,7 +44,7 @@ _RAY_ON_LOOPBACK = {
     "RAY_USAGE_STATS_REPORT_URL": "http://127.0.0.1:9",  # It also reports that its reports are off.
     "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # Then it probes for no address of its own.
 }
-_WORKERS, _CLIENTS, _CALLS, _WORK_S, _UTILISATION = 4, 2, 500, 0.1, 0.8
+_CLIENTS, _CALLS, _WORK_S, _UTILISATION = 2, 500, 0.1, 0.8
 _DEADLINE_S = 120.0
 _UPLOAD_MB = 1_000
 
@@ -69,14 +69,14 @@ def draw_calls(seed: int, count: int = _CALLS) -> list[_Call]:
     """Return exponential work and Poisson arrivals, scaled to exactly the mean and the utilisation."""
     chance = random.Random(seed)  # noqa: S311 - no secret
     work = [chance.expovariate(1) for _ in range(count)]
-    scale, span_s = _WORK_S * count / sum(work), count * _WORK_S / _WORKERS / _UTILISATION
+    scale, span_s = _WORK_S * count / sum(work), count * _WORK_S / WORKERS / _UTILISATION
     arrivals = sorted(chance.uniform(0, span_s) for _ in work)
     return [_Call(at, each * scale, chance.randrange(_CLIENTS)) for at, each in zip(arrivals, work, strict=True)]
 
 
 def simulate(calls: Sequence[_Call]) -> list[float]:
     """Return the time of each call in a queue that costs nothing."""
-    free_at, times = [0.0] * _WORKERS, []
+    free_at, times = [0.0] * WORKERS, []
     for call in calls:
         heapq.heapreplace(free_at, end := max(call.at, free_at[0]) + call.work_s)
         times.append(end - call.at)
@@ -84,37 +84,6 @@ def simulate(calls: Sequence[_Call]) -> list[float]:
 
 
 # The contenders
-
-
-def _configure(cluster: Cluster, gateway_port: int | None, release: int = 1) -> None:
-    agent = {
-        "executablePath": sys.executable,
-        "commandLineArguments": f"{_PROGRAMS}/web_worker.py {{Port}} {release}",
-        "hostName": "127.0.0.1",
-        "serviceNames": ["W"],
-        "processCount": _WORKERS,
-        "probe": "http",
-        "settleSeconds": 2,
-    }
-    service = {"queue": True, "requestCapacity": 1} | ({"gateway": {"port": gateway_port}} if gateway_port else {})
-    configuration = {
-        "clusterConfig": {"name": "pool", "applyChanges": "manual"},
-        "agents": {"W": agent, "LoadBalancer": {}},
-        "loadBalancerConfig": {"hostName": "127.0.0.1", "port": cluster.balancer_port, "services": {"W": service}},
-    }
-    (cluster.directory / "quaestor.cluster.config.yml").write_text(json.dumps(configuration))
-
-
-@contextmanager
-def _run_cluster(directory: Path, port: int, *, has_gateway: bool) -> Iterator[Cluster]:
-    cluster = Cluster(directory, worker_ports=(), balancer_port=free_port() if has_gateway else port, prefix=("env",))
-    cluster.name = "pool"
-    _configure(cluster, port if has_gateway else None)
-    try:
-        cluster.launch()
-        yield cluster
-    finally:
-        cluster.clean_up()
 
 
 def _install(name: str) -> Path:
@@ -139,32 +108,15 @@ def _confine_ray(home: Path) -> dict[str, str]:
 
 def _list_programs(name: str, directory: Path, port: int) -> list[Launch]:
     if name == "haproxy":
-        ports = [free_port() for _ in range(_WORKERS)]
-        workers = [Launch(command=(sys.executable, f"{_PROGRAMS}/web_worker.py", str(each))) for each in ports]
-        return [*workers, web_haproxy(directory, port=port, locations=ports)]
+        return list_haproxy_programs(directory, port)
     peer = name.partition("-")[0]
     program = str(_install(peer)), f"{_PROGRAMS}/{peer}_server.py"
     if peer == "ray":
-        return [Launch(command=(*program, str(port), str(_WORKERS), name), environment=_confine_ray(directory))]
+        return [Launch(command=(*program, str(port), str(WORKERS), name), environment=_confine_ray(directory))]
     if name == "litserve":
-        return [Launch(command=(*program, str(port), str(_WORKERS)))]
+        return [Launch(command=(*program, str(port), str(WORKERS)))]
     options = f"--address 127.0.0.1 --port {port} --timeout 15000 --path {directory}/m --log-level warning"
-    return [Launch(command=(*program, *options.split()), environment={"WORKERS": str(_WORKERS)})]
-
-
-@contextmanager
-def _run_peer(name: str, directory: Path, port: int) -> Iterator[None]:
-    with (directory / "log").open("w") as log:
-        started = [
-            subprocess.Popen(each.command, env=os.environ | each.environment, cwd=directory, stdout=log, stderr=log)
-            for each in _list_programs(name, directory, port)
-        ]
-    try:
-        yield
-    finally:
-        processes.kill_descendants(of=os.getpid())
-        for each in started:
-            each.wait()
+    return [Launch(command=(*program, *options.split()), environment={"WORKERS": str(WORKERS)})]
 
 
 # The calls
@@ -181,8 +133,8 @@ def _connect(name: str, directory: Path, port: int) -> Iterator[list[Child]]:
     """Yield the clients when all workers answer, and connections and threads are warm."""
     with ExitStack() as stack:
         clients = [stack.enter_context(_start_client(name, directory, port)) for _ in range(_CLIENTS)]
-        burst = [_Call(0, 0.2, number % _CLIENTS) for number in range(2 * _WORKERS)]
-        wait_until(lambda: len(_list_workers(_play(clients, burst))) == _WORKERS, _DEADLINE_S, "all workers")
+        burst = [_Call(0, 0.2, number % _CLIENTS) for number in range(2 * WORKERS)]
+        wait_until(lambda: len(_list_workers(_play(clients, burst))) == WORKERS, _DEADLINE_S, "all workers")
         _play(clients, draw_calls(0, 100))
         yield clients
 
@@ -220,8 +172,12 @@ def _read_clocks() -> dict[int, int]:
 
 def _race(name: str, directory: Path, calls: Sequence[_Call]) -> _Figures:
     directory.mkdir()
-    port, is_ours = free_port(), name in {"gateway", "slot"}
-    running = _run_cluster(directory, port, has_gateway=name != "slot") if is_ours else _run_peer(name, directory, port)
+    port = free_port()
+    running = (
+        run_cluster(directory, port, has_gateway=name != "slot")
+        if name in {"gateway", "slot"}
+        else run_programs(_list_programs(name, directory, port), directory)
+    )
     with running, _connect(name, directory, port) as clients:
         time.sleep(8)  # Until a first configuration has passed its trial.
         before = _read_clocks()
@@ -240,27 +196,22 @@ def _race(name: str, directory: Path, calls: Sequence[_Call]) -> _Figures:
 def _count_lost_in_deploy(cluster: Cluster, port: int) -> int:
     with _connect("gateway", cluster.directory, port) as clients:
         _send(clients, draw_calls(1, 2 * _CALLS))
-        _configure(cluster, port, release=2)
+        configure(cluster, port, release=2)
         done = cluster.run("apply", "--yes")
         results = _receive(clients)
-    if done.returncode or len(_list_workers(results)) != 2 * _WORKERS:
+    if done.returncode or len(_list_workers(results)) != 2 * WORKERS:
         raise ChildError(f"the deploy has not replaced all members during the calls: {done.stdout}{done.stderr}")
     return sum("error" in each for each in results)
 
 
 def _measure_upload_mb(cluster: Cluster, port: int) -> float:
     """Return how far the gateway's peak is above its memory before."""
-    status = Path(f"/proc/{cluster.member('W-gateway/1')['pid']}/status")
-
-    def read_mb(name: str) -> float:
-        return int(status.read_text().partition(f"{name}:")[2].split()[0]) * 1024 / 1e6
-
-    before_mb, size = read_mb("VmRSS"), _UPLOAD_MB * 1_000_000
+    before_mb, size = read_gateway_mb(cluster, "VmRSS"), _UPLOAD_MB * 1_000_000
     with closing(HTTPConnection("127.0.0.1", port, timeout=_DEADLINE_S)) as connection:
         connection.request("PUT", "/", [bytes(1_000_000)] * _UPLOAD_MB, {"Content-Length": str(size)})
         if (answer := connection.getresponse().read()) != b"%d" % size:
             raise ChildError(f"the upload has failed: {answer!r}")
-    return read_mb("VmHWM") - before_mb
+    return read_gateway_mb(cluster, "VmHWM") - before_mb
 
 
 def _measure(directory: Path, *, rounds: int) -> int:
@@ -270,7 +221,7 @@ def _measure(directory: Path, *, rounds: int) -> int:
         for name in _CONTENDERS[:: 1 if seed % 2 else -1]:
             found[name].append(figures := _race(name, directory / f"{name}-{seed}", draw_calls(seed)))
             say(f"round {seed}, {name}: " + ", ".join(f"{key} {value:.3f}" for key, value in figures._asdict().items()))
-    with _run_cluster(directory, port := free_port(), has_gateway=True) as cluster:
+    with run_cluster(directory, port := free_port(), has_gateway=True) as cluster:
         lost, upload_mb = _count_lost_in_deploy(cluster, port), _measure_upload_mb(cluster, port)
 
     titles = "mean/ideal", "p99/ideal", "idle ms", "CPU ms", "memory MB", "failed"

@@ -193,8 +193,9 @@ listen {SERVICE_NAME}
     return Launch(command=(str(program), "-db", "-f", str(file)), environment=_libraries(program))
 
 
-def web_haproxy(directory: Path, *, port: int, locations: Sequence[int]) -> Launch:
-    """Configure HAProxy with one queue for HTTP servers that take one request at a time."""
+def web_haproxy(directory: Path, *, port: int, locations: Sequence[int], settings: Sequence[str] = ()) -> Launch:
+    """Configure HAProxy with one queue for HTTP servers that take one request at a time, and further lines."""
+    further = "".join(f"    {each}\n" for each in settings)
     servers = "\n".join(f"    server at{each} {target(each)}" for each in locations)
     file = directory / "haproxy.cfg"
     text = f"""global
@@ -207,7 +208,7 @@ listen pool
     timeout client 1m
     timeout server 1m
     balance leastconn
-    default-server maxconn 1 check inter {_CHECK_MS} downinter {_RECHECK_MS} rise 1
+{further}    default-server maxconn 1 check inter {_CHECK_MS} downinter {_RECHECK_MS} rise 1
 {servers}
 """
     file.write_text(text, encoding="utf-8")

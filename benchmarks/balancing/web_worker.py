@@ -32,7 +32,8 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def do_POST(self) -> None:
-        call = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        """The call is the last line of the body, so an incomplete upload causes no work."""
+        call = json.loads(self.rfile.read(int(self.headers["Content-Length"])).rpartition(b"\n")[2])
         with _in_use:
             done = work(call)
         self.do_GET(json.dumps(done).encode())
