@@ -42,7 +42,7 @@ test: $(TEST_READY)  ## Test the main job
 LONG_MARKS := not before_release
 LIBRARY_MARKS := not long
 
-test-long: $(TEST_READY) $(GRPCURL) $(RELEASE_READY) $(PROGRAMS_READY) $(NEW_NGINX) $(CADDY) $(CLIENTS_READY) $(NODE_READY)  ## Run the long tests, and those of other subjects
+test-long: $(TEST_READY) $(GRPCURL) $(RELEASE_READY) $(PROGRAMS_READY) $(NEW_NGINX) $(CADDY) $(LLAMA_SERVER) $(CLIENTS_READY) $(NODE_READY)  ## Run the long tests, and those of other subjects
 	PATH="$$PATH:$(abspath $(BIN)):$(abspath $(NODE_BIN))" $(BIN)/python -m $(PYTEST_WITH_PROCESSES) --not-quick \
 	  -m "$(LONG_MARKS)" tests
 
@@ -71,14 +71,14 @@ test-newest: $(TOOLS_READY)
 test-lowest:
 	$(MAKE) test-libraries VENV=$(VENV)/lowest VERSIONS=requirements/lowest.txt
 
-# The guide and gevent need the group `programs`, which does not fit the lowest versions. tests/e2e/pool takes the
+# The guide, gevent and llama-server need the group `programs`, which does not fit the lowest versions. tests/e2e/pool takes the
 # guide's steps.
 # The clients in Node.js and Go, the models of a pool and the core show nothing of these libraries. The tests of
 # tests/e2e/pool that are left out show nothing more of them than the others there.
 test-libraries: $(TEST_READY) $(GRPCURL)
 	$(BIN)/python -m $(PYTEST) -n $(shell expr $(CPUS) + 1) -m "$(LIBRARY_MARKS)" @tests/main_job.txt --deselect tests/e2e/guides \
 	  --deselect tests/unit/core $(patsubst %,--deselect tests/unit/client/test_%.py,node_client go_client pool_model supervised_pool_model gevent) \
-	  $(addprefix --deselect tests/e2e/pool/test_,demand.py health.py lost_paths.py http.py::test__first_example)
+	  $(addprefix --deselect tests/e2e/pool/test_,demand.py health.py llama_server.py lost_paths.py http.py::test__first_example)
 	$(BIN)/python -m $(PYTEST_WITH_PROCESSES) -m "not long" $(LIBRARY_TESTS)
 
 # Its builds lack some system calls, as those of uv do.

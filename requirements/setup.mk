@@ -17,6 +17,7 @@ DEBIAN_ETCD := $(VENV)/debian-etcd
 GRPCURL := .venv/grpcurl/bin/grpcurl
 NEW_NGINX := .venv/nginx/sbin/nginx
 CADDY := .venv/caddy/bin/caddy
+LLAMA_SERVER := .venv/llama/bin/llama-server
 NODE_BIN := $(VENV)/node/node_modules/.bin
 
 # The versions that everything is set up with. What the package accepts is in pyproject.toml.
@@ -85,6 +86,11 @@ $(NEW_NGINX): | $(RUN_READY)
 $(CADDY): | $(RUN_READY)
 	@if command -v micromamba > /dev/null; then \
 	  micromamba create -qy -p $(abspath $(dir $@)..) --override-channels -c conda-forge 'caddy>=2.8'; fi
+
+# The build for CPUs, also on a machine with a GPU.
+$(LLAMA_SERVER): | $(RUN_READY)
+	@if command -v micromamba > /dev/null; then \
+	  micromamba create -qy -p $(abspath $(dir $@)..) --override-channels -c conda-forge 'llama.cpp>=9222=cpu*'; fi
 
 CLIENTS := $(VENV)/clients
 
