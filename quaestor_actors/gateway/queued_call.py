@@ -8,6 +8,7 @@ from http import HTTPStatus
 from time import monotonic
 
 import grpc
+from aiohttp import hdrs
 
 from quaestor_actors.client.errors import ClientError
 from quaestor_actors.client.lending import Lender, Loan
@@ -112,6 +113,9 @@ class QueuedCall:
 
     def _explain_wait(self, error: ClientError) -> Refusal:
         obstacle = self._lender.watch.slots.link.obstacle
+        if hdrs.ORIGIN in self._exchange.request.headers:
+            # Any web page can read the answer, so it gets none of the member's output.
+            obstacle = obstacle.partition(":")[0]
         cause = f": {obstacle}" if obstacle else ""
         if self._lender.watch.state is WatchState.FAILING:
             cause = ": no balancer answers"

@@ -118,6 +118,7 @@ _NEEDS_BY_PROGRAM: Final = {
     "redis-server": ProgramNeeds(name="Redis", ends_own_workers=True, needs_own_address=True),
     "llama-server": ProgramNeeds(name="llama-server", stops_without_caller=True),
     "cog.server.http": ProgramNeeds(name="Cog", stops_without_caller=True),
+    "unoserver": ProgramNeeds(name="unoserver", ends_own_workers=True),
     "gradio": ProgramNeeds(name="Gradio", keeps_sessions=True),
     "streamlit": ProgramNeeds(name="Streamlit", keeps_sessions=True),
     "docling-serve": ProgramNeeds(name="docling-serve", keeps_sessions=True),

@@ -149,6 +149,7 @@ FIELD_LABELS: Final[Mapping[tuple[type, str], _Label | None]] = {
     **{place: _label_key(key) for kind in KEY_SECTIONS for key in kind.list_keys() for place in key.fills.items()},
     (ClusterSpec, "host"): _Label("--host"),
     (ClusterSpec, "remote_queues"): _Label("services with a queue"),
+    (ServiceSpec, "is_http"): _Label("members speak only HTTP"),
     (ClusterSpec, "balancer"): _Label("loadBalancerConfig"),
     (ClusterSpec, "agents"): _Label("", _by_type),
     (ClusterSpec, "static_agents"): _Label("", _static_by_type),

@@ -101,10 +101,10 @@ def check_front_end(reader, request):
         (speech,) = (each for each in read_status(reader)["services"] if each["service"] == "Speech")
         return speech["calls"]["cancelled"]
 
-    # No worker takes the call of this caller, which leaves. It goes past the gateway, as from another proxy.
-    (front,), before = list_running(reader, "Front"), count_cancelled()
+    # No worker takes the call of this caller, which leaves.
+    before = count_cancelled()
     type_in(reader, "quaestor stop Speech")
-    assert reader.run(re.sub(r":\d+/", f":{front['port']}/", request).replace("-m 120", "-m 2"))[0] == 28
+    assert reader.run(request.replace("-m 120", "-m 2"))[0] == 28
     wait_until(lambda: count_cancelled() > before, 20, "the cancelled call")
     type_in(reader, "quaestor start Speech")
     assert "Traceback" not in type_in(reader, "quaestor logs Front")

@@ -13,7 +13,6 @@ from e2e.clusters.http_load import require_programs
 from e2e.pool.slow_disk import delay_opening
 from testbed.cluster import QUAESTOR, ROOT, Cluster
 from testbed.ports import free_port
-from testbed.processes import is_alive
 from testbed.waiting import PATIENCE_S, wait_until
 
 pytestmark = pytest.mark.long
@@ -71,10 +70,11 @@ def test__rolling_restart_and_kill__lose_no_call_while_the_model_loads(cluster):
     assert restart.result().returncode == 0, restart.result()
     assert has_delayed.is_set()
 
-    process = psutil.Process(cluster.wait_for_member("Llm/1", "serving")["pid"])
+    pid = cluster.wait_for_member("Llm/1", "serving")["pid"]
     with delay_opening(cluster.directory / "tiny.gguf") as has_delayed, ThreadPoolExecutor(3) as threads:
         assert cluster.run("signal", "KILL", "Llm/1").returncode == 0
-        wait_until(lambda: not is_alive(process), what="the member to die")
+        # Its port stays open until its last thread has ended. A POST that came so early might have begun.
+        wait_until(lambda: not psutil.pid_exists(pid), what="the member to die")
         list(threads.map(chat, [cluster] * 6))
     assert has_delayed.is_set()
 

@@ -100,6 +100,8 @@ class AnswerServer:
             tls: Use TLS with this certificate.
         """
         self.answer = answer
+        self.answers: dict[str, bytes] = {}
+        """For the paths that get another."""
         self.requests: list[bytes] = []
         self.may_answer = threading.Event()
         """While this is cleared, all requests wait."""
@@ -165,7 +167,7 @@ class AnswerServer:
         # Before the answer, because the client may send its next request as soon as it has this answer.
         with self._lock:
             self._unanswered -= 1
-        client.sendall(self.answer)
+        client.sendall(self.answers.get(b"".join(request.split()[1:2]).decode("latin-1"), self.answer))
         if self._stays_open:
             client.recv(1)
 

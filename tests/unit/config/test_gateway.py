@@ -25,9 +25,24 @@ def test__gateway__is_an_agent_on_loopback(tmp_path):
     assert (agent.agent_type, agent.ports, loaded.warnings) == ("Ocr-gateway", (8000,), ())
     assert agent.stop.deadline_s > 300 + 60, "its last request may wait and run for so long"
     assert records.loads(GatewaySpec, shlex.split(agent.arguments)[-1]) == GatewaySpec(
-        port=8000, host="127.0.0.1", max_call_s=60, service="Ocr", balancer="localhost:5150"
+        port=8000, host="127.0.0.1", max_call_s=60, service="Ocr", balancer="localhost:5150", probe_paths=("/",)
     )
     assert "caller_header" not in agent.arguments, "an upgrade would replace the gateway of 0.5.0"
+    assert loaded.spec.balancer.find_service("Ocr").is_http
+
+
+@pytest.mark.parametrize(
+    ("gateway", "other_limit", "limits"),
+    [("", 60, (900, 960)), ("maxWaitSeconds: 300", 60, (900, 300)), ("", None, (None, 960))],
+)
+def test__limits__follow_the_slowest_agent(tmp_path, gateway, other_limit, limits):
+    limit = f"maxCallSeconds: {other_limit}" if other_limit else ""
+    others = f"X: {{executablePath: sh, serviceNames: [Ocr], probe: tcp, {limit}}}"
+    loaded = load(
+        tmp_path, f"{{queue: true, gateway: {{port: 8000, {gateway}}}}}", keys="maxCallSeconds: 900", others=others
+    )
+    spec = records.loads(GatewaySpec, shlex.split(loaded.spec.agents[-1].arguments)[-1])
+    assert (spec.max_call_s, spec.max_wait_s) == limits
 
 
 @pytest.mark.parametrize(
@@ -37,6 +52,8 @@ def test__gateway__is_an_agent_on_loopback(tmp_path):
         ("{queue: true, gateway: {}}", "", "write {port: 8000}"),
         ("{queue: true, gateway: {port: 8000, host: '{HostName}'}}", "", "takes no placeholder"),
         ("{queue: true, gateway: {port: 8000, callerHeader: 'a: b'}}", "", "cannot name an HTTP header"),
+        ("{queue: true, gateway: {port: 8000, freePaths: [health]}}", "", "a path that starts with /"),
+        ("{queue: true, gateway: {port: 8000, freePaths: ['/*/a']}}", "", "only at its end"),
         ("{queue: true, gateway: {port: 5150}}", "", "5150"),
         ("{queue: true, gateway: {port: 8000}}", "Web: {executablePath: sh, ports: [8000]}", "8000"),
         ("{queue: true, gateway: {port: 8000}}", "Ocr-gateway: {executablePath: sh}", "another has that name"),
@@ -63,7 +80,9 @@ def test__certificate_of_the_balancer__must_suit_the_gateway(tmp_path, name, tru
 
 
 def test__gateway_before_grpc_servers__is_warned_of(tmp_path):
-    (warning,) = load(tmp_path, "{queue: true, gateway: {port: 8000}}", probe="grpc").warnings
+    loaded = load(tmp_path, "{queue: true, gateway: {port: 8000}}", probe="grpc")
+    (warning,) = loaded.warnings
+    assert not loaded.spec.balancer.find_service("Ocr").is_http
     assert "forwards only HTTP/1.1, but W has probe grpc" in warning
 
 

@@ -108,6 +108,7 @@ VALUES: dict[str, list[Any]] = {
     "etcd": [True],
     "failedChange": ["pause"],
     "from": ["x@y"],
+    "freePaths": [["/v1/models"]],
     "gateway": [{"port": 8001}],
     "hosts": [{"a1": {"address": "127.0.0.1"}}, ["a1"]],
     "incidents": [["given_up"]],

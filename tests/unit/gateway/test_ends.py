@@ -92,12 +92,13 @@ def test__409__is_repeated_only_with_the_key__and_at_most_once(make_pool, pool):
 def test__members_that_cannot_start__give_an_early_error_with_the_cause(make_pool, monkeypatch):
     monkeypatch.setattr(supervisors, "FAILED_STARTS_WAIT_S", 0.1)
     pool, failure = make_pool(0), "Worker/1 cannot start: no weights"
-    caller = pool.send("POST /", "Accept: application/json")
-    pool.expect_waiting(1)
+    caller, page = pool.send("POST /", "Accept: application/json"), pool.send("POST /", "Origin: http://page")
+    pool.expect_waiting(2)
     pool.ask(failure=failure, keeps_failing=True)
     answer = caller.read()
     assert answer.status == 503
     assert json.loads(answer.body)["error"]["message"] == f"no member can take the request: {failure}"
+    assert page.read().body == b"no member can take the request: Worker/1 cannot start\n"
 
 
 def test__members__are_left_alone__until_the_gateway_gets_no_connection(make_pool):

@@ -16,6 +16,7 @@ from testbed.waiting import wait_until
 from unit.adapters.plain_servers import CLOSE, OFTEN_S, PATIENT_S, AnswerServer, HttpProcess, Probing, http, http_answer
 
 from quaestor_actors.core.member.state import Health
+from quaestor_actors.core.probe import HEALTH_PATHS
 
 
 @pytest.fixture
@@ -43,6 +44,39 @@ def test__http__other_status__is_not_serving(probing: Probing, status: int) -> N
     with AnswerServer(http_answer(status)) as server:
         probing.add(http(server.port))
         assert probing.expect(Health.NOT_SERVING) == f"GET / is answered with status {status}"
+
+
+STARTING, READY = (
+    http_answer(200, body=b'{"status": "%b", "cache": {"status": "loading"}}' % each)
+    for each in (b"STARTING", b"READY")
+)
+
+
+@pytest.mark.parametrize(
+    ("loading", "loaded", "path"),
+    [
+        ({"": 503}, {"": 404, "/health": 200}, "/health"),
+        ({"": 503}, {"": 404}, "/"),
+        ({"": 503}, {"": 500}, "/"),
+        ({"": 404, "/": 200, "/health": 500}, {"": 404, "/health": 200}, "/health"),
+        ({"": 404, "/healthz": 200, "/readyz": 503}, {"": 200}, "/readyz"),
+        ({"": 404, "/": 200, "/health-check": STARTING}, {"": 404, "/health-check": READY}, "/health-check"),
+    ],
+)
+def test__auto__waits_until_the_server_has_loaded__and_then_keeps_to_one_path(probing, loading, loaded, path):
+    def serve(answers):
+        answers = {at: each if isinstance(each, bytes) else http_answer(each) for at, each in answers.items()}
+        server.answers = answers | {at: answers.get(at, answers[""]) for at in (*HEALTH_PATHS, "/", "/quaestor-probe")}
+
+    with AnswerServer() as server:
+        serve(loading)
+        probing.add(http(server.port, "auto", interval_s=OFTEN_S))
+        probing.expect(Health.NOT_SERVING)
+        serve(loaded)
+        wait_until(lambda: probing.heard.items[-1].health is Health.SERVING, what="the end of the loading")
+        asked = len(server.requests)
+        wait_until(lambda: len(server.requests) > asked + 2, what="more checks")
+        assert {each.split()[1].decode() for each in server.requests[asked:]} == {path}
 
 
 def test__http__changes__each_is_reported_once(probing: Probing) -> None:
@@ -89,7 +123,7 @@ def test__http__killed_process__is_unreachable(probing: Probing, file_server: Ht
 
 
 def test__http__server_is_not_cut_off_after_the_status(probing: Probing, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quaestor_actors.adapters.health.plain_probes.DISCARD_TIMEOUT_S", PATIENT_S)
+    monkeypatch.setattr("quaestor_actors.adapters.health.plain_probes.REST_TIMEOUT_S", PATIENT_S)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         probing.add(http(listener.getsockname()[1]))
         client, _ = listener.accept()
@@ -109,7 +143,7 @@ def test__http__server_is_not_cut_off_after_the_status(probing: Probing, monkeyp
 def test__http__server_keeps_the_connection_open__the_timeout_ends_with_the_status(
     probing: Probing, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quaestor_actors.adapters.health.plain_probes.DISCARD_TIMEOUT_S", 1.5)
+    monkeypatch.setattr("quaestor_actors.adapters.health.plain_probes.REST_TIMEOUT_S", 1.5)
     with AnswerServer(http_answer(200), stays_open=True) as server:
         probing.add(http(server.port, timeout_s=1.0))
         probing.expect(Health.SERVING)

@@ -168,7 +168,7 @@ def test__pool__has_a_queue_and_the_limits_that_its_guide_names(options: str, na
     assert any(each.agent_type == f"{name}-gateway" for each in spec.agents) == ("http" in options)
     text = Path(CLUSTER_FILE).read_text()
     limits = re.findall(r"(?m)^\| `(\w+)` \| (\w+) \|", (ROOT / "docs" / "guides" / "worker-pool.md").read_text())
-    assert (len(limits), [key for key, value in limits if f"  {key}: {value} " not in text]) == (4, [])
+    assert (len(limits), [key for key, value in limits if f"  {key}: {value} " not in text]) == (3, [])
     assert spec.agents[0].restart.backoff.cap_s == 2
     # Its default follows maxCallSeconds, so a deploy cuts no call.
     assert "drainSeconds" not in text
@@ -177,10 +177,21 @@ def test__pool__has_a_queue_and_the_limits_that_its_guide_names(options: str, na
     assert load_cluster(Path.cwd(), environ=os.environ).warnings == ()
 
 
-def test__pool_of_gunicorn__is_checked_by_a_request__because_its_port_opens_early():
-    answer = quaestor("init", "--pool", "http", "--", "gunicorn", "-b", "{HostName}:{Port}", "app:app")
-    assert written(answer).agents[0].probe.kind is ProbeKind.HTTP
-    assert "write another path into probePath" in answer.err
+@pytest.mark.parametrize(("program", "cancels"), [("python app.py", False), ("python -m cog.server.http", True)])
+def test__http_pool__finds_its_health_path__and_cancels_only_for_servers_that_stop(program, cancels):
+    answer = quaestor("init", "--pool", "http", "--", *program.split(), "{Port}")
+    worker, *_, gateway = written(answer).agents
+    assert (worker.probe.kind, worker.probe.path) == (ProbeKind.HTTP, "auto")
+    assert ('"cancels_on_disconnect":true' in gateway.arguments, '"loading_s":300' in gateway.arguments) == (
+        cancels,
+        True,
+    )
+    assert "keeps sessions or needs WebSockets does not fit" in answer.err
+
+
+def test__pool_of_a_server_with_sessions__is_warned_of():
+    answer = quaestor("init", "--pool", "http", "--", "python", "-m", "streamlit", "run", "app.py", "{Port}")
+    assert "warning: Streamlit keeps sessions" in answer.err
 
 
 def test__pool__that_would_not_work__is_refused() -> None:

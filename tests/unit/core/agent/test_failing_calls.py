@@ -267,3 +267,9 @@ def test__old_version_at_rest__counts_as_good(failed_of_ten, is_failed):
         watch, failures = failing_calls.compare(watch, poll, 100 + number / 2, has_stopped_old=False, may_rest=True)
         reasons += failures.values()
     assert any(each.endswith("the old version is at rest") for each in reasons) == bool(reasons) == is_failed
+
+
+@pytest.mark.parametrize(("address", "is_in_doubt"), [("new:1", True), ("old:1", False)])
+def test__new_process_that_still_loads__keeps_the_trial_open(address: str, *, is_in_doubt: bool) -> None:
+    poll = CallPoll((OLD, NEW), (LocationCallCounts(service="Web", address=address, is_loading=True),))
+    assert failing_calls.compare(CallMonitor(), poll, 100, has_stopped_old=False)[0].is_in_doubt(100) == is_in_doubt
