@@ -1,11 +1,11 @@
-"""The connections of callers: idle ones make room for new ones, and any header of a member passes."""
+"""The connections of callers: idle ones make room, a burst of bodies is paced, and any header of a member passes."""
 
 from __future__ import annotations
 
 import asyncio
 import resource
 from collections.abc import Awaitable, Callable
-from typing import Any
+from typing import Any, cast
 
 from aiohttp import web
 from aiohttp.http import RawRequestMessage, StreamWriter
@@ -19,6 +19,8 @@ MIN_RESERVE, RESERVE_SHARE = 50, 0.1
 """Both together are the part of the limit of open files that is left for members and balancers."""
 BUSY_SHARE = 0.9
 """Of the rest, for requests. A further caller must still get a connection, to be told so."""
+READ_BYTES, TURN_BYTES, LEAST_READ_BYTES = 256_000, 1_000_000, 2_000
+"""Of one read; of all reads in a turn of the event loop; and of each connection after that."""
 
 
 class Connections(web.Server):
@@ -38,9 +40,13 @@ class Connections(web.Server):
         self._handle, self._count_files = handle, count_files
         limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         self._max_descriptors = (1 - RESERVE_SHARE) * limit - MIN_RESERVE
+        self._turn = _Turn()
         self._busy: set[web.RequestHandler] = set()
         self._idle: dict[web.RequestHandler, None] = {}
         """The one that has been idle for the longest is first."""
+
+    def make_protocol(self) -> asyncio.BaseProtocol:
+        return _Reader(self(), self._turn)
 
     def has_room(self) -> bool:
         """Return whether the requests may have one more descriptor."""
@@ -76,6 +82,52 @@ class Connections(web.Server):
     ) -> web.BaseRequest:
         loop = asyncio.get_running_loop()
         return web.BaseRequest(message, payload, protocol, _Writer(protocol, loop), task, loop)
+
+
+class _Turn:
+    def __init__(self) -> None:
+        self.buffer, self.read_bytes = memoryview(bytearray(READ_BYTES)), 0
+
+    def count(self, size: int) -> None:
+        if not self.read_bytes:
+            asyncio.get_running_loop().call_soon(setattr, self, "read_bytes", 0)
+        self.read_bytes += size
+
+
+class _Reader(asyncio.BufferedProtocol):
+    """Stands before aiohttp's protocol. The loop would read all connections before any request could spool its body."""
+
+    _transport: asyncio.Transport
+
+    def __init__(self, handler: web.RequestHandler, turn: _Turn) -> None:
+        self._handler, self._turn = handler, turn
+
+    def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - asyncio's name
+        return self._turn.buffer if self._turn.read_bytes < TURN_BYTES else self._turn.buffer[:LEAST_READ_BYTES]
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._turn.count(nbytes)
+        self._handler.data_received(bytes(self._turn.buffer[:nbytes]))
+        if self._turn.read_bytes >= TURN_BYTES and self._transport.is_reading():
+            self._transport.pause_reading()
+            asyncio.get_running_loop().call_soon(self._resume)
+
+    def _resume(self) -> None:
+        if not self._transport.is_closing():
+            self._transport.resume_reading()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+        self._handler.connection_made(transport)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._handler.connection_lost(exc)
+
+    def pause_writing(self) -> None:
+        self._handler.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._handler.resume_writing()
 
 
 class _Writer(StreamWriter):

@@ -54,6 +54,11 @@ class MemberTry:
         self._piece_at, self._pause_s = math.inf, 0.0
         """When the last piece of the answer has come, and the longest time between two."""
 
+    @property
+    def has_answered(self) -> bool:
+        """Whether more has come than a head, which many servers send before they work."""
+        return self._piece_at < math.inf or self._is_listening
+
     async def run(self, *, may_repeat: bool) -> End:
         """Return REFUSED if the member still loads. Raise a `Refusal`, an `UnreachedError` or a `BrokenAnswerError`."""
         exchange = self._exchange
@@ -160,10 +165,14 @@ class MemberTry:
             self._timer = asyncio.get_running_loop().call_later(delay_s, self._watch)
 
     def _still_sends(self, now: float) -> bool:
+        is_recent = 0 <= now - self._piece_at < SENDING_SHARE * self._limit_s
+        return is_recent or self._exchange.is_behind or self._is_listening
+
+    @property
+    def _is_listening(self) -> bool:
         """A browser listens to events by GET, and these may be rare."""
         kind = "" if self._member is None else self._member.headers.get(hdrs.CONTENT_TYPE, "")
-        is_listening = self._exchange.request.method == hdrs.METH_GET and kind.startswith("text/event-stream")
-        return is_listening or self._exchange.is_behind or 0 <= now - self._piece_at < SENDING_SHARE * self._limit_s
+        return self._exchange.request.method == hdrs.METH_GET and kind.startswith("text/event-stream")
 
     def _spare_member(self, *, after_s: float = 0.0) -> None:
         if self._is_running and not self._timeout.expired():
@@ -193,7 +202,8 @@ class MemberTry:
         await self._wind_down(0.0 if is_slow else 2 * max(self._pause_s, silence_s))
         if had_caller:
             return End.CANCELLED if is_slow else End.EXPIRED_RUNNING
-        return End.UNREAD
+        # If that happens again and again, the pool finds that the member is stuck.
+        return End.UNREAD if self.has_answered else End.EXPIRED_RUNNING
 
     async def _wind_down(self, seconds: float) -> None:
         left_s = self._began_at + self._limit_s - self._early_s / 2 - monotonic()

@@ -105,7 +105,8 @@ class QueuedCall:
 
     def _on_trouble(self) -> None:
         exchange, tries = self._exchange, self._tries
-        if tries is not None and not exchange.has_caller and exchange.response is None:
+        has_answer = exchange.response is not None if self._try is None else self._try.has_answered
+        if tries is not None and not exchange.has_caller and not has_answer:
             tries.left_s = monotonic() - tries.began_at
         if self._try is not None and not exchange.has_caller:
             self._try.lose_caller()

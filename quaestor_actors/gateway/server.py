@@ -175,12 +175,12 @@ def _follow_files(tls: ClientTls) -> Callable[[], grpc.ChannelCredentials]:
     return reload
 
 
-async def _listen(server: web.Server, spec: GatewaySpec) -> asyncio.Server:
+async def _listen(server: Connections, spec: GatewaySpec) -> asyncio.Server:
     try:
         hosts = [host for _, host in resolve_addresses(spec.host)]
         # A successor shares the port. The cluster has made sure that no other program does.
         loop = asyncio.get_running_loop()
-        return await loop.create_server(server, hosts, spec.port, reuse_port=True, backlog=BACKLOG)
+        return await loop.create_server(server.make_protocol, hosts, spec.port, reuse_port=True, backlog=BACKLOG)
     except OSError as error:
         cause, remedy = error.strerror or error, "correct host or port of the gateway"
         raise OperationError(f"cannot listen on {join_address(spec.host, spec.port)}: {cause}; {remedy}") from error

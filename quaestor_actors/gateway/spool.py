@@ -20,7 +20,7 @@ TINY_BYTES = 16_000
 """So much of each spool is always in memory. Its connection takes more."""
 SMALL_BYTES = 256_000
 """So much is, while all spools together have at most `MEMORY_BYTES`."""
-MEMORY_BYTES = 16_000_000
+MEMORY_BYTES = 8_000_000
 SPARE_DISK_BYTES, SPARE_DISK_SHARE = 1_000_000_000, 0.05
 """The lesser of these stays free for other programs."""
 LOG_INTERVAL_S = 60.0
@@ -77,7 +77,7 @@ class Waits:
 
 
 class Spool:
-    """One task appends, and another reads. The bytes lie in memory, then in a file, and then in one last piece.
+    """One task appends, and another reads. The bytes lie in memory or in a file, and perhaps in one last piece.
 
     That piece has found no room. The spool is then *full*, until the reader has had everything.
     """
@@ -160,6 +160,8 @@ class Spool:
         self._has_room.set()
 
     def _store(self, piece: bytes) -> bool:
+        """What is in memory goes into the file too, so that many large bodies take none."""
+        piece = b"".join((self._memory, piece)) if self._memory else piece
         if self._file_bytes + len(piece) > self._max_file_bytes:
             return False
         try:
@@ -176,6 +178,8 @@ class Spool:
             return False
         self._file_bytes += len(piece)
         self._room.disk_bytes += len(piece)
+        self._room.memory_bytes -= len(self._memory)
+        self._memory = bytearray()
         return True
 
     def _read_at(self, position: int) -> bytes:

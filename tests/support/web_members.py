@@ -106,6 +106,10 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\ndata: hello\n\n")
         self.answer_watching()
 
+    def answer_stuck(self):
+        self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\n")
+        self.server.released.wait(PATIENCE_S)
+
     def answer_watching(self):
         """Work until the connection closes."""
         select.select([self.connection], [], [], PATIENCE_S)

@@ -3,6 +3,7 @@
 import asyncio
 import hashlib
 import random
+import signal
 import time
 from pathlib import Path
 
@@ -111,6 +112,21 @@ def test__large_upload__passes_in_little_memory(pool, framing):
     assert read_peak_mb(pool.gateway) < before_mb + 20
 
 
+@pytest.mark.long
+def test__burst_of_bodies__takes_little_memory(make_pool):
+    pool, size = make_pool(), 200_000
+    _held, callers = pool.fill(), [pool.send("POST /", f"Content-Length: {size}") for _ in range(300)]
+    assert pool.send("GET /_quaestor/health").read().status == 200
+    before_mb = read_peak_mb(pool.gateway)
+    pool.gateway.send_signal(signal.SIGSTOP)
+    for each in callers:
+        each.socket.sendall(bytes(size))
+    pool.gateway.send_signal(signal.SIGCONT)
+    pool.expect_waiting(len(callers))
+    assert read_peak_mb(pool.gateway) < before_mb + 20
+
+
+@pytest.mark.long
 def test__without_a_disk__bodies_are_streamed__until_too_many_wait(make_pool, tmp_path):
     pool, body = make_pool(environment={"TMPDIR": str(tmp_path / "missing")}), random.Random(0).randbytes(3_000_000)
     assert pool.send("POST /", body=body).read_echo()["sha256"] == hashlib.sha256(body).hexdigest()
@@ -147,6 +163,7 @@ def test__slow_bodies__get_408(pool):
     assert "/known" not in pool.members[0].requests
 
 
+@pytest.mark.long
 def test__callers_that_a_member_waits_for__lose_their_requests_before_it_would_be_taken_for_stuck(make_pool):
     pool = make_pool(2, max_call_s=1, max_spool_bytes=0)
     began, _reader = time.monotonic(), pool.send("GET /zeros/200")

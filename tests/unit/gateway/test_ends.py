@@ -11,6 +11,7 @@ from quaestor_actors.core.balancing import supervisors
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery
 
 
+@pytest.mark.long
 def test__quiet_stream__is_closed_when_its_caller_leaves(make_pool):
     pool = make_pool()
     caller = pool.send("GET /quiet")
@@ -20,6 +21,18 @@ def test__quiet_stream__is_closed_when_its_caller_leaves(make_pool):
     pool.expect_results(cancelled=1)
 
 
+@pytest.mark.long
+def test__member_that_sends_only_heads__is_found_stuck__although_each_stream_is_closed(make_pool):
+    pool = make_pool(max_call_s=2)
+    for count in range(1, 4):
+        assert not pool.find_overruns(max_call_s=2)
+        (caller := pool.send("POST /stuck")).read_head()
+        caller.close()
+        pool.expect_results(expired_running=count)
+    assert pool.find_overruns(max_call_s=2)
+
+
+@pytest.mark.long
 def test__hang_up__reaches_the_member__whose_slot_stays_taken_until_it_stops(make_pool):
     pool = make_pool(cancels_on_disconnect=True)
     (member,), caller = pool.members, pool.send("POST /watching")
@@ -32,6 +45,7 @@ def test__hang_up__reaches_the_member__whose_slot_stays_taken_until_it_stops(mak
     assert pool.send("GET /", "Request-Timeout: 0.1").read().status == 504
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", ["POST /tokens", "GET /quiet"])
 def test__stream_that_still_sends__ends_before_the_pool_finds_an_overrun(make_pool, line):
     pool = make_pool(max_call_s=2)
@@ -48,6 +62,7 @@ def test__stream_that_still_sends__ends_before_the_pool_finds_an_overrun(make_po
         caller.read()
 
 
+@pytest.mark.long
 def test__member_that_nobody_ends__gets_504_from_the_gateway__but_only_after_the_pool_has_found_it(make_pool):
     pool = make_pool(2, max_call_s=0.5)
     silent, _stalled = pool.send("POST /hold"), pool.send("POST /quiet")
@@ -79,6 +94,7 @@ def test__member_that_says_503_for_longer_than_it_may_load__fails_the_request(ma
     pool.expect_results(failed=1)
 
 
+@pytest.mark.long
 def test__409__is_repeated_only_with_the_key__and_at_most_once(make_pool, pool):
     assert pool.send("POST /tidying").read().status == 409
     pool = make_pool(loading_s=1)

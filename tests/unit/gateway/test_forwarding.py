@@ -147,6 +147,7 @@ def test__own_refusal__is_counted__and_a_page_can_read_it(make_pool):
     assert Row(report["totals"]).unserved == 0, "it is no sign of overload"
 
 
+@pytest.mark.long
 def test__idle_connections__make_room__and_too_many_requests_get_503(make_pool):
     pool = make_pool(files=100)
     _idle = [pool.enter_context(socket.create_connection(("127.0.0.1", pool.port))) for _ in range(150)]

@@ -43,6 +43,7 @@ def test__other_path__is_not_free(path):
     assert not is_free_path(path, PATHS["free_paths"])
 
 
+@pytest.mark.long
 def test__member_without_a_free_thread__is_called_busy(make_pool):
     pool = make_pool(probe_paths=("/hold/health",))
     _held = pool.fill()

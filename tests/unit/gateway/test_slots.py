@@ -127,6 +127,7 @@ def test__stated_timeout__ends_the_wait__and_retry_after_follows_the_queue(make_
     assert (refused.status, int(refused.headers["Retry-After"]) > 1) == (503, True)
 
 
+@pytest.mark.long
 def test__callers_that_leave__teach_the_queue__which_then_serves_the_call_that_can_still_succeed(make_pool):
     pool = make_pool()
     (member,), _held, leaving = pool.members, pool.fill(), [pool.send("GET /leaves") for _ in range(3)]
