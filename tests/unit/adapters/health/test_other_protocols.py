@@ -10,12 +10,13 @@ from unittest.mock import Mock
 import pytest
 from support.grpc_servers import TinyServer, load_response, registration
 from support.running_balancer import RunningBalancer
+from support.web_members import WebMember
 from testbed.ports import free_port
-from testbed.waiting import wait_until
+from testbed.waiting import PATIENCE_S, wait_until
 from unit.adapters.plain_servers import CLOSE, AnswerServer, http_answer
 
 from quaestor_actors.adapters.health import grpc_health, location_watch
-from quaestor_actors.core.spec import DnsSpec
+from quaestor_actors.core.spec import DnsSpec, ServiceSpec
 
 
 @pytest.fixture
@@ -85,3 +86,16 @@ def test__next_process_at_the_port__is_tried_at_once() -> None:
             successor = replace(one, incarnation=one.incarnation + 1)
             running.register(successor)
             running.expect_offered(successor)
+
+
+def test__member_of_a_queue_that_is_slow_on_its_first_connection__is_not_taken_for_a_busy_grpc_server() -> None:
+    class Cold(WebMember):
+        def finish_request(self, *request):
+            if self.connections == 1:
+                self.released.wait(PATIENCE_S)
+            super().finish_request(*request)
+
+    service = ServiceSpec(name="Worker", has_queue=True)
+    with closing(RunningBalancer(services=(service,), response_timeout_s=0.4)) as running, closing(Cold()) as member:
+        running.register(one := registration(member.port))
+        running.expect_offered(one)
