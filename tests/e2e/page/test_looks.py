@@ -103,7 +103,7 @@ def make_up_an_hour(host: Path, member: str, memory_bytes: int) -> None:
 
 
 @pytest.mark.skipif(not AXE.exists(), reason="axe is not installed; `make test-long` installs it")
-@pytest.mark.parametrize("members", [pytest.param(4, marks=pytest.mark.before_release), 40])
+@pytest.mark.parametrize("members", [4, pytest.param(40, marks=pytest.mark.before_release)])
 def test__page__fits_and_has_no_barriers(browser: Browser, tmp_path: Path, members: int) -> None:
     agents = usual_agents(members // HOSTS[members], tmp_path)
     with running_shop(tmp_path, agents, hosts=HOSTS[members]) as shop:
