@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import deque
 from contextlib import closing
 from types import TracebackType
 from typing import NamedTuple
@@ -21,7 +22,7 @@ from quaestor_actors.client.service_watch import Watches, WatchState
 from quaestor_actors.client.ticket import Ticket
 from quaestor_actors.client.waiting import Wait, block, wait_for_future, wait_on_loop
 from quaestor_actors.core.balancing.call_result import ANSWERS, End
-from quaestor_actors.util.recent_durations import RecentDurations
+from quaestor_actors.util.recent_durations import WINDOW_CALLS
 
 _NO_QUEUE = "the service has none; check its name, and set `queue: true` for it in loadBalancerConfig.services"
 
@@ -36,7 +37,7 @@ class Lender(BaseRouter):
 
     def __init__(self, service: str, watches: Watches) -> None:
         super().__init__(service, watches)
-        self._durations = RecentDurations()
+        self._durations = deque[float](maxlen=WINDOW_CALLS)
 
     def begin(
         self, wait_s: float | None, *, method: str = "", caller: str = "", request_id: str = "", size: int | None = None
@@ -75,7 +76,7 @@ class Lender(BaseRouter):
         if end is End.UNREACHED:
             self._preference.avoid(loan.member.location, time.monotonic())
         if end in ANSWERS and loan.ticket.used_at is not None:
-            self._durations.record(time.monotonic() - loan.ticket.used_at)
+            self._durations.append(time.monotonic() - loan.ticket.used_at)
         self.watch.end_call(loan.member, has_failed=None, lag=None, now=time.monotonic())
         self.watch.slots.leave(loan.ticket, end, is_repeated=is_repeated)
 
@@ -90,7 +91,9 @@ class Lender(BaseRouter):
         with self.watch.lock:
             waiting, oldest_s = self.watch.slots.measure_waiting(time.monotonic())
             slots = sum(each.capacity for each in self.watch.picker.members)
-        return max(oldest_s, waiting * self._durations.mean_s / max(1, slots))
+        # The median, so that one long call does not send all callers away for long.
+        durations = sorted(self._durations) or [0.0]
+        return max(oldest_s, waiting * durations[(len(durations) - 1) // 2] / max(1, slots))
 
     def _find_slot(self, tries: CallTries, *, is_background: bool) -> Waits[Loan]:
         try:

@@ -13,8 +13,8 @@ from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.util.data_classes import dataclass
 
 _FORWARDS, _DRAINED = "forwards http://", "drained"
-MISFIT_MINUTES = 10
-"""For so long, the status tells of a `Misfit`."""
+SIGN_MINUTES = 10
+"""For so long, the status tells of a `Sign`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,11 +53,21 @@ def is_free_path(path: str, patterns: Iterable[str]) -> bool:
     )
 
 
-class Misfit(StrEnum):
-    """What a gateway has seen of a server that does not fit a pool."""
+class Sign(StrEnum):
+    """A trouble that only a gateway can see."""
 
     WEB_SOCKET = "has refused a WebSocket"
     SESSION = "has got 404 from one member for an id that another has given out"
+    NO_ROOM = "has found no room on disk"
+
+    @property
+    def remedy(self) -> str:
+        if self is Sign.NO_ROOM:
+            return "slow clients hold members meanwhile; the gateway's log has the directory and the cause"
+        return (
+            "a server that keeps sessions or needs WebSockets does not fit a pool; use only its requests that stand "
+            "alone, or let its clients call one member on a fixed port"
+        )
 
 
 def describe_gateway(spec: GatewaySpec, *remarks: str) -> str:
@@ -71,8 +81,8 @@ def describe_drain(requests: int | None) -> str:
     return f"{_DRAINED}, and finishes {requests} request{'s' * (requests > 1)}" if requests else _DRAINED
 
 
-def read_misfits(status: str) -> list[Misfit]:
-    return [each for each in Misfit if is_gateway(status) and each in status.split("; ")]
+def read_signs(status: str) -> list[Sign]:
+    return [each for each in Sign if is_gateway(status) and each in status.split("; ")]
 
 
 def read_drain(status: str) -> str | None:

@@ -19,7 +19,7 @@ from aiohttp import hdrs, web
 
 from quaestor_actors.adapters.connections.tls import load_client_context
 from quaestor_actors.client.service_location import ServiceLocation
-from quaestor_actors.core.gateway import GatewaySpec
+from quaestor_actors.core.gateway import GatewaySpec, Sign
 from quaestor_actors.errors import OperationError
 from quaestor_actors.gateway import cors, headers, upload
 from quaestor_actors.gateway.member_connection import BUFFER_BYTES, MemberConnection, reset
@@ -81,7 +81,7 @@ class Exchange:
         """Return when the request may go to a member, or raise a `Refusal`."""
         request, status = self.request, HTTPStatus.NOT_IMPLEMENTED
         if is_socket := "websocket" in request.headers.get(hdrs.UPGRADE, "").lower():
-            self.shared.signs.record_web_socket()
+            self.shared.signs.record(Sign.WEB_SOCKET)
         if is_socket or request.method == hdrs.METH_CONNECT:
             raise Refusal(status, "not_supported", "this gateway forwards no WebSockets and no tunnels")
         if request.headers.get(hdrs.TRANSFER_ENCODING, "chunked").lower() != "chunked":

@@ -18,6 +18,7 @@ from multidict import CIMultiDict
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.client.service_watch import ServiceWatch
 from quaestor_actors.core.gateway import GatewaySpec, is_free_path
+from quaestor_actors.core.pool_question import OVERRUN_FOUND_S
 from quaestor_actors.gateway import cors, headers
 from quaestor_actors.gateway.exchange import Exchange, UnreachedError
 from quaestor_actors.gateway.member_connection import KEPT_BYTES, BrokenAnswerError, MemberConnection
@@ -27,8 +28,6 @@ from quaestor_actors.util.recently_used import RecentlyUsed
 QUICK_S = 1.0
 """How long a check waits for a busy member. Proxies and monitors usually give it 2 s or more."""
 RECHECK_S = 0.05
-SILENT_S = 5.0
-"""For so long, a member that has missed a check gets no further one. They would fill its backlog."""
 MAX_REMEMBERED = 128
 POOL_HEADER = "Quaestor-Pool"
 
@@ -39,7 +38,10 @@ _OF_ONE_REQUEST = {"x-request-id", "traceparent", "tracestate", "x-stainless-ret
 class FreeRequests:
     def __init__(self, spec: GatewaySpec, watch: ServiceWatch) -> None:
         self._spec, self._watch = spec, watch
-        self._silent_until: dict[ServiceLocation, float] = {}
+        self._limit_s = spec.max_wait_s if spec.max_call_s is None else spec.max_call_s + OVERRUN_FOUND_S
+        """Within so long, even a member with one thread has time for a request."""
+        self._unanswered: dict[ServiceLocation, tuple[asyncio.Task[MemberConnection], float]] = {}
+        """The check that each busy member has yet to answer, and since when. Further ones would fill its backlog."""
         self._remembered = RecentlyUsed[Hashable, tuple[CIMultiDict[str], bytes]](MAX_REMEMBERED)
 
     def covers(self, exchange: Exchange) -> bool:
@@ -69,23 +71,27 @@ class FreeRequests:
         watch, failed, until = self._watch, set[ServiceLocation](), monotonic() + QUICK_S
         while exchange.response is None:
             now = monotonic()
-            self._silent_until = {at: time for at, time in self._silent_until.items() if now < time}
+            failed |= {at for at, (_, since) in self._unanswered.items() if now > since + self._limit_s}
             with watch.lock:
                 members, has_other_hosts = watch.picker.members, bool(watch.picker.queue_balancers)
                 listed = {each.location for each in members} - failed
                 busy = {each.location for each in members if each.running or has_other_hosts}
                 hasty = busy if self._is_check(exchange) else set()
-                avoided = failed | (hasty & self._silent_until.keys())
+                avoided = failed | (hasty & self._unanswered.keys())
                 chosen = watch.picker.choose(affinity=None, avoided=avoided).location if listed - avoided else None
             if chosen is not None:
                 if not await self._ask(exchange, chosen, is_hasty=chosen in hasty):
                     failed.add(chosen)
             elif listed or watch.is_resting:
                 self._stand_in(exchange, "busy" if listed else "resting")
+            elif cors.is_preflight(exchange.request):
+                # Its request can wait for a member, or learn why there is none.
+                self._stand_in(exchange, "unavailable")
             elif now < until:
                 await asyncio.sleep(RECHECK_S)
             else:
-                raise Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "no_member", "the pool has no member that serves")
+                text = "no member has answered" if failed else "the pool has no member that serves"
+                raise Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "no_member", text)
 
     async def _ask(self, exchange: Exchange, location: ServiceLocation, *, is_hasty: bool) -> bool:
         """Return False if the member has failed, and another may get the request.
@@ -93,27 +99,37 @@ class FreeRequests:
         `is_hasty` is for a check at a member that may work on a call, and may have no thread left for it.
         """
         may_repeat = exchange.request.method in {*_READING_METHODS, hdrs.METH_OPTIONS}
+        asking = asyncio.create_task(_send(exchange, location, may_repeat=may_repeat))
         try:
-            async with asyncio.timeout(QUICK_S if is_hasty else self._spec.max_wait_s) as limit:
-                with closing(await exchange.send_to(location, may_repeat=may_repeat)) as member:
-                    await member.read_head()
-                    limit.reschedule(None)
-                    await exchange.relay(member)
-        except TimeoutError:
-            if not is_hasty:
-                text = f"the member has not answered within maxWaitSeconds ({self._spec.max_wait_s:g} s)"
-                raise Refusal(HTTPStatus.GATEWAY_TIMEOUT, "call_timeout", text, location.address) from None
-            self._silent_until[location] = monotonic() + SILENT_S
+            await asyncio.wait([asking], timeout=QUICK_S if is_hasty else self._limit_s)
+        finally:
+            if is_hasty and not asking.done() and location not in self._unanswered:
+                self._unanswered[location] = asking, monotonic()
+                asking.add_done_callback(lambda _: self._forget(location))
+            else:
+                asking.cancel()
+        if not asking.done() and is_hasty:
             self._stand_in(exchange, "busy")
+            return True
+        if not asking.done():
+            text = f"the member has not answered within {self._limit_s:g} s"
+            raise Refusal(HTTPStatus.GATEWAY_TIMEOUT, "call_timeout", text, location.address)
+        try:
+            with closing(asking.result()) as member:
+                await exchange.relay(member)
         except UnreachedError:
             return False
         except BrokenAnswerError as error:
             if may_repeat and exchange.response is None and exchange.upload.can_repeat:
                 return False
             raise refuse_broken_answer(f"{location.address}: {error}") from error
-        else:
-            self._remember(exchange, member)
+        self._remember(exchange, member)
         return True
+
+    def _forget(self, location: ServiceLocation) -> None:
+        asking, _ = self._unanswered.pop(location)
+        if not asking.cancelled() and asking.exception() is None:
+            asking.result().close()
 
     def _remember(self, exchange: Exchange, member: MemberConnection) -> None:
         if exchange.request.method != hdrs.METH_GET or exchange.request.body_exists:
@@ -138,6 +154,17 @@ class FreeRequests:
             response = make_json(request, HTTPStatus.OK, {"status": state})
         response.headers[POOL_HEADER] = state
         exchange.answer(response)
+
+
+async def _send(exchange: Exchange, location: ServiceLocation, *, may_repeat: bool) -> MemberConnection:
+    """Return when the head of the answer has come."""
+    member = await exchange.send_to(location, may_repeat=may_repeat)
+    try:
+        await member.read_head()
+    except BaseException:
+        member.close()
+        raise
+    return member
 
 
 def _identify(exchange: Exchange) -> Hashable:

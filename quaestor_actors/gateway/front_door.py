@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import math
 from collections.abc import Iterable
@@ -13,11 +14,13 @@ from aiohttp import web
 
 from quaestor_actors.adapters.records.drain_file import read_drain_file
 from quaestor_actors.client.service_watch import ServiceWatch, WatchState
+from quaestor_actors.core.location import split_address
 from quaestor_actors.gateway.refusals import make_json
 
 HEALTH_PATH = "/_quaestor/health"
 GRACE_S = 3.0
 """Within so long, a restarted balancer is usually back. The gateway serves without it meanwhile."""
+CONNECT_TIMEOUT_S = 1.0
 PROXY_MEMORY_S = 120.0
 PROXY_NOTICE_S = 7.0
 """Within so long, a proxy has seen that the route fails. By default, HAProxy needs three checks, 2 s apart."""
@@ -26,8 +29,11 @@ log = logging.getLogger(__name__)
 
 
 class FrontDoor:
-    def __init__(self, watch: ServiceWatch, runtime_directory: Path | None) -> None:
-        self._watch, self._directory = watch, runtime_directory
+    def __init__(self, watch: ServiceWatch, balancer: str, runtime_directory: Path | None) -> None:
+        """`balancer` is the address of this host's."""
+        self._watch, self._balancer, self._directory = watch, balancer, runtime_directory
+        self._is_isolated = False
+        """The cluster has other hosts, and none can be reached."""
         self._asked_at = self._fine_at = -math.inf
         self._closed_at = math.inf
         """From when on no proxy sends requests, if the host is drained."""
@@ -36,7 +42,10 @@ class FrontDoor:
     def is_drained(self) -> bool:
         return self._closed_at < math.inf
 
-    def refresh(self) -> None:
+    async def refresh(self) -> None:
+        has_proxy = monotonic() < self._asked_at + PROXY_MEMORY_S
+        others = [each for each in self._watch.picker.queue_balancers if has_proxy and each != self._balancer]
+        self._is_isolated = bool(others) and not any(await asyncio.gather(*map(_reaches_host, others)))
         now = monotonic()
         self._fine_at = self._fine_at if self._find_lack() else now
         try:
@@ -45,8 +54,7 @@ class FrontDoor:
             log.warning("cannot see whether the host is drained: %s", error)
             return
         if is_drained != self.is_drained:
-            notice_s = PROXY_NOTICE_S if now < self._asked_at + PROXY_MEMORY_S else 0.0
-            self._closed_at = now + notice_s if is_drained else math.inf
+            self._closed_at = now + PROXY_NOTICE_S * has_proxy if is_drained else math.inf
 
     def answer(self, request: web.BaseRequest) -> web.Response:
         now = self._asked_at = monotonic()
@@ -67,4 +75,19 @@ class FrontDoor:
         watch = self._watch
         if watch.state is not WatchState.CURRENT or not watch.picker.has_queue:
             return "no_queue"
-        return "cut_off" if watch.is_cut_off and not watch.picker.members and not watch.is_resting else ""
+        own_host, _ = split_address(self._balancer)
+        members = [
+            each for each in watch.picker.members if each.location.host_name == own_host or not self._is_isolated
+        ]
+        return "cut_off" if (self._is_isolated or watch.is_cut_off) and not members and not watch.is_resting else ""
+
+
+async def _reaches_host(address: str) -> bool:
+    try:
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
+            transport, _ = await asyncio.get_running_loop().create_connection(asyncio.Protocol, *split_address(address))
+    except OSError as error:
+        # The members of a host serve on while its quaestor restarts.
+        return isinstance(error, ConnectionRefusedError)
+    transport.close()
+    return True

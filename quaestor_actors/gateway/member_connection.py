@@ -114,13 +114,17 @@ class MemberConnection(asyncio.Protocol):
         return piece
 
     def hang_up(self) -> None:
-        """Close only the sending side, if possible. The member's own end of the connection then shows that it stops."""
+        """Close only the sending side. The member's own end of the connection then shows that it has stopped."""
         if self._upload is not None:
             self._upload.cancel()
-        if not self.transport.can_write_eof():
-            self._fail("its caller has left")
-        elif not self.transport.is_closing():
+        if self.transport.is_closing():
+            return
+        if self.transport.can_write_eof():
             self.transport.write_eof()
+        else:
+            # With TLS, the transport can only close both sides.
+            with suppress(OSError), self.transport.get_extra_info("socket").dup() as own:
+                own.shutdown(socket.SHUT_WR)
 
     def close(self) -> None:
         if self._upload is not None:

@@ -20,7 +20,6 @@ from quaestor_actors.core.pool_question import OVERRUN_FOUND_S
 from quaestor_actors.gateway.exchange import Exchange
 from quaestor_actors.gateway.member_connection import BrokenAnswerError, MemberConnection
 from quaestor_actors.gateway.refusals import Refusal
-from quaestor_actors.gateway.upload import refuse_slow_body
 
 CALLER_SHARE = 0.5
 """Of `maxCallSeconds`, for which a member may wait for its caller."""
@@ -195,7 +194,8 @@ class MemberTry:
             return End.EXPIRED_RUNNING
         is_slow = exchange.waited_s >= CALLER_SHARE * self._limit_s
         if had_caller and is_slow:
-            exchange.refuse(refuse_slow_body() if exchange.response is None else _refuse_slow_reader())
+            text = "the member has waited for the caller for half of maxCallSeconds"
+            exchange.refuse(Refusal(HTTPStatus.REQUEST_TIMEOUT, "slow_caller", text))
         elif had_caller:
             exchange.refuse(self._refuse_overrun("its stream has reached maxCallSeconds"))
         silence_s = monotonic() - (self._piece_at if self._piece_at < math.inf else self._began_at)
@@ -213,7 +213,3 @@ class MemberTry:
         detail = detail or self._loan.ticket.overrun or f"{self._loan.member.location.address} has not answered in time"
         text = "the request has run for longer than maxCallSeconds"
         return Refusal(HTTPStatus.GATEWAY_TIMEOUT, "call_timeout", text, detail)
-
-
-def _refuse_slow_reader() -> Refusal:
-    return Refusal(HTTPStatus.REQUEST_TIMEOUT, "slow_caller", "the caller has kept the member waiting for too long")

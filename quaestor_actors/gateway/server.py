@@ -26,7 +26,7 @@ from quaestor_actors.adapters.records.runtime_directory import find_runtime_dire
 from quaestor_actors.client.errors import BalancersUnavailableError
 from quaestor_actors.client.lending import Lender
 from quaestor_actors.client.service_watch import Watches, WatchState
-from quaestor_actors.core.gateway import GatewaySpec, describe_drain, describe_gateway
+from quaestor_actors.core.gateway import GatewaySpec, Sign, describe_drain, describe_gateway
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.errors import OperationError
@@ -60,10 +60,11 @@ class Gateway:
         directory = find_runtime_directory(os.environ.get(MEMBER_TAG_VARIABLE, ""))
         self._spec, self._lender, self.is_ending = spec, lender, asyncio.Event()
         self._caller_key = b"" if spec.caller_header is None else _derive_caller_key(directory)
-        self._door, self._free = FrontDoor(lender.watch, directory), FreeRequests(spec, lender.watch)
+        self._door, self._free = FrontDoor(lender.watch, spec.balancer, directory), FreeRequests(spec, lender.watch)
         self.connections: Connections = Connections(self._handle, lambda: self._shared.room.files)
-        room = Room(spec.max_spool_bytes, self.connections.has_room)
-        self._shared = Shared(spec, room, Promises(), Signs(), lambda: self.is_ending.is_set() or self._door.is_drained)
+        signs = Signs()
+        room = Room(spec.max_spool_bytes, self.connections.has_room, lambda: signs.record(Sign.NO_ROOM))
+        self._shared = Shared(spec, room, Promises(), signs, lambda: self.is_ending.is_set() or self._door.is_drained)
         self._running: dict[asyncio.Task[web.StreamResponse], Exchange] = {}
         self._calls: set[QueuedCall] = set()
 
@@ -99,7 +100,7 @@ class Gateway:
         notifier.notify_ready(told)
         while not self.is_ending.is_set():
             watch.keep_active(time.monotonic())
-            self._door.refresh()
+            await self._door.refresh()
             status = str(BalancersUnavailableError(watch.failures)) if watch.state is WatchState.FAILING else usual
             if status != logged:
                 log.warning("%s", logged := status)

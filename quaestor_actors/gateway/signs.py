@@ -1,4 +1,4 @@
-"""Notices the signs that a server does not fit a pool. `doctor` reads them from the gateway's status."""
+"""Keeps the recent signs of troubles that only a gateway can see. `doctor` reads them from the gateway's status."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from time import monotonic
 
 from aiohttp import hdrs
 
-from quaestor_actors.core.gateway import MISFIT_MINUTES, Misfit
+from quaestor_actors.core.gateway import SIGN_MINUTES, Sign
 from quaestor_actors.gateway.member_connection import MemberConnection
 
 KEPT_ANSWERS, KEPT_BYTES = 64, 1_000
@@ -20,15 +20,15 @@ _ID = re.compile(r"[\w-]{8,}")
 
 class Signs:
     def __init__(self) -> None:
-        self._seen_at = dict.fromkeys(Misfit, -math.inf)
+        self._seen_at = dict.fromkeys(Sign, -math.inf)
         self._answers = deque[tuple[str, str]](maxlen=KEPT_ANSWERS)
         """The member and the beginning of each recent answer to a POST."""
 
-    def list_recent(self) -> list[Misfit]:
-        return [each for each, at in self._seen_at.items() if monotonic() < at + 60 * MISFIT_MINUTES]
+    def list_recent(self) -> list[Sign]:
+        return [each for each, at in self._seen_at.items() if monotonic() < at + 60 * SIGN_MINUTES]
 
-    def record_web_socket(self) -> None:
-        self._seen_at[Misfit.WEB_SOCKET] = monotonic()
+    def record(self, sign: Sign) -> None:
+        self._seen_at[sign] = monotonic()
 
     def record_answer(self, method: str, target: str, address: str, member: MemberConnection) -> None:
         """Look for a request that names an id from one member's answer, and gets 404 from another."""
@@ -36,7 +36,7 @@ class Signs:
             ids = [each for each in _ID.findall(target[:KEPT_BYTES]) if any(map(str.isdigit, each))][-2:]
             givers = {at for at, text in self._answers if any(each in text for each in ids)}
             if givers and address not in givers:
-                self._seen_at[Misfit.SESSION] = monotonic()
+                self.record(Sign.SESSION)
         elif method == hdrs.METH_POST and member.status < HTTPStatus.BAD_REQUEST:
             text = member.beginning[:KEPT_BYTES].decode("latin-1")
             self._answers.append((address, f"{member.headers.get(hdrs.LOCATION, '')[:KEPT_BYTES]} {text}"))

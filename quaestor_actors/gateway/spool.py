@@ -31,10 +31,11 @@ log = logging.getLogger(__name__)
 class Room:
     """What all spools of a gateway share."""
 
-    def __init__(self, max_disk_bytes: int, has_descriptor: Callable[[], bool]) -> None:
+    def __init__(self, max_disk_bytes: int, has_descriptor: Callable[[], bool], on_lack: Callable[[], None]) -> None:
         # Unlike /tmp, this is on a disk on all usual systems.
         self._directory = os.environ.get("TMPDIR") or "/var/tmp"  # noqa: S108 - for files without names
         self._max_disk_bytes, self._has_descriptor, self._logged_at = max_disk_bytes, has_descriptor, -math.inf
+        self._on_lack = on_lack
         self.memory_bytes = self.disk_bytes = self.files = self.full_spools = 0
 
     def open_file(self, size: int) -> IO[bytes]:
@@ -55,6 +56,7 @@ class Room:
     def log_failure(self, error: OSError) -> None:
         if self._max_disk_bytes and monotonic() >= self._logged_at + LOG_INTERVAL_S:
             self._logged_at = monotonic()
+            self._on_lack()
             log.warning(
                 "cannot spool in %s, so slow callers hold members: %s", self._directory, error.strerror or error
             )

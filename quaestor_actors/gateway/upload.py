@@ -21,10 +21,6 @@ MAX_FULL_SPOOLS = 100
 """Each has some hundred kB in memory, with the buffers of its connection."""
 
 
-def refuse_slow_body() -> Refusal:
-    return Refusal(HTTPStatus.REQUEST_TIMEOUT, "slow_caller", "the body comes too slowly")
-
-
 class Upload:
     """Call `receive`, then `open` for each try, and `close`."""
 
@@ -104,7 +100,7 @@ class Upload:
             async with asyncio.timeout(self._patience_s):
                 piece = await reading
         except TimeoutError:
-            raise refuse_slow_body() from None
+            raise Refusal(HTTPStatus.REQUEST_TIMEOUT, "slow_caller", "the body comes too slowly") from None
         earned_s = len(piece) / MIN_BYTES_PER_S - (monotonic() - began)
         self._patience_s = min(self._patience_s + earned_s, CALLER_PATIENCE_S)
         return piece

@@ -530,8 +530,8 @@ class SlotResponse(google.protobuf.message.Message):
     its caller this text, and do not repeat it.
     """
     unproven_ms: builtins.int
-    """With `address`, for a call with `caller`: the member has not yet answered a request with this HTTP method, so it may
-    still load. It has been offered for so long.
+    """With `address`, for a call with `caller`: the member has not yet answered a request that shows that it has loaded.
+    It has been offered for so long.
     """
     def __init__(
         self,

@@ -169,19 +169,21 @@ class LocationWatch:
             interval_s = HTTP_CHECK_INTERVAL_S if key in self.non_grpc_servers else TCP_CHECK_INTERVAL_S
             with suppress(TimeoutError):
                 await asyncio.wait_for(is_due.wait(), interval_s)
-            await self._await_room(key)
+            # Calls that try in vain to connect keep a member full, too.
+            while self._is_busy(key) and not is_due.is_set():  # noqa: ASYNC110 - the checks' own pace
+                await asyncio.sleep(TCP_CHECK_INTERVAL_S)
 
-    async def _await_room(self, key: Registration) -> None:
+    def _is_busy(self, key: Registration) -> bool:
         """A server with one thread accepts nothing during a call, and the checks would fill its backlog."""
-        while key in self.non_grpc_servers and self._is_full(key.location):  # noqa: ASYNC110 - the checks' own pace
-            await asyncio.sleep(TCP_CHECK_INTERVAL_S)
+        return key in self.non_grpc_servers and self._is_full(key.location)
 
     async def _check_by_tcp(self, key: Registration, server: _PossiblyNonGrpcLocation) -> None:
         """Check a server by TCP repeatedly, until an answer by gRPC cancels this task."""
         delay_s, max_delay_s = GRPC_RETRY_DELAYS_S
         grpc_at, has_queue = math.inf, self._find_service(key.location).has_queue
         while True:
-            await self._await_room(key)
+            while self._is_busy(key):  # noqa: ASYNC110 - the checks' own pace
+                await asyncio.sleep(TCP_CHECK_INTERVAL_S)
             server.health_report_arrived_event.clear()
             accepts = (await self._connect(key)).health is Health.SERVING
             report = server.report

@@ -23,7 +23,7 @@ from quaestor_actors.adapters.records.keyring_file import KeyringFile
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.diagnosis.problems import Finding, Severity, build_kill_command
 from quaestor_actors.core.environment import COOKIE_VARIABLE
-from quaestor_actors.core.gateway import MISFIT_MINUTES, read_misfits
+from quaestor_actors.core.gateway import SIGN_MINUTES, read_signs
 from quaestor_actors.daemon.launcher.tree.leftovers import find_unconfigured
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.queries.cookies import describe_cookie_change
@@ -224,7 +224,7 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
         yield from _check_descriptors(tree)
         yield from _check_suspended(tree)
         yield from _report_problems(status)
-        yield from _report_misfits(status)
+        yield from _report_signs(status)
         if tree.xds_address is not None:
             # Most clusters serve no xDS.
             from quaestor_actors.cli.doctor.xds import check_xds
@@ -284,16 +284,15 @@ def _report_problems(status: ClusterStatus) -> Iterator[Finding]:
     yield from _report_silent_hosts(status)
 
 
-def _report_misfits(status: ClusterStatus) -> Iterator[Finding]:
+def _report_signs(status: ClusterStatus) -> Iterator[Finding]:
     members = (each for tree in status.current_trees.values() for each in tree.members)
-    for agent, misfit in dict.fromkeys((each.agent, found) for each in members for found in read_misfits(each.check)):
+    for agent, sign in dict.fromkeys((each.agent, found) for each in members for found in read_signs(each.check)):
         yield Finding(
             check="services",
             severity=Severity.WARNING,
-            what=f"{agent} of {status.tree.cluster} {misfit} within the last {MISFIT_MINUTES} minutes",
+            what=f"{agent} of {status.tree.cluster} {sign} within the last {SIGN_MINUTES} minutes",
             where=status.tree.cluster,
-            remedy="a server that keeps sessions or needs WebSockets does not fit a pool; use only its requests that "
-            "stand alone, or let its clients call one member on a fixed port",
+            remedy=sign.remedy,
         )
 
 

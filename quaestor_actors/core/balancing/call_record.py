@@ -50,3 +50,5 @@ class CallRecord(NamedTuple):
 
     Or a gateway has refused it for what it is.
     """
+    is_too_late: bool = False
+    """A gateway's caller has left while the member worked, before any answer."""

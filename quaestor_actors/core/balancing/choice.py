@@ -10,6 +10,7 @@ from typing import NamedTuple
 from quaestor_actors.core.balancing.calls import Call
 from quaestor_actors.core.balancing.ejection import pick_member_by_share
 from quaestor_actors.core.balancing.members import Member
+from quaestor_actors.core.balancing.timing import AVOID_S
 
 MIN_TIMED_CALLS = 6
 """It takes so many to know that a member is slower than another."""
@@ -24,6 +25,7 @@ class Hindrance(StrEnum):
     GATHERING = "the queue has just moved, and waits for its other clients"
     FULL = "the members are busy"
     REFUSING = "a member has just refused a call"
+    LOADING = "the free member still loads"
     UNJUDGED = "a member has just failed a call"
     TRIED = "its last try has failed at the free member"
     FAILING = "the free member has failed its caller's last calls"
@@ -31,7 +33,7 @@ class Hindrance(StrEnum):
     STALLED = "its client does not answer"
 
 
-def find_hindrance(call: Call, member: Member, now: float) -> Hindrance | None:
+def find_hindrance(call: Call, member: Member, now: float) -> Hindrance | None:  # noqa: PLR0911 - a table
     if call.client.is_stalled:
         return Hindrance.STALLED
     if not member.slots:
@@ -44,6 +46,8 @@ def find_hindrance(call: Call, member: Member, now: float) -> Hindrance | None:
         return Hindrance.FULL
     if now < member.refuses_until:
         return Hindrance.REFUSING
+    if member.turned_away and now < member.turned_away.get(call.http_method, -math.inf) + AVOID_S:
+        return Hindrance.LOADING
     # A member that fails at once is always free, and would fail the calls of all callers until it is ejected.
     if member.unjudged_failures:
         return Hindrance.UNJUDGED
@@ -84,7 +88,7 @@ def filter_startable(members: Sequence[Member], now: float, line: Iterable[Call]
                 break
             hindrances.add(hindrance)
         else:
-            if Hindrance.TRIED not in hindrances:
+            if hindrances.isdisjoint((Hindrance.TRIED, Hindrance.LOADING)):
                 return
 
 

@@ -27,6 +27,8 @@ MAX_UNSEEN = 8
 LOADING_S = 10.0
 """For so long after it has said that it loads, a member is taken to do so."""
 
+_CHEAP_METHODS = {"GET", "HEAD", "OPTIONS"}
+
 
 class Offer(NamedTuple):
     """What the balancer knows of a member."""
@@ -164,8 +166,8 @@ class Member:
     """When its present process was first offered."""
     proven: set[str] = field(default_factory=set)
     """The HTTP methods of the gateways' requests that this process has answered with success."""
-    loads_until: float = -math.inf
-    """It has refused a gateway's request, and has answered no request with a new method since."""
+    turned_away: dict[str, float] = field(default_factory=dict)
+    """The other methods for which it has said that it still loads, each with the last time."""
     granted_at: float = -math.inf
     answered_at: float = -math.inf
     used_at: float = -math.inf
@@ -194,8 +196,15 @@ class Member:
         return max(self.failures_in_a_row, caller.count_failures(self.address)) >= MIN_FAILURES_TO_EJECT
 
     def prove(self, http_method: str) -> None:
-        if http_method not in self.proven:
-            self.proven, self.loads_until = {*self.proven, http_method}, -math.inf
+        """A GET may be cheap. Any other success shows that the member has loaded."""
+        self.proven.add(http_method)
+        self.turned_away = {each: at for each, at in self.turned_away.items() if not self.is_proven(each)}
+
+    def is_proven(self, http_method: str) -> bool:
+        return http_method in self.proven or not self.proven <= _CHEAP_METHODS
+
+    def is_loading(self, now: float) -> bool:
+        return any(now < at + LOADING_S for at in self.turned_away.values())
 
     def add(self, slot: Slot, now: float) -> None:
         self.granted_at = now
@@ -220,9 +229,10 @@ class Member:
         self.load.responded_at = now
         # The process has outlived the failures from before this call.
         self.failed = [each for each in self.failed if each.left_at > slot.since] + [slot] * (end is End.FAILED)
-        if end is End.REFUSED:
+        if end is End.REFUSED and slot.call.is_proxied:
+            self.turned_away[slot.call.http_method] = now
+        elif end is End.REFUSED:
             self.refuses_until = math.inf if self.held else now + AVOID_S
-            self.loads_until = now + LOADING_S if slot.call.is_proxied else self.loads_until
         if not self.has_reports:
             # Nothing else shows that given-up calls have ended. The latest may have run beside this one.
             self.forget_given_up(now, kept=1)
@@ -275,7 +285,7 @@ class Members(dict[str, Member]):
                 if not member.has_reports:
                     member.forget_given_up(now)
             if member.offered_at == -math.inf or offer.incarnation != member.offer.incarnation:
-                member.offered_at, member.proven, member.loads_until = now, set(), -math.inf
+                member.offered_at, member.proven, member.turned_away = now, set(), {}
             member.offer, member.is_offered = offer, True
             if offer.report is not None and not member.has_reports:
                 self.record_load(member, offer.report, now=now)

@@ -99,7 +99,7 @@ def add_figures(pool: Pool, counts: LocationCallCounts, now: float) -> LocationC
 
 def list_loading(pool: Pool, now: float) -> list[str]:
     """Return the addresses of the members that pass their health checks, but tell a gateway that they still load."""
-    return [each.address for each in pool.members.list_open() if now < each.loads_until]
+    return [each.address for each in pool.members.list_open() if each.is_loading(now)]
 
 
 def _weigh(now: float, kind: Kind) -> tuple[bool, float]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 from typing import NamedTuple
@@ -62,6 +63,7 @@ def make_record(
         is_background=call.is_background,
         kind=call.kinds[-1].name,
         is_bad_input=end is End.INVALID,
+        is_too_late=end is End.UNREAD and call.left_s < math.inf,
     )
 
 

@@ -108,6 +108,9 @@ class KindTallies:
         """By kind and caller."""
 
     def count_call(self, call: CallRecord) -> None:
+        if call.is_too_late:
+            # That is how a timeout looks in HTTP.
+            call = call._replace(result=CallResult.EXPIRED_RUNNING)
         if call.is_bad_input and call.result in FAILURES:
             self._bad_inputs.use((call.kind, call.caller), self._make).count_call(call)
         elif call.result in FAILURES:

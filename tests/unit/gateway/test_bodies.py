@@ -39,7 +39,10 @@ def spooling_pool(make_pool, tmp_path):
     st.booleans(),
 )
 def test__spool__gives_its_bytes_in_order__within_its_room(steps, max_disk_bytes, keeps):
-    room, pieces = Room(max_disk_bytes, lambda: True), [random.Random(size).randbytes(size) for size, _ in steps]
+    room, pieces = (
+        Room(max_disk_bytes, lambda: True, lambda: None),
+        [random.Random(size).randbytes(size) for size, _ in steps],
+    )
 
     async def write(spool):
         for piece, (_, yields) in zip(pieces, steps, strict=True):

@@ -81,11 +81,12 @@ def test__loading_member__loses_no_request__and_holds_a_rollout_up(make_pool):
         return pool.running.balancer.find_objections([IsSuccessorOfferedQuery(address=address, **query)])[0]
 
     assert "still gets status 503" in wait_until(find_objection, what="the objection")
+    assert pool.send("GET /").read().status == 200
     member.released.set()
     assert (caller.read().status, member.body_sizes[-1]) == (200, len(body))
-    pool.expect_results(answered=2)
+    pool.expect_results(answered=3)
     assert not find_objection()
-    assert pool.send("POST /status/503").read().status == 503, "it has loaded"
+    assert [pool.send(f"{each} /status/503").read().status for each in ("POST", "PUT")] == [503] * 2, "it has loaded"
 
 
 def test__member_that_says_503_for_longer_than_it_may_load__fails_the_request(make_pool):

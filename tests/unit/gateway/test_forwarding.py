@@ -10,6 +10,7 @@ import pytest
 from support.certificates import Authority
 from support.grpc_servers import registration
 from support.web_members import WebMember
+from testbed.waiting import wait_until
 
 from quaestor_actors.core.balancing.tally import Row
 from quaestor_actors.core.location import ClientTls, Registration
@@ -187,7 +188,7 @@ def test__member_with_the_certificate_of_another_host__is_not_offered(make_pool,
 
 
 @pytest.mark.long
-def test__member_with_mutual_tls__gets_requests(make_pool, tmp_path):
+def test__member_with_mutual_tls__gets_requests__and_hang_ups(make_pool, tmp_path):
     authority = Authority(tmp_path, is_strict=True)
     certificate, key = authority.issue("localhost")
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=authority.root_file)
@@ -196,7 +197,12 @@ def test__member_with_mutual_tls__gets_requests(make_pool, tmp_path):
     tls = ClientTls(
         ca_certificate_file=authority.root_file, client_certificate=certificate, client_private_key_file=key
     )
-    pool = make_pool(0, member_tls=tls)
+    pool = make_pool(0, member_tls=tls, cancels_on_disconnect=True)
     member = pool.enter_context(closing(WebMember(context)))
     pool.running.register(Registration(location=registration(member.port, use_tls=True).location, tls=tls))
     assert pool.send("GET /").read_echo()["port"] == member.port
+    for path in "/watching", "/hold":
+        caller = pool.send(f"GET {path}")
+        wait_until(lambda path=path: path in member.requests, what="the request")
+        caller.close()
+    assert pool.send("GET /", "Request-Timeout: 0.1").read().status == 504, "the member has not stopped"

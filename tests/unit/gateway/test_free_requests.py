@@ -1,6 +1,8 @@
 """The requests that are no calls, and the gateway's own health route."""
 
 import json
+import socket
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -8,8 +10,10 @@ from multidict import CIMultiDict
 from support.grpc_servers import registration
 from testbed.waiting import wait_until
 
-from quaestor_actors.core.gateway import Misfit, is_free_path
+from quaestor_actors.core.gateway import Sign, is_free_path
 from quaestor_actors.gateway import cors
+from quaestor_actors.gateway.front_door import CONNECT_TIMEOUT_S, GRACE_S
+from quaestor_actors.gateway.server import STATUS_INTERVAL_S
 from quaestor_actors.gateway.signs import Signs
 
 PATHS = {"probe_paths": ("/health",), "free_paths": ("/v1/models", "/static/*")}
@@ -50,6 +54,17 @@ def test__member_without_a_free_thread__is_called_busy(make_pool):
     answers = [pool.send("GET /hold/health").read() for _ in range(2)]
     assert {(each.status, each.body) for each in answers} == {(200, b'{"status": "busy"}\n')}
     assert pool.members[0].requests == ["/hold", "/hold/health"]
+    pool.members[0].released.set()
+    wait_until(lambda: "port" in pool.send("GET /hold/health").read_echo(), what="the member's own answer")
+
+
+@pytest.mark.long
+def test__member_that_is_silent_for_longer_than_any_call__is_not_called_busy(make_pool):
+    pool = make_pool(probe_paths=("/hold/health",), free_paths=("/hold/free",), max_call_s=0.1)
+    _held, free = pool.fill(), pool.send("GET /hold/free")
+    assert pool.send("GET /hold/health").read().status == 200
+    assert free.read().status == 504
+    wait_until(lambda: pool.send("GET /hold/health").read().status == 503, what="the outage")
 
 
 def test__resting_pool__is_not_dead__and_wakes_nobody__but_one_without_members_is(make_pool):
@@ -63,6 +78,7 @@ def test__resting_pool__is_not_dead__and_wakes_nobody__but_one_without_members_i
 
     pool.ask(serving=())
     wait_until(lambda: pool.send("GET /health").read().status == 503, what="the outage")
+    assert pool.send("OPTIONS /", "Origin: http://page", *ASKING).read().status == 204, "so that a page learns why"
 
 
 def test__preflight_at_a_resting_pool__is_allowed__until_a_member_decides(make_pool):
@@ -103,9 +119,25 @@ def test__health_route__passes_at_a_full_pool__and_fails_without_a_queue(make_po
     assert (answer.status, json.loads(answer.body)) == (503, {"status": "no_queue"})
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(("own_host", "status"), [("localhost", "ok"), ("127.0.0.1", "cut_off")])
+def test__health_route__fails_without_the_other_hosts__unless_this_one_has_a_member(make_pool, own_host, status):
+    # With a full backlog, it is as silent as a lost host.
+    with socket.create_server(("127.0.0.1", 0), backlog=0) as other, socket.create_connection(other.getsockname()):
+        pool = make_pool(service={"balancer": {"queue_balancers": ["{}:{}".format(*other.getsockname())]}})
+        pool.start_gateway(balancer=f"{own_host}:{pool.running.port}")
+
+        def ask():
+            return json.loads(pool.send("GET /_quaestor/health").read().body)["status"]
+
+        wait_until(lambda: ask() == "ok", what="the queue")
+        time.sleep(GRACE_S + 2 * (STATUS_INTERVAL_S + CONNECT_TIMEOUT_S) if status == "ok" else 0)
+        wait_until(lambda: ask() == status, what=status)
+
+
 @pytest.mark.parametrize(
     ("target", "address", "signs"),
-    [("/jobs/3f2a9c1b", "b", [Misfit.SESSION]), ("/jobs/3f2a9c1b", "a", []), ("/accepted/77777777", "b", [])],
+    [("/jobs/3f2a9c1b", "b", [Sign.SESSION]), ("/jobs/3f2a9c1b", "a", []), ("/accepted/77777777", "b", [])],
 )
 def test__id_that_only_its_own_member_knows__is_a_sign_of_sessions(target, address, signs):
     seen = Signs()

@@ -578,6 +578,14 @@ def test__calls_that_ran_without_the_queue__do_not_make_later_ones_seem_long():
     assert leave(queue, outside, 2.9) == [first]
 
 
+def test__member_that_loads_for_one_method__pauses_only_that():
+    queue, gateway = queue_of(a=1), Client()
+    calls = [{"client": gateway, "caller": queue.callers.find("x"), "method": each} for each in ("GET /", "POST /")]
+    first, second, other = (enter(queue, **calls[each]) for each in (0, 0, 1))
+    assert leave(queue, first, 0, End.REFUSED) == [other]
+    assert leave(queue, other, 0.1) == [second], "a POST shows that it has loaded"
+
+
 def test__one_pause__is_no_overload():
     queue = queue_of(a=1)
     for now in range(20):

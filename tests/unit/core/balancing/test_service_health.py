@@ -148,6 +148,12 @@ def test__kind_that_fails__is_a_trouble_beside_polls(every_s, found_s):
     assert "calls of POST /predict from shop have failed" in troubles[-1].reason
 
 
+@pytest.mark.parametrize(("is_too_late", "cause"), [(True, "too_slow"), (False, None)])
+def test__http_callers_that_all_leave_before_the_answer__are_a_trouble(is_too_late, cause):
+    trouble = judge_kinds(40, (1, {"kind": "POST /predict", "result": "cancelled", "is_too_late": is_too_late}))[-1]
+    assert (trouble and trouble.cause) == cause
+
+
 def test__kind_that_fails_now_and_then__is_no_trouble():
     calls = (0.5, {"kind": "POST /predict"}), (10, {"kind": "POST /predict", "result": "failed"})
     assert set(judge_kinds(120, POLLS, *calls)) == {None}
