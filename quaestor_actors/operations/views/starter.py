@@ -21,7 +21,7 @@ PoolProtocol = Literal["grpc", "http"]
 
 _YAML_KEYWORDS = frozenset({"true", "false", "yes", "no", "on", "off", "null", "y", "n"})
 
-_FREE_PATHS = "/ping", "/metrics", "/v1/models", "/openapi.json", "/favicon.ico"
+_FREE_PATHS = "/health", "/ping", "/metrics", "/v1/models", "/openapi.json", "/favicon.ico"
 
 _NOTIFY_PROBE = "    probe: notify  # the program itself reports when it is ready"
 _STARTUP_WAIT = "    startupWaitSeconds: 30  # a new member must serve within this time, also on a busy machine"
@@ -252,7 +252,7 @@ def _render_gateway(starter: InitialConfig) -> list[str]:
         "      gateway:  # for HTTP clients",
         f"        port: {GATEWAY_PORT}",
         "        # host: 0.0.0.0  # for other machines",
-        f"        freePaths: [{', '.join(_FREE_PATHS)}]  # like health checks, they take no slot",
+        f"        freePaths: [{', '.join(_FREE_PATHS)}]  # they take no slot",
         "        retryWhenNotReady: true  # a request that a loading member turns away is sent again, even a POST",
         f"        {'' if stops else '# '}cancelOnDisconnect: true  # if the server stops when its client leaves",
         "        # maxWaitSeconds: 300  # a request that has waited so long for a member gets status 504",
