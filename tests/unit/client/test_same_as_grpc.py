@@ -150,6 +150,9 @@ class Play:
 
     def describe(self, code, details):
         """The text of a deadline says where the call was."""
+        if self.story.end == "deadline" and (code, details) == (Code.INTERNAL, "Internal error from Core"):
+            # gRPC's asyncio call says so if its deadline passes during a write.
+            code = Code.DEADLINE_EXCEEDED
         return code, None if code is Code.DEADLINE_EXCEEDED else details
 
     def finish(self):

@@ -175,6 +175,7 @@ def test__callers_that_a_member_waits_for__lose_their_requests_before_it_would_b
     assert time.monotonic() < began + PATIENCE_S, "that is the limit for one pause"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("must_wait", [False, True])
 def test__chunked_body_beyond_the_limit__gets_413__and_no_member_is_blamed(make_pool, must_wait):
     pool = make_pool(max_body_bytes=1_000_000)

@@ -89,6 +89,7 @@ def test__loading_member__loses_no_request__and_holds_a_rollout_up(make_pool):
     assert [pool.send(f"{each} /status/503").read().status for each in ("POST", "PUT")] == [503] * 2, "it has loaded"
 
 
+@pytest.mark.long
 def test__member_that_says_503_for_longer_than_it_may_load__fails_the_request(make_pool):
     pool = make_pool(loading_s=0.001)
     assert pool.send("POST /loading/503").read().status == 503
@@ -118,6 +119,7 @@ def test__members_that_cannot_start__give_an_early_error_with_the_cause(make_poo
     assert page.read().body == b"no member can take the request: Worker/1 cannot start\n"
 
 
+@pytest.mark.long
 def test__members__are_left_alone__until_the_gateway_gets_no_connection(make_pool):
     pool = make_pool()
     (member,) = pool.members

@@ -67,6 +67,7 @@ def test__member_that_is_silent_for_longer_than_any_call__is_not_called_busy(mak
     wait_until(lambda: pool.send("GET /hold/health").read().status == 503, what="the outage")
 
 
+@pytest.mark.long
 def test__resting_pool__is_not_dead__and_wakes_nobody__but_one_without_members_is(make_pool):
     pool = make_pool(**PATHS)
     listed = pool.send("GET /v1/models", "X-Key: secret").read_echo()
@@ -111,6 +112,7 @@ def test__members_answer_to_a_preflight__is_judged_as_by_a_browser(method, cooki
     assert cors.allows(answer, request, "x-key") == is_allowed
 
 
+@pytest.mark.long
 def test__health_route__passes_at_a_full_pool__and_fails_without_a_queue(make_pool):
     pool = make_pool()
     _held = pool.fill()

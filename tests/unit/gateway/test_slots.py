@@ -55,6 +55,7 @@ def test__request_that_a_member_has_dropped__is_repeated_once__if_idempotent(poo
     assert pool.members[0].requests.count(target) == tries
 
 
+@pytest.mark.long
 def test__request_that_has_run_for_longer_than_it_may_wait__may_wait_anew_for_its_retry(make_pool):
     pool = make_pool(max_wait_s=1)
     (member,), caller = pool.members, pool.send("GET /crash")
@@ -113,6 +114,7 @@ def test__each_address__has_its_own_line__and_background_work_comes_last(make_po
     assert pool.members[0].requests == ["/hold", "/bulk", "/single", *["/bulk"] * 6, "/background"]
 
 
+@pytest.mark.long
 def test__stated_timeout__ends_the_wait__and_retry_after_follows_the_queue(make_pool):
     pool = make_pool(service={"max_waiting_calls": 3})
     _held, _patient = pool.fill(), [pool.send("GET /", f"Request-Timeout: {each}") for each in ("0", "soon")]
