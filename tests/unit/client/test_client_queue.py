@@ -147,6 +147,7 @@ def test__call_that_runs_for_long__keeps_its_slot(make_pool, connect):
     assert (held.result(), count_requests(field)) == (field.workers[0].answer("hold"), 1)
 
 
+@pytest.mark.long
 def test__call_that_has_reached_its_deadline__keeps_its_slot_while_its_member_reports_it(make_pool, connect):
     field = make_pool(workers=0)
     workers = [field.start_worker(capacity=1) for _ in range(2)]

@@ -426,6 +426,7 @@ def test__story_that_is_rarely_drawn__keeps_the_same_promises(shape, steps):
 
 @settings(max_examples=examples(10))
 @given(SHAPES, st.sampled_from([1.5, 3]), st.integers(0, 1000))
+@pytest.mark.long
 def test__lasting_overload__leaves_useful_work_in_every_window(shape, load, seed):
     work_s, window_s, windows, chance = 0.5, 10, 4, random.Random(seed)
     with World(**shape).running() as world:
