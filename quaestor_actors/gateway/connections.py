@@ -50,19 +50,22 @@ class Connections(web.Server):
 
     def has_room(self) -> bool:
         """Return whether the requests may have one more descriptor."""
-        while self._idle and len(self._idle) + len(self._busy) + self._count_files() > self._max_descriptors:
-            del self._idle[oldest := next(iter(self._idle))]
-            oldest.force_close()
+        self._close_surplus()
         return len(self._busy) + self._count_files() < BUSY_SHARE * self._max_descriptors
 
     def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
         super().connection_made(handler, transport)
-        self.has_room()
+        self._close_surplus()
         self._idle[handler] = None
 
     def connection_lost(self, handler: web.RequestHandler, exc: BaseException | None = None) -> None:
         super().connection_lost(handler, exc)
         self._idle.pop(handler, None)
+
+    def _close_surplus(self) -> None:
+        while self._idle and len(self._idle) + len(self._busy) + self._count_files() > self._max_descriptors:
+            del self._idle[oldest := next(iter(self._idle))]
+            oldest.force_close()
 
     async def _run_handler(self, request: web.BaseRequest) -> web.StreamResponse:
         self._idle.pop(handler := request.protocol, None)
@@ -132,7 +135,7 @@ class _Reader(asyncio.BufferedProtocol):
 
 class _Writer(StreamWriter):
     async def write_headers(self, status_line: str, headers: CIMultiDict[str]) -> None:
-        """Aiohttp would drop the bytes that are not UTF-8, such as the letters of a file's name in Latin-1."""
+        """Keep the bytes that are not UTF-8, which aiohttp drops, such as those of a file's name in Latin-1."""
         if all(map(str.isascii, headers.values())) or self.transport is None or self.transport.is_closing():
             await super().write_headers(status_line, headers)
         else:

@@ -1,4 +1,4 @@
-"""Tells a proxy in front whether to send requests to this gateway, and the gateway's supervisor how things stand."""
+"""Tells a proxy in front whether to send requests to this gateway, and finds the requests for which a drain waits."""
 
 from __future__ import annotations
 

@@ -23,17 +23,17 @@ import httptools
 from aiohttp import hdrs
 from multidict import CIMultiDict
 
+from quaestor_actors.client.paths import LOST_S
 from quaestor_actors.client.service_location import ServiceLocation
 
 BUFFER_BYTES = 65_536
 CONNECT_TIMEOUT_S = 2.0
 MAX_HEAD_BYTES = 100_000
 KEPT_BYTES = 32_000
-LOST_HOST_S = 20
 PATH_CHECK_S = 2.0
 
 _KEEP_ALIVE_OPTIONS = (socket.TCP_KEEPIDLE, 5), (socket.TCP_KEEPINTVL, 5), (socket.TCP_KEEPCNT, 3)
-"""They find a lost host within `LOST_HOST_S`, unless something is still to be sent."""
+"""They find a lost host within `LOST_S`, unless something is still to be sent."""
 _TCP_INFO = struct.Struct("=2xBB52xI")
 """`tcpi_retransmits`, `tcpi_probes` and `tcpi_last_ack_recv` in Linux's `tcp_info`."""
 _END_OF_HEAD = re.compile(rb"\n\r?\n")
@@ -93,7 +93,7 @@ class MemberConnection(asyncio.Protocol):
         self.transport.write(head + body if isinstance(body, bytes) else head)
         if not isinstance(body, bytes):
             self._upload = asyncio.create_task(self._send_stream(body, is_chunked=is_chunked))
-        self._path_check = asyncio.get_running_loop().call_later(LOST_HOST_S, self._check_path)
+        self._path_check = asyncio.get_running_loop().call_later(LOST_S, self._check_path)
         # The error of a connection that has just ended.
         with suppress(OSError):
             own.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -167,8 +167,8 @@ class MemberConnection(asyncio.Protocol):
             own = self.transport.get_extra_info("socket")
             info = own.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
             retransmits, probes, silence_ms = _TCP_INFO.unpack(info)
-            if max(retransmits, probes) > 1 and silence_ms >= 1000 * LOST_HOST_S:
-                self._fail(f"its host has not answered for {LOST_HOST_S} s")
+            if max(retransmits, probes) > 1 and silence_ms >= 1000 * LOST_S:
+                self._fail(f"its host has not answered for {LOST_S} s")
             self._path_check = asyncio.get_running_loop().call_later(PATH_CHECK_S, self._check_path)
 
     def _feed(self, data: bytes) -> None:
