@@ -24,6 +24,8 @@ from quaestor_actors.gateway.refusals import Refusal, refuse_broken_answer
 
 LEAVING_S = 1.0
 """After the timeout that it has stated, a caller has so long to leave by itself. A proxy in front may hide that."""
+MAX_REPEATED_BYTES = 256_000
+"""A larger body is not sent again after a broken answer, and neither is one without a length."""
 
 _IDEMPOTENT_METHODS = frozenset({"GET", "HEAD", "PUT", "DELETE", "OPTIONS", "TRACE"})
 _NO_DESCRIPTOR = "the gateway has as many requests as its limit of open files allows"
@@ -32,7 +34,9 @@ _NO_DESCRIPTOR = "the gateway has as many requests as its limit of open files al
 class QueuedCall:
     def __init__(self, exchange: Exchange, lender: Lender) -> None:
         self._exchange, self._spec, self._lender = exchange, exchange.shared.spec, lender
-        self._may_repeat = exchange.request.method in _IDEMPOTENT_METHODS
+        self._size = exchange.request.content_length if exchange.request.body_exists else 0
+        is_small = self._size is not None and self._size <= MAX_REPEATED_BYTES
+        self._may_repeat = is_small and exchange.request.method in _IDEMPOTENT_METHODS
         self._tries: CallTries | None = None
         self._try: MemberTry | None = None
         self._task = asyncio.current_task()
@@ -70,10 +74,9 @@ class QueuedCall:
             self._task.cancel()
 
     def _begin(self, wait_s: float | None) -> CallTries:
-        exchange, request = self._exchange, self._exchange.request
-        size = request.content_length if request.body_exists else 0
+        exchange = self._exchange
         return self._lender.begin(
-            wait_s, method=exchange.name, caller=exchange.caller, request_id=exchange.id, size=size
+            wait_s, method=exchange.name, caller=exchange.caller, request_id=exchange.id, size=self._size
         )
 
     async def _try_member(self, loan: Loan, tries: CallTries) -> None:

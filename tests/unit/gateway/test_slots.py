@@ -48,8 +48,8 @@ def test__tokens__come_while_the_member_works__and_end_when_the_caller_leaves(po
     assert pool.send("GET /").read().status == 200
 
 
-@pytest.mark.parametrize(("method", "size", "tries"), [("PUT", 9, 2), ("POST", 9, 1), ("PUT", 300_000, 2)])
-def test__request_that_a_member_has_dropped__is_repeated_once__if_idempotent(pool, method, size, tries):
+@pytest.mark.parametrize(("method", "size", "tries"), [("PUT", 9, 2), ("POST", 9, 1), ("PUT", 300_000, 1)])
+def test__request_that_a_member_has_dropped__is_repeated_once__if_idempotent_and_small(pool, method, size, tries):
     target = f"/drop/{method}/{size}"
     assert pool.send(f"{method} {target}", body=bytes(size)).read().status == 502
     assert pool.members[0].requests.count(target) == tries
