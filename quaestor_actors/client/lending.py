@@ -9,7 +9,6 @@ import asyncio
 import time
 from collections import deque
 from contextlib import closing
-from statistics import median_low
 from types import TracebackType
 from typing import NamedTuple
 
@@ -93,8 +92,8 @@ class Lender(BaseRouter):
             waiting, oldest_s = self.watch.slots.measure_waiting(time.monotonic())
             slots = sum(each.capacity for each in self.watch.picker.members)
         # The median, so that one long call does not send all callers away for long.
-        usual_s = median_low(self._durations or [0.0])
-        return max(oldest_s, waiting * usual_s / max(1, slots))
+        durations = sorted(self._durations) or [0.0]
+        return max(oldest_s, waiting * durations[(len(durations) - 1) // 2] / max(1, slots))
 
     def _find_slot(self, tries: CallTries, *, is_background: bool) -> Waits[Loan]:
         try:
