@@ -155,7 +155,7 @@ class _Call:
         if self._is_untraced:
             metadata = add_trace_metadata(metadata)
         self.tries = method.begin(method.name, timeout, metadata, waits=wait_for_ready, tries=max_tries)
-        self.tries.size = len(data) if isinstance(data, bytes) else None
+        self.tries.set_request(data)
 
     def send(self, way: str, attempt: Attempt[grpc.Channel]) -> Any:
         """Make gRPC's own call by a method of its multi-callable, such as `future`."""

@@ -128,11 +128,13 @@ class QueueError(ClientError):
     """A call has left a service's queue without a slot.
 
     The status code is RESOURCE_EXHAUSTED if the queue was full, DEADLINE_EXCEEDED if the call's time was up,
-    UNAVAILABLE if all members on demand have been given up, and FAILED_PRECONDITION if `slot` finds no queue.
+    UNAVAILABLE if all members on demand have been given up, INVALID_ARGUMENT if the request has crashed or hung two
+    processes, and FAILED_PRECONDITION if `slot` finds no queue.
     """
 
     def __init__(self, code: grpc.StatusCode, service_name: str, reason: str) -> None:
         super().__init__(code, f"no slot in the queue of {service_name!r}: {reason}", code, service_name, reason)
+        self.reason = reason
 
 
 class OverrunError(ClientError):

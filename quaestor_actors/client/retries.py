@@ -96,6 +96,10 @@ class CallTries:
         self.caller = caller
         self.request_id = request_id
         self.size = size
+        self.request: bytes | None = None
+        """As it is sent, unless it is a stream."""
+        self.input = b""
+        """The digest by which a queue knows the repeats of a request."""
         self.limits_work = limits_work
         """False if the deadline ends only the wait for a slot."""
         self.patience_s = self.left_s = 0.0
@@ -114,6 +118,10 @@ class CallTries:
         """In the order of the failures."""
         self.wait_reason: ClientError | str = ""
         """Why the call last had to wait or retry."""
+
+    def set_request(self, data: object) -> None:
+        if isinstance(data, bytes):
+            self.request, self.size = data, len(data)
 
     def record_sent(self, address: str, worked_s: float) -> None:
         self.sent, self.worked_s, self.last_address = self.sent + 1, worked_s, address

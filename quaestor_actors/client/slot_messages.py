@@ -44,6 +44,7 @@ def describe_ticket(ticket: Ticket, now: float) -> SlotRequest:
     request.call, request.place = ticket.number, ticket.turn.since
     request.timeout_ms = math.ceil(timeout_ms) if timeout_ms < _MAX_UINT32 and tries.limits_work else 0
     request.is_background, request.patience_ms = ticket.turn.is_background, _to_ms(tries.patience_s)
+    request.input, request.left_ms = tries.input, _to_ms(tries.left_s)
     request.avoid.extend(each.address for each in ticket.avoided)
     if ticket.member is not None:
         request.runs_at, request.running_ms = ticket.member.location.address, _to_ms(now - (ticket.used_at or now))
@@ -53,6 +54,7 @@ def describe_ticket(ticket: Ticket, now: float) -> SlotRequest:
 def describe_end(ticket: Ticket, end: End, *, is_repeated: bool) -> SlotRequest:
     request = SlotRequest(call=ticket.number, end=_WIRE_ENDS[end], result="repeated" if is_repeated else end.result)
     request.is_rejected, request.left_ms = end in _CALLERS_FAULTS, _to_ms(ticket.tries.left_s)
+    request.is_cut = ticket.is_cut
     if end is End.UNREACHED and ticket.member is not None:
         request.avoid.append(ticket.member.location.address)
     return request

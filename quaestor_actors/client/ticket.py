@@ -30,6 +30,10 @@ class Ticket:
     is_waiting: bool = False
     wake: Wake | None = None
     refusal: str = ""
+    is_bad_input: bool = False
+    """Its input is the cause of the refusal."""
+    is_cut: bool = False
+    """A gateway's connection to its member has broken."""
     member: Member | None = None
     """Where the call has its slot. The picker counts it from then on."""
     lapses_at: float = math.inf

@@ -44,8 +44,8 @@ def read_services(
             report.add_error(section.locate_key("queue"), message)
         elif keys.queue and balancer.keys.frontends != 1:
             report.add_error(section.locate_key("queue"), "a queue is kept by one process; remove frontends")
-        if "maxWaitingCalls" in section.entries and not keys.queue:
-            report.warn(section.entries["maxWaitingCalls"].key_place, "has no effect without queue: true")
+        for key in () if keys.queue else sorted(section.entries.keys() & {"maxWaitingCalls", "badInputSeconds"}):
+            report.warn(section.entries[key].key_place, "has no effect without queue: true")
         if "xdsRetries" in section.entries and balancer.lacks("xds"):
             report.warn(section.entries["xdsRetries"].key_place, "has no effect without xds in loadBalancerConfig")
         gateway = read_server(section, "gateway", GatewayKeys, report, port=8000, packages=_GATEWAY_PACKAGES)

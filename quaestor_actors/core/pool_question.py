@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import field
+from enum import IntEnum
 from typing import NotRequired, TypedDict
 
 from quaestor_actors.core.wire_message import WireMessage
@@ -15,6 +16,17 @@ RECHECK_S = 0.1
 """The shortest, unless there is news."""
 OVERRUN_FOUND_S = 2.0
 """A call that exceeds its limit is found within so long."""
+
+
+class Blame(IntEnum):
+    """Why a member's process has died. Of several queues' answers, the greatest counts."""
+
+    MEMBER = 0
+    CALL = 1
+    """Perhaps because of a call: it has answered others before."""
+    OPEN = 2
+    """The queues have not said yet, or wait for a retry."""
+    INPUT = 3
 
 
 class PoolQuestion(TypedDict):
@@ -41,8 +53,12 @@ class PoolQuestion(TypedDict):
     has_given_up: bool
     keeps_failing: NotRequired[bool]
     """Each member that should run has failed its last starts."""
-    crashed: NotRequired[tuple[str, ...]]
-    """Their processes have just ended by themselves."""
+    is_stopped: NotRequired[bool]
+    """All members are stopped or drained, so none comes by itself."""
+    crashed: NotRequired[tuple[tuple[str, float], ...]]
+    """Their processes have just crashed, or were ended because they hung. Each comes with the time of its end."""
+    forgives: NotRequired[bool]
+    """An operator has started or restarted members, so no input or caller is held back any more."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,6 +84,10 @@ class PoolAnswer(WireMessage):
     """The closed members that may still work on a call whose caller has left, and which is within `max_call_s`."""
     held: Mapping[str, str] = field(default_factory=dict)
     """The members that have crashed or have an overrun, each with a text that names the calls that it held."""
+    blames: Mapping[str, int] = field(default_factory=dict)
+    """The value of a `Blame` for each of `crashed`."""
+    spoiled: Mapping[str, str] = field(default_factory=dict)
+    """The serving members that need a new process, each with the reason."""
 
 
 NO_ANSWER = PoolAnswer(is_known=False)

@@ -547,6 +547,8 @@ class ServiceSpec:
     """The most calls of one client that may wait there, and the most clients."""
     is_http: bool = False
     """Whether it has a gateway, and no agent that is checked by gRPC. Nobody then tests its members for gRPC."""
+    bad_input_s: float = 600.0
+    """For how long a queue refuses an input that has cost processes. With 0, it holds back no input and no caller."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,7 +10,7 @@ from time import monotonic
 import grpc
 from aiohttp import hdrs
 
-from quaestor_actors.client.errors import ClientError
+from quaestor_actors.client.errors import ClientError, QueueError
 from quaestor_actors.client.lending import Lender, Loan
 from quaestor_actors.client.retries import CallTries
 from quaestor_actors.client.routing import BACKGROUND
@@ -53,7 +53,7 @@ class QueuedCall:
             patience_s = headers.read_timeout_s(request)
             wait_s = min(self._spec.max_wait_s, patience_s + LEAVING_S)
             self._tries = tries = self._begin(wait_s)
-            tries.patience_s = patience_s if patience_s < math.inf else 0.0
+            tries.patience_s, tries.input = patience_s if patience_s < math.inf else 0.0, exchange.upload.input
             is_background = request.headers.get(BACKGROUND[0], "0") != "0"
             while exchange.response is None and exchange.has_caller:
                 await self._try_member(await self._lender.lend_on_loop(tries, is_background=is_background), tries)
@@ -92,6 +92,7 @@ class QueuedCall:
             is_repeated = exchange.has_caller
         except BrokenAnswerError as error:
             end, tries.wait_reason = End.FAILED, f"{loan.member.location.address}: {error}"
+            loan.ticket.is_cut = True
             is_unanswered = exchange.has_caller and exchange.response is None
             is_repeated = is_unanswered and self._may_repeat and exchange.upload.can_repeat
             if not is_repeated:
@@ -111,11 +112,14 @@ class QueuedCall:
         has_answer = exchange.response is not None if self._try is None else self._try.has_answered
         if tries is not None and not exchange.has_caller and not has_answer:
             tries.left_s = monotonic() - tries.began_at
+            self._lender.watch.slots.report_caller_left(tries)
         if self._try is not None and not exchange.has_caller:
             self._try.lose_caller()
         self.stop_waiting()
 
     def _explain_wait(self, error: ClientError) -> Refusal:
+        if isinstance(error, QueueError) and error.code() is grpc.StatusCode.INVALID_ARGUMENT:
+            return Refusal(HTTPStatus.UNPROCESSABLE_ENTITY, "bad_input", error.reason)
         obstacle = self._lender.watch.slots.link.obstacle
         if hdrs.ORIGIN in self._exchange.request.headers:
             # Any web page can read the answer, so it gets none of the member's output.

@@ -31,6 +31,9 @@ class Refusal(Exception):  # noqa: N818 - it is an answer
             response = _make_answer(request, self.status, f"{self.text}\n", "text/plain")
         if self.status is HTTPStatus.SERVICE_UNAVAILABLE or self.code == "wait_timeout":
             response.headers[hdrs.RETRY_AFTER] = str(max(1, math.ceil(queue_s)))
+        if self.code == "call_timeout":
+            # The clients of OpenAI and Anthropic would repeat any 5xx, and each try would cost a process.
+            response.headers["X-Should-Retry"] = "false"
         return response
 
 

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
 from http import HTTPStatus
 from time import monotonic
 
 from aiohttp import hdrs, web
 
 from quaestor_actors.core.spec import BYTES_PER_MEGABYTE
+from quaestor_actors.gateway.digest import Digest
 from quaestor_actors.gateway.refusals import Refusal
 from quaestor_actors.gateway.spool import Room, Spool
 
@@ -17,6 +19,8 @@ CALLER_PATIENCE_S = 30.0
 """The longest pause of a caller, while it sends a body or reads an answer."""
 MIN_BYTES_PER_S = 1_000
 """Slower uploads use up that patience."""
+CHUNKED_WAIT_S = 0.05
+"""For the end of a body without a length. A document has usually come by then, and a dialogue hardly suffers."""
 MAX_FULL_SPOOLS = 100
 """Each has some hundred kB in memory, with the buffers of its connection."""
 
@@ -31,6 +35,10 @@ class Upload:
         self._spool, self._size, self._patience_s = Spool(room), 0, CALLER_PATIENCE_S
         self._is_ready, self._is_opened = asyncio.Event(), False
         self._reader: asyncio.Task[None] | None = None
+        self._digest = Digest(request)
+        self._is_document = request.content_length is not None or self._digest.is_form
+        self.input = b""
+        """The digest of the request, once its body is complete."""
         self.fault: Refusal | None = None
 
     @property
@@ -43,16 +51,16 @@ class Upload:
         return self._spool.reader_waits.measure_s()
 
     async def receive(self) -> None:
-        """Wait for a body of known length, as far as there is room. One without may be a dialogue with the member."""
+        """Wait for a form, or a body of known length, as far as there is room. Any other may be a dialogue."""
         request = self._request
         self._check_size(request.content_length or 0)
         if request.content.is_eof():
             self._append(request.content.read_nowait())
-            self._spool.end()
+            self._end()
             return
         self._reader = asyncio.create_task(self._read())
-        if request.content_length is not None:
-            await self._is_ready.wait()
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._is_ready.wait(), None if self._is_document else CHUNKED_WAIT_S)
 
     def open(self, *, may_repeat: bool) -> bytes | AsyncIterator[bytes]:
         self._spool.rewind()
@@ -76,19 +84,23 @@ class Upload:
                     await self._spool.wait_for_room()
                 # A dialogue may pause for as long as it waits in the queue.
                 reading = content.readany()
-                self._append(await (reading if request.content_length is None else self._read_in_time(reading)))
+                self._append(await (self._read_in_time(reading) if self._is_document else reading))
         except Refusal as refusal:
             self._fail(refusal)
         except (OSError, web.RequestPayloadError):
             self._fail(Refusal(HTTPStatus.BAD_REQUEST, "incomplete_body", "the body is incomplete"))
         else:
-            self._spool.end()
-            self._is_ready.set()
+            self._end()
+
+    def _end(self) -> None:
+        self.input = self._digest.finish()
+        self._spool.end()
+        self._is_ready.set()
 
     async def _stream(self) -> AsyncIterator[bytes]:
-        read, has_length = self._spool.read, self._request.content_length is not None
+        read = self._spool.read
         try:
-            while piece := await (read() if has_length else self._read_in_time(read())):
+            while piece := await (read() if self._is_document else self._read_in_time(read())):
                 yield piece
         except Refusal as refusal:
             self._fail(refusal)
@@ -109,6 +121,7 @@ class Upload:
         self._size += len(piece)
         self._check_size(self._size)
         self._spool.append(piece)
+        self._digest.add(piece)
         # One that a member reads already has nothing to wait for.
         if self._spool.is_full and self._room.full_spools > MAX_FULL_SPOOLS and not self._is_opened:
             raise Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "no_room", "the gateway has no room on its disk for the body")

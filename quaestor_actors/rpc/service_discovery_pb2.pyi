@@ -357,6 +357,8 @@ class SlotRequest(google.protobuf.message.Message):
     CALLER_FIELD_NUMBER: builtins.int
     PATIENCE_MS_FIELD_NUMBER: builtins.int
     LEFT_MS_FIELD_NUMBER: builtins.int
+    INPUT_FIELD_NUMBER: builtins.int
+    IS_CUT_FIELD_NUMBER: builtins.int
     CLIENT_NAME_FIELD_NUMBER: builtins.int
     METHOD_FIELD_NUMBER: builtins.int
     REQUEST_ID_FIELD_NUMBER: builtins.int
@@ -406,7 +408,15 @@ class SlotRequest(google.protobuf.message.Message):
     orders the calls of an overload.
     """
     left_ms: builtins.int
-    """With `end`: the caller has left at this age of the call, before any answer. The queue learns their patience so."""
+    """With `end`: the caller has left at this age of the call, before any answer. The queue learns their patience so.
+    With `runs_at`: it has left just now, and the member still works on the call.
+    """
+    input: builtins.bytes
+    """A digest of the method and the whole request, of up to 32 bytes, the same in all clients of the service. By this
+    the queue knows the repeats of a request that hangs or crashes its member. Leave it empty for a stream.
+    """
+    is_cut: builtins.bool
+    """With FAILED: the connection has broken, so the member may have crashed."""
     client_name: builtins.str
     """The rest is only for the figures of the service, and for its log of calls.
     In a first request: the program, as `quaestor explain` shows it beside the client's address.
@@ -460,6 +470,8 @@ class SlotRequest(google.protobuf.message.Message):
         caller: builtins.str = ...,
         patience_ms: builtins.int = ...,
         left_ms: builtins.int = ...,
+        input: builtins.bytes = ...,
+        is_cut: builtins.bool = ...,
         client_name: builtins.str = ...,
         method: builtins.str = ...,
         request_id: builtins.str = ...,
@@ -472,7 +484,7 @@ class SlotRequest(google.protobuf.message.Message):
         is_moving: builtins.bool = ...,
     ) -> None: ...
     def HasField(self, field_name: typing.Literal["_place", b"_place", "_size", b"_size", "place", b"place", "size", b"size"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["_place", b"_place", "_size", b"_size", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "is_background", b"is_background", "is_moving", b"is_moving", "is_rejected", b"is_rejected", "is_resumed", b"is_resumed", "left_ms", b"left_ms", "method", b"method", "next_call", b"next_call", "patience_ms", b"patience_ms", "place", b"place", "request_id", b"request_id", "result", b"result", "running_ms", b"running_ms", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "size", b"size", "timeout_ms", b"timeout_ms", "tries", b"tries", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["_place", b"_place", "_size", b"_size", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "input", b"input", "is_background", b"is_background", "is_cut", b"is_cut", "is_moving", b"is_moving", "is_rejected", b"is_rejected", "is_resumed", b"is_resumed", "left_ms", b"left_ms", "method", b"method", "next_call", b"next_call", "patience_ms", b"patience_ms", "place", b"place", "request_id", b"request_id", "result", b"result", "running_ms", b"running_ms", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "size", b"size", "timeout_ms", b"timeout_ms", "tries", b"tries", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]) -> None: ...
     @typing.overload
     def WhichOneof(self, oneof_group: typing.Literal["_place", b"_place"]) -> typing.Literal["place"] | None: ...
     @typing.overload
@@ -497,6 +509,7 @@ class SlotResponse(google.protobuf.message.Message):
     OBSTACLE_FIELD_NUMBER: builtins.int
     OVERRUN_FIELD_NUMBER: builtins.int
     UNPROVEN_MS_FIELD_NUMBER: builtins.int
+    IS_BAD_INPUT_FIELD_NUMBER: builtins.int
     call: builtins.int
     address: builtins.str
     """The member at which the call has its slot, as `host:port`."""
@@ -533,6 +546,8 @@ class SlotResponse(google.protobuf.message.Message):
     """With `address`, for a call with `caller`: the member has not yet answered a request that shows that it has loaded.
     It has been offered for so long.
     """
+    is_bad_input: builtins.bool
+    """With `refusal`: the call's `input` has cost processes. Give its caller this text, and do not repeat it."""
     def __init__(
         self,
         *,
@@ -549,9 +564,10 @@ class SlotResponse(google.protobuf.message.Message):
         obstacle: builtins.str = ...,
         overrun: builtins.str = ...,
         unproven_ms: builtins.int | None = ...,
+        is_bad_input: builtins.bool = ...,
     ) -> None: ...
     def HasField(self, field_name: typing.Literal["_unproven_ms", b"_unproven_ms", "unproven_ms", b"unproven_ms"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["_unproven_ms", b"_unproven_ms", "address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "is_cut_off", b"is_cut_off", "obstacle", b"obstacle", "overrun", b"overrun", "pass_on_ms", b"pass_on_ms", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "unproven_ms", b"unproven_ms", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["_unproven_ms", b"_unproven_ms", "address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "is_bad_input", b"is_bad_input", "is_cut_off", b"is_cut_off", "obstacle", b"obstacle", "overrun", b"overrun", "pass_on_ms", b"pass_on_ms", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "unproven_ms", b"unproven_ms", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]) -> None: ...
     def WhichOneof(self, oneof_group: typing.Literal["_unproven_ms", b"_unproven_ms"]) -> typing.Literal["unproven_ms"] | None: ...
 
 Global___SlotResponse: typing_extensions.TypeAlias = SlotResponse

@@ -341,6 +341,9 @@ class RecordingBalancer:
     def reject(self, client: XdsClient, rejection: Rejection) -> None:
         self._on_notice(XdsRejected(client=client, rejection=rejection))
 
+    def await_threads(self) -> None:
+        """This balancer has no threads."""
+
     def measure_queues(self) -> tuple[()]:
         return ()
 

@@ -90,15 +90,15 @@ class Member:
         self.running, self.present = [], []
         self.began_at, self.is_broken = -math.inf, False
         """A broken member fails the real work at once, and answers the calls that take no time."""
+        self.release, self.crashes_at_work = "", False
         self.failures_in_a_row = Counter()
         """By service, as the callers see them: a deadline is one, and the answer to a cancelled call is unknown."""
         self.failures_by_caller = Counter()
         """Likewise, by service and caller."""
 
     def register(self, service):
-        return Registration(
-            location=Location(scope="", service_name=service, host_name="m", port=self.port), incarnation=1
-        )
+        location = Location(scope="", service_name=service, host_name="m", port=self.port)
+        return Registration(location=location, incarnation=1, release=self.release)
 
     def receive(self, call, reply):
         visit = SimpleNamespace(call=call, reply=reply)
@@ -127,6 +127,10 @@ class Member:
         visit.call.starts.append(self.began_at)
         if len(self.running) > self.capacity:
             self.world.overfilled.append((self.began_at, [each.call for each in self.running]))
+        if visit.call.effect == "crash" or (self.crashes_at_work and visit.call.work_s):
+            self.lane.call_later(visit.call.work_s, self.world.supervisor.crash, self)
+            return
+        self.is_broken |= visit.call.effect == "spoil"
         visit.call.has_met_broken = visit.is_broken = self.is_broken and visit.call.work_s > 0
         self.lane.call_later(0 if visit.is_broken else visit.call.work_s, self._finish, visit)
 
@@ -169,9 +173,8 @@ class Member:
 class Balancer:
     def __init__(self, world):
         self.world, self.lane, self.wires, self.view = world, Lane(world), [], live_view.LiveView()
-        services = tuple(
-            ServiceSpec(name=each, has_queue=True, request_capacity=world.capacity) for each in world.services
-        )
+        settings = {"has_queue": True, "request_capacity": world.capacity, "bad_input_s": world.bad_input_s}
+        services = tuple(ServiceSpec(name=each, **settings) for each in world.services)
         spec = BalancerSpec(host_name="b", port=1, services=services)
         self.traffic = TrafficTracker(lambda key: spec.find_service(key[1]))
         self.queues = queues.ServiceQueues(
@@ -388,7 +391,9 @@ class Call:
         self.world, self.router, self.is_background = client.world, client.routers[service], is_background
         self.method, self.reads_s = options.pop("method", WORK), options.pop("reads_s", None)
         self.has_met_broken, self.is_cancelled, self.lost_members = False, False, 0
+        self.effect, data = options.pop("effect", ""), options.pop("data", None)
         self.tries = self._begin(timeout_s, **options)
+        self.tries.set_request(data)
         self.began_at, self.deadline = self.tries.began_at, self.tries.deadline
         self.starts, self.ends, self.error = [], [], ""
         self._attempt = self._turn = None
@@ -503,6 +508,8 @@ class Request(Call):
 
     def _leave_member(self):
         """The caller is gone, but the gateway stays."""
+        self.tries.left_s = self.world.now - self.began_at
+        self.lender.watch.slots.report_caller_left(self.tries)
 
     def _send(self, loan):
         self._attempt, location = loan, loan.member.location
@@ -529,6 +536,7 @@ class Request(Call):
         elif code is Code.OK:
             end, code = (End.UNREAD, Code.CANCELLED) if self.is_cancelled else (End.ANSWERED, code)
         else:
+            loan.ticket.is_cut = code is Code.UNAVAILABLE and not loan.ticket.overrun
             end, code = (End.EXPIRED_RUNNING, Code.DEADLINE_EXCEEDED) if loan.ticket.overrun else (End.FAILED, code)
         self.error = loan.ticket.overrun
         self.lender.take_back(loan, end)
@@ -536,7 +544,7 @@ class Request(Call):
 
 
 class World:
-    tick_s = TICK_S
+    tick_s, bad_input_s = TICK_S, ServiceSpec(name="").bad_input_s
 
     def __init__(self, *, members, capacity, has_sdk, services, balancers, clients):
         self.now, self._events, self._numbers, self._ports = 100.0, [], count(), count(1)

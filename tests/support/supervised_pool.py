@@ -65,7 +65,6 @@ class Supervisor:
         self.offers.enable()
 
     def feed(self, *events):
-        self.pools.note_crashes(events, self.world.now)
         self._follow(*decide_agent(self.state, events, self.world.now, self.rules, 0.5))
 
     def tell(self, process, make_event, **fields):
@@ -140,7 +139,9 @@ class Supervisor:
         match effect:
             case facts.SpawnProcess():
                 process = world.spawn()
-                process.is_broken = self.state.find_process(effect.member_id).fingerprint in world.broken_releases
+                process.release = self.state.find_process(effect.member_id).fingerprint
+                process.is_broken = process.release in world.broken_releases
+                process.crashes_at_work = process.release in world.crashing_releases
                 spawned = facts.ProcessSpawned(incarnation=effect.incarnation, process=process.id, port=process.port)
                 world.at(world.now, self.feed, ToMember(effect.member_id, spawned))
                 world.at(process.ready_at, self._finish_loading, process)
@@ -184,7 +185,7 @@ class SupervisedWorld(World):
     def __init__(self, *, load_s, **shape):
         super().__init__(members=0, services=1, **shape)
         self.load_s, self.load_error, self.processes, self.supervisor = load_s, "", {}, None
-        self._registered, self.broken_releases = [], set()
+        self._registered, self.broken_releases, self.crashing_releases = [], set(), set()
 
     @property
     def registered(self):

@@ -155,6 +155,25 @@ class WebMember(ThreadingHTTPServer):
         self.released.set()
 
 
+def build_question(**changes):
+    question = PoolQuestion(
+        agent="Worker",
+        host="127.0.0.1",
+        services=("Worker",),
+        serving=(),
+        closed=(),
+        shared=(),
+        max_call_s=None,
+        is_on_demand=False,
+        is_on_trial=False,
+        starting=0,
+        resting=0,
+        failure="",
+        has_given_up=False,
+    )
+    return question | changes
+
+
 class WebPool(ExitStack):
     """The service `Worker`."""
 
@@ -174,22 +193,8 @@ class WebPool(ExitStack):
         return self.ask(max_call_s=max_call_s).overruns
 
     def ask(self, **changes):
-        question = PoolQuestion(
-            agent="Worker",
-            host="127.0.0.1",
-            services=("Worker",),
-            serving=tuple(registration(each.port).location.address for each in self.members),
-            closed=(),
-            shared=(),
-            max_call_s=None,
-            is_on_demand=False,
-            is_on_trial=False,
-            starting=0,
-            resting=0,
-            failure="",
-            has_given_up=False,
-        )
-        (answer,) = self.running.balancer.ask_pools(question | changes)
+        serving = tuple(registration(each.port).location.address for each in self.members)
+        (answer,) = self.running.balancer.ask_pools(build_question(**{"serving": serving, **changes}))
         return answer
 
     def expect_waiting(self, count):

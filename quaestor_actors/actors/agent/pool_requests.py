@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.actors.agent.offer_requests import REPLY_TIMEOUT_S
 from quaestor_actors.actors.messages.offers import CheckAgentOffersRequest, OffersReply
 from quaestor_actors.core.agent import demand
-from quaestor_actors.core.agent.state import Event, PoolsAnswered
+from quaestor_actors.core.agent.state import PoolsAnswered
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member.state import Member
 from quaestor_actors.core.pool_question import ASK_INTERVAL_S
@@ -22,8 +20,7 @@ class PoolRequests:
         self._is_enabled = self._is_pending = self._is_wanted = False
         self._number, self._next_at = 0, 0.0
         self._last: demand.Inquiry | None = None
-        self._crashed: dict[tuple[str, float], str] = {}
-        """Each question names them, until one is answered."""
+        self._forgives = False
 
     def enable(self) -> None:
         """The root does not reply before the supervisor has reported that it is ready."""
@@ -34,25 +31,23 @@ class PoolRequests:
         self._is_wanted = True
         self.ask_if_due()
 
-    def note_crashes(self, events: Sequence[Event], now: float) -> None:
-        """Call this before the decision on the events, which forgets the port of a process that has ended."""
-        if self._agent.rules.has_queue:
-            for process in demand.list_crashed(self._agent.state, events):
-                self._crashed[process.member_id, now] = self._find_address(process)
-                # The queues forget the calls soon, so a pending request must not delay the question.
-                self._next_at = now
+    def forgive(self) -> None:
+        """Have the queues forget all bad input."""
+        self._forgives = self._agent.rules.has_queue
+        self.ask_if_due()
 
     def ask_if_due(self) -> None:
         agent, last = self._agent, self._last
         # A port that was closed may have a new process.
-        must_reopen = last is not None and last.question["closed"]
-        if not self._is_enabled or not (must_reopen or self._crashed or demand.needs_pools(agent.state, agent.rules)):
+        has_news = self._is_wanted or self._forgives or (last is not None and last.question["closed"])
+        if not self._is_enabled or not (has_news or demand.needs_pools(agent.state, agent.rules)):
             return
         is_due = agent.env.clock() >= self._next_at
-        if is_due or not self._is_pending:
+        if is_due or not self._is_pending or demand.has_new_deaths(agent.state, last):
             inquiry = demand.build_inquiry(
                 agent.state, agent.rules, agent.plan.spec, self._find_address, is_drained=agent.plan.is_drained
-            ).with_crashes(dict(self._crashed))
+            )
+            inquiry.question["forgives"] = self._forgives
             if is_due or self._is_wanted or inquiry != last:
                 self._ask(inquiry)
         agent.call_at(self.ask_if_due, self._next_at)
@@ -70,7 +65,7 @@ class PoolRequests:
         if self._last is None or not self._is_pending or reply.request_id != self._request_id:
             return None
         answered, now = self._last.read(reply.pools or ()), self._agent.env.clock()
-        self._crashed.clear()
+        self._forgives &= not self._last.question.get("forgives")
         # Supervisors that ask at the same moment share their messages.
         usual_at = (now // ASK_INTERVAL_S + 1) * ASK_INTERVAL_S
         self._is_pending, self._next_at = False, min(usual_at, now + demand.find_delay_s(self._agent.rules, answered))

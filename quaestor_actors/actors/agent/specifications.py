@@ -70,6 +70,7 @@ class Specifications:
             previous_ports={} if previous is None else build_spec_changed_event(previous).ports,
             stage=plan.stage,
             is_rollback=plan.is_rollback,
+            must_rest=plan.must_rest,
             without_secrets=one_off.strip_secrets(filter(None, steps)),
             moved_states=plan.moved_states,
             released=plan.released,

@@ -34,6 +34,7 @@ from quaestor_actors.actors.agent.starts import Starts
 from quaestor_actors.actors.agent.stops import Orphans, Stops
 from quaestor_actors.actors.messages.agent import (
     ConfigureAgent,
+    MemberCommand,
     MemberCommandMessage,
     RegistryAvailable,
     StartAgent,
@@ -134,6 +135,8 @@ class AgentSupervisor(AgentContext):
                 if message.backup_job_history and self.job is not None:
                     self.job.restore(message.backup_job_history)
                 self.apply_events(*self.gate.check(), *translate_command(message))
+                if message.command in {MemberCommand.START, MemberCommand.RESTART, MemberCommand.RESTART_ROLLING}:
+                    self.pools.forgive()
             case SignalMembers():
                 signal_members(self, message)
             case StoredFloatingJobHistory():
@@ -206,7 +209,6 @@ class AgentSupervisor(AgentContext):
     def _decide(self, events: Sequence[Event], now: float) -> Sequence[Effect]:
         limiter = self.get_shared_part(StartLimiter) if self.rules.needs_start_slot else None
         draw = self.env.random_fraction()
-        self.pools.note_crashes(events, now)
         if self.job is not None:
             self.state, effects = self.job.decide(events, now, draw)
         else:

@@ -35,6 +35,7 @@ from quaestor_actors.core.balancing.traffic import LocationEjected, LocationRest
 from quaestor_actors.core.location import Registration, join_address
 from quaestor_actors.core.service_report import read_trouble
 from quaestor_actors.core.states import LocationEventState
+from quaestor_actors.core.tree.child_actors import HEARTBEAT_TIMEOUT_S
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.balancer.xds_clients import XdsClientReporter
@@ -111,6 +112,12 @@ class BalancerActor(ProcessActor):
             self._xds_reporter = XdsClientReporter(self._balancer)
         self.send(sender, BalancerChanged(address=self._address))
         self.report_ready()
+        self.call_in(self._await_threads, HEARTBEAT_TIMEOUT_S)
+
+    def _await_threads(self) -> None:
+        """The root sees only this thread's heartbeat. So this thread must hang if the loop or a queue does."""
+        self._balancer.await_threads()
+        self.call_in(self._await_threads, HEARTBEAT_TIMEOUT_S)
 
     def _raise_file_limit(self) -> None:
         """There is a connection to each server, and 1,024 is the usual limit."""

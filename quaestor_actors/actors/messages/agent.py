@@ -69,6 +69,7 @@ class AgentPlan:
     is_new: bool = False
     """The change on trial adds this agent."""
     is_rollback: bool = False
+    must_rest: bool = False
     stage: TrialStage = TrialStage.REPLACE
     released: frozenset[str] = frozenset()
     """The members that must stop early, because others need what they hold."""

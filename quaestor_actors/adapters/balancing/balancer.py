@@ -201,6 +201,11 @@ class BalancerServer:
         """Return why each replacement would harm clients, or "". All earlier changes are applied first."""
         return self._loop.call(self._engine.find_objections(questions)).result()
 
+    def await_threads(self) -> None:
+        """Return when the loop has had a turn, and no thread holds the queues."""
+        self._loop.call(asyncio.sleep(0)).result()
+        self._engine.queues.measure()
+
     def drain(self, grace_s: float) -> None:
         """Report NOT_SERVING, finish the running requests within `grace_s`, and stop listening."""
         self._loop.call(self._engine.drain(grace_s)).result()

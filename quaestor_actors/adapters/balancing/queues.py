@@ -118,7 +118,7 @@ class ServiceQueues:
         self._queues: dict[str, _Queue] = {}
         pools: list[Pool] = []
         for service in (each for each in spec.services if each.has_queue):
-            pool = Pool(pools, max_waiting=service.max_waiting_calls)
+            pool = Pool(pools, max_waiting=service.max_waiting_calls, bad_input_s=service.bad_input_s)
             self._queues[service.name] = _Queue(service.name, pool, Supervisors(pool, service.request_capacity or 1))
         self._lock = threading.Lock()
         self._streams: dict[Client, tuple[Stream, _Queue]] = {}
@@ -313,7 +313,10 @@ class ServiceQueues:
         if (queue := self._find_queue(service)) is None:
             reason = f"the service {service[1][:100]!r} has no queue; set `queue: true` in loadBalancerConfig.services"
             return grpc.StatusCode.FAILED_PRECONDITION, reason
-        if not is_service_known(view, service) and not list_usable(view, service):
+        # Without etcd, the list of members stays incomplete. But this host's own can be woken.
+        if not (
+            is_service_known(view, service) or list_usable(view, service) or queue.pool.is_resting(time.monotonic())
+        ):
             return grpc.StatusCode.UNAVAILABLE, NOT_KNOWN_DETAILS
         client = self._clients[stream] = parse_client(first, stream.peer)
         queue.pool.connect(client, is_resumed=first.is_resumed, now=time.monotonic())

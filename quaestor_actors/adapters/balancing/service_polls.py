@@ -109,8 +109,8 @@ class ServicePolls:
         return response
 
     def _build_response(self, service: ServiceKey) -> _Response:
-        entries = list_usable(self._view(), service)
-        if not entries and not is_service_known(self._view(), service):
+        entries, is_resting = list_usable(self._view(), service), self._is_resting(service)
+        if not entries and not is_resting and not is_service_known(self._view(), service):
             return _Response("unknown", None, MIN_LONG_POLL_S)
         spec, shares = self._spec.find_service(build_resource_name(*service)), self._traffic.find_shares(service)
         message = PollServiceResponse(
@@ -119,7 +119,7 @@ class ServicePolls:
             has_own_ranking=self._has_own_ranking,
             has_queue=spec.has_queue,
             is_cut_off=is_cut_off(self._view(), service),
-            is_resting=self._is_resting(service),
+            is_resting=is_resting,
         )
         # The balancers of other hosts do not know a member that only this host can reach.
         if spec.has_queue and not any(each.registration.is_local for each in entries):

@@ -16,6 +16,8 @@ from quaestor_actors.core.balancing.turn import Turn
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest, SlotResponse
 from quaestor_actors.util.printable import make_printable
 
+MAX_DIGEST_BYTES = 32
+
 _REPEATED = "repeated"
 """In the place of a result: only a try has ended, and the call goes on."""
 _BY_BOTH: dict[tuple[int, str], End] = {
@@ -53,6 +55,8 @@ def tell_pool(pool: Pool, client: Client, request: SlotRequest, now: float) -> N
         call = _parse_call(pool, client, request, now)
         call.worked_s -= running_s
         pool.claim(call, make_printable(request.runs_at), running_s=running_s, now=now)
+        if request.left_ms:
+            pool.abandon(client.calls[request.call])
     else:
         pool.enter(_parse_call(pool, client, request, now), now=now)
 
@@ -71,6 +75,8 @@ def _tell_end(pool: Pool, client: Client, request: SlotRequest, now: float) -> N
     if (call := client.calls.get(request.call)) is not None:
         end = decode_end(request) or call.name_end(may_be_sent=request.end != SlotRequest.UNUSED, now=now)
         call.left_s = request.left_ms / 1000 or math.inf
+        if call.slot is not None and call.slot.death is None:
+            call.slot.is_cut = request.is_cut or end is End.LOST
         pool.end(call, end, is_repeated=request.result == _REPEATED, now=now)
     if request.avoid:
         pool.avoid(client, request.avoid, now=now)
@@ -88,6 +94,7 @@ def _parse_call(pool: Pool, client: Client, request: SlotRequest, now: float) ->
         id=make_printable(request.request_id) or f"{random.getrandbits(64):016x}",
         method=make_printable(request.method),
         size=request.size if request.HasField("size") else None,
+        input=request.input[:MAX_DIGEST_BYTES],
         began_at=began_at,
         deadline=began_at + (request.timeout_ms / 1000 or math.inf),
         patience_s=request.patience_ms / 1000 or math.inf,
@@ -115,8 +122,8 @@ def encode_effect(effect: Grant | EndPassingOn | Refuse | Overrun | AskForPing) 
             )
         case EndPassingOn(client):
             return client, SlotResponse(ends_passing_on=True)
-        case Refuse(call, reason):
-            return call.client, SlotResponse(call=call.number, refusal=reason)
+        case Refuse(call, reason, is_bad_input):
+            return call.client, SlotResponse(call=call.number, refusal=reason, is_bad_input=is_bad_input)
         case Overrun(call, reason):
             return call.client, SlotResponse(call=call.number, overrun=reason)
         case AskForPing(client):

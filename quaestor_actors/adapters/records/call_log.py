@@ -47,7 +47,7 @@ def encode_call(call: CallRecord) -> str:
     times = round(float(call.at), 3), round(float(call.wait_s), 4), round(float(call.work_s), 4)
     texts = call.id, call.service, call.caller, call.method, call.address, call.member, call.release, call.waits_for
     values = FORMAT_VERSION, *times, call.state, call.result, call.size, call.tries, call.is_background, *texts
-    return json.dumps(values, separators=(",", ":"))
+    return json.dumps((*values, call.reason) if call.reason else values, separators=(",", ":"))
 
 
 def decode_calls(lines: Iterable[str | bytes]) -> Iterator[CallRecord]:
@@ -78,6 +78,7 @@ def _decode_call(line: str | bytes) -> CallRecord:
         result=None if result is None else CallResult(result),
         is_background=bool(is_background),
         waits_for=waits_for,
+        reason="".join(map(str, texts[8:9])),
     )
 
 

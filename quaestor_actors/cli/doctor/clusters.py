@@ -24,6 +24,7 @@ from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.diagnosis.problems import Finding, Severity, build_kill_command
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.gateway import SIGN_MINUTES, read_signs
+from quaestor_actors.core.member.state import LOW_MEMORY_LIMIT
 from quaestor_actors.daemon.launcher.tree.leftovers import find_unconfigured
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.queries.cookies import describe_cookie_change
@@ -225,6 +226,7 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
         yield from _check_suspended(tree)
         yield from _report_problems(status)
         yield from _report_signs(status)
+        yield from _report_low_memory_limits(status)
         if tree.xds_address is not None:
             # Most clusters serve no xDS.
             from quaestor_actors.cli.doctor.xds import check_xds
@@ -276,7 +278,7 @@ def _report_problems(status: ClusterStatus) -> Iterator[Finding]:
             severity=Severity.WARNING,
             what=f"a balancer of {cluster} does not answer, so it is not known how the calls fare",
             where=cluster,
-            remedy="if that lasts, kill its process, which `quaestor tree` shows; it is then replaced",
+            remedy="look again in half a minute: a balancer that hangs is replaced, and `quaestor events` shows that",
         )
     for name, line in find_release_differences(status.current_trees).items():
         what, _, remedy = line.rpartition("; ")
@@ -293,6 +295,18 @@ def _report_signs(status: ClusterStatus) -> Iterator[Finding]:
             what=f"{agent} of {status.tree.cluster} {sign} within the last {SIGN_MINUTES} minutes",
             where=status.tree.cluster,
             remedy=sign.remedy,
+        )
+
+
+def _report_low_memory_limits(status: ClusterStatus) -> Iterator[Finding]:
+    members = (each for tree in status.current_trees.values() for each in tree.members)
+    for agent, one in {each.agent: each for each in members if LOW_MEMORY_LIMIT in each.reason}.items():
+        yield Finding(
+            check="members",
+            severity=Severity.WARNING,
+            what=f"{one.member} of {status.tree.cluster} was {one.reason}",
+            where=status.tree.cluster,
+            remedy=f"raise recyclingMemoryMegabytes of {agent} well above the size of a new process",
         )
 
 

@@ -207,6 +207,13 @@ def list_processes_to_compare(trial: Trial, processes: list[Member]) -> list[tup
     ]
 
 
+def has_old_failed(poll: CallPoll) -> bool:
+    """Return whether the old processes have had calls, and have failed all of them."""
+    old = {each.address for each in poll.locations if each.version is LocationVersion.OLD}
+    calls = _sum(CallCounts(*each.total) for each in poll.counts if (each.service, each.address) in old)
+    return calls.ended == calls.failed_calls >= MIN_FAILURES_TO_EJECT
+
+
 def split_by_kind(poll: CallPoll) -> CallPoll:
     """Add each kind of a queue's calls as a service of its own, such as `Model (POST /predict)`."""
     counts, locations = list[LocationCallCounts](), list(poll.locations)

@@ -211,8 +211,11 @@ def _choose_turn(step: Transition, goals: Mapping[str, str], max_surge: int) -> 
 
     # No limit delays a member that gets no calls. Clients lose nothing, and the new process may be the remedy.
     stop_first = {name: reason for name, reason in reasons.items() if members[name].state in _STATES_WITHOUT_CALLS}
+    if trial.is_urgent and trial.is_in_progress:
+        stop_first |= {name: reason for name, reason in reasons.items() if is_outdated(members[name], goals)}
     start_first = {}
-    for name, member in healthy.items():
+    # The longest overdue come first. Otherwise members that leak faster than they are replaced would starve the last.
+    for name, member in sorted(healthy.items(), key=lambda each: 0.0 if each[1].due is None else each[1].due_at):
         if name not in reasons or name in stop_first or name in unoffered:
             continue
         # A recent member holds up the others, but not itself.

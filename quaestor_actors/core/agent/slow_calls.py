@@ -15,6 +15,7 @@ from typing import NamedTuple
 from quaestor_actors.core.balancing.pace import Pace
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.offer_question import LocationCallCounts
+from quaestor_actors.core.pool_question import OVERRUN_FOUND_S
 from quaestor_actors.util.drafts import draft, draftable, freeze
 
 MIN_TIMED_CALLS = 3
@@ -157,6 +158,7 @@ def _judge_stuck_call(comparison: PaceComparison, stuck_s: float, *, longest_old
     limit_s = max(longest_s, WAITED_CALLS * old.mean_s)
     awaits_first_calls = not comparison.new.calls and limit_s == longest_s
     comparison.is_in_doubt |= awaits_first_calls or stuck_s > STUCK * old.mean_s
-    if stuck_s >= limit_s:
+    # With a `maxCallSeconds` of that length, the queue judges the call, and may find bad input.
+    if stuck_s >= limit_s + OVERRUN_FOUND_S:
         stuck, usual = (format_duration(each, in_sentence=True) for each in (stuck_s, old.mean_s))
         comparison.failure = f"a call has not ended after {stuck}, and one takes {usual} with the old version"

@@ -277,6 +277,7 @@ class AgentSpecChanged:
     max_members: int | None = None
     has_new_health_check: bool = False
     is_rollback: bool = False
+    must_rest: bool = False
     without_secrets: Mapping[str, str] = field(default_factory=dict)
     moved_states: Mapping[str, MovedMemberState] = field(default_factory=dict)
 
@@ -293,6 +294,7 @@ class AgentSpecChanged:
             max_members=self.max_members,
             has_new_health_check=self.has_new_health_check,
             is_rollback=self.is_rollback,
+            must_rest=self.must_rest,
         )
 
 
@@ -340,7 +342,7 @@ class PoolsAnswered:
     answers: tuple[PoolAnswer, ...]
     """One for each balancer and service."""
     crashed: Mapping[tuple[str, float], str] = field(default_factory=dict)
-    """The addresses of the processes that had just ended by themselves, by id and the time of their end."""
+    """The addresses of the processes that had just died, by id and the time of their end."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,6 +31,7 @@ from quaestor_actors.core.member.state import (
     StopRequested,
     to_successor_id,
 )
+from quaestor_actors.core.pool_question import Blame
 from quaestor_actors.core.restart import RestartType, Strategy
 from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.util.drafts import draft, freeze
@@ -84,6 +85,8 @@ def find_fingerprint(step: Transition, name: str) -> str:
 def advance(step: Transition) -> None:
     state, trial = step.state, step.state.trial
     unoffered = state.unoffered | {to_successor_id(name) for name in step.successors if offers.is_awaited(step, name)}
+    if trial.last_good is not None:
+        trial.awaits_blame = any(map(trial.tries, state.select_processes(_awaits_blame)))
     switched = trial.switched
     trial.evaluate(step.members, step.successors, step.now, step.rules.settle_time_s, unoffered)
     if trial.switched is not switched:
@@ -101,6 +104,10 @@ def advance(step: Transition) -> None:
             _stop(step, name, reason)
         elif successor.should_run:
             _judge(step, name)
+
+
+def _awaits_blame(process: Member) -> bool:
+    return process.blame is Blame.OPEN
 
 
 def _explain_needless(step: Transition, name: str) -> str:
@@ -134,7 +141,7 @@ def _judge(step: Transition, name: str) -> None:
         return
     # If the member starts at this moment, the answer would reach the wrong process.
     is_spawning = member.state in LIVE_STATES and not member.has_process
-    has_passed = not is_on_trial or (trial.is_proven and trial.stage is TrialStage.REPLACE and not trial.is_in_doubt)
+    has_passed = not is_on_trial or (trial.is_proven and trial.stage is TrialStage.REPLACE and not trial.must_wait)
     awaits_failure = member.due is not None and member.is_ending_unhealthy
     if successor.state not in HEALTHY_STATES or is_spawning or awaits_failure or not has_passed:
         return
@@ -207,6 +214,11 @@ def judge_calls(step: Transition, event: CallsCounted) -> None:
     state, trial = step.state, step.state.trial
     if event.change_number != trial.change_number or not trial.compares_error_rates:
         return
+    if trial.is_rollback and step.rules.has_queue and not trial.is_urgent and failing_calls.has_old_failed(event.poll):
+        # Calls had better wait for the new processes than fail at the old ones.
+        trial.is_urgent = True
+        for name in list(step.successors):
+            _stop(step, name, "the previous process fails every call, and stops first")
     may_rest = bool(trial.last_good) and step.rules.min_members is not None
     poll = failing_calls.split_by_kind(event.poll)
     state.calls, failures = failing_calls.compare(

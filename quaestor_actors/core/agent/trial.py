@@ -15,6 +15,7 @@ from typing import Annotated
 
 from quaestor_actors.core.agent.member_map import index_members
 from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, Member, to_member_id
+from quaestor_actors.core.pool_question import Blame
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.drafts import draft, draftable, freeze
 from quaestor_actors.util.records import NOT_STORED, Key
@@ -56,8 +57,18 @@ class Trial:
     is_proven: Annotated[bool, Key("proven")] = False
     is_in_doubt: Annotated[bool, NOT_STORED] = False
     """A new process may fail more calls than the old version (`failing_calls.py`), so the change waits."""
+    awaits_blame: Annotated[bool, NOT_STORED] = False
+    """A new process has died, and the queues have yet to say whether bad input was the cause."""
     stop_reason: Annotated[str, Key("stopped")] = ""
     is_rollback: Annotated[bool, NOT_STORED] = False
+    is_urgent: Annotated[bool, NOT_STORED] = False
+    """The old processes fail every call, so none is worth keeping until the verdict."""
+    must_rest: Annotated[bool, NOT_STORED] = False
+    """The member that is woken for the trial has yet to rest again, because the next agent may need its memory."""
+
+    @property
+    def must_wait(self) -> bool:
+        return self.is_in_doubt or self.awaits_blame
 
     @property
     def goes_back(self) -> bool:
@@ -144,8 +155,8 @@ class Trial:
         waiting.sort(key=lambda name: _rank(members.get(name)))
         free = self.count_pending(members) - len(under_way)
         staying = (member for name, member in members.items() if name in self.new)
-        is_risky = self.replaces_processes and any(map(is_serving_or_starting, staying))
-        if self.is_in_doubt:
+        is_risky = self.replaces_processes and not self.is_urgent and any(map(is_serving_or_starting, staying))
+        if self.must_wait:
             free = 0
         elif is_risky and not self.is_proven:
             free = min(free, 1 - len(under_way) - len(self.unproven))
@@ -160,7 +171,12 @@ class Trial:
         else:
             tried = self.new if self.tries_health_check else filter(self.changes, self.new)
             needs_proof = any(_can_prove(members.get(name)) for name in tried)
-        if (needs_proof and not self.is_proven) or self.unproven or self.is_in_doubt:
+        if (
+            (needs_proof and not self.is_proven)
+            or self.unproven
+            or self.must_wait
+            or (self.is_proven and self.must_rest)
+        ):
             return TrialStage.WAIT
         return min(self.stage, TrialStage.PROVE if self.count_pending(members) else TrialStage.REPLACE)
 
@@ -168,7 +184,7 @@ class Trial:
         self, members: _Members, successors: _Members, settle_s: float, unoffered: Container[str] = ()
     ) -> float | None:
         """Return when the first new process proves the change, if any is about to. An `unoffered` one cannot."""
-        if self.stop_reason or self.is_proven or self.is_in_doubt:
+        if self.stop_reason or self.is_proven or self.must_wait:
             return None
         times = self._list_settle_times(members, successors, settle_s)
         return min((at for process, at in times if process not in unoffered), default=None)
@@ -259,12 +275,18 @@ def begin_trial(before: Trial, members: _Members, incoming: Trial, now: float) -
         trial.switched = {name: now if is_promoted else at for name, at in before.switched.items() if name in trial.new}
         trial.unproven, trial.served = before.unproven, before.served
         trial.is_proven, trial.is_in_doubt = before.is_proven, before.is_in_doubt
+        trial.is_urgent, trial.must_rest = (
+            before.is_urgent,
+            trial.must_rest and (before.must_rest or not before.is_proven),
+        )
         trial.stop_reason = before.stop_reason or trial.stop_reason
     return freeze(trial, incoming)
 
 
 def find_failure(member: Member, since: float = 0.0) -> str:
-    """Return why a process that was started after `since` has failed, if it has."""
+    """Return why a process that was started after `since` has failed, if it has. Bad input is no failure."""
+    if member.blame >= Blame.OPEN:
+        return ""
     if member.failed_at is not None and member.failed_at >= since:
         return member.cause
     return member.reason if member.is_ending_unhealthy else ""

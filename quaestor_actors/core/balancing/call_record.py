@@ -48,7 +48,9 @@ class CallRecord(NamedTuple):
     is_bad_input: bool = False
     """The call has failed like the earlier ones of its caller, while those of other callers were answered.
 
-    Or a gateway has refused it for what it is.
+    Or a gateway or the queue has refused it for what it is, or the queue has held it back for that.
     """
+    reason: str = ""
+    """Why the queue has refused an ended call as bad input, or has held it back."""
     is_too_late: bool = False
     """A gateway's caller has left while the member worked, before any answer."""

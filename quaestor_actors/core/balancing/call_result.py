@@ -45,7 +45,7 @@ class End(Enum):
     UNREACHED = auto()
     """There was no connection to the member."""
     INVALID = auto()
-    """A gateway has refused the request for what it is, such as too large."""
+    """A gateway or the queue has refused the request for what it is, such as too large."""
 
     @property
     def result(self) -> CallResult:

@@ -44,6 +44,7 @@ class Caller:
     """The slots of those calls."""
     freed_at: float = -math.inf
     """When it has last given a slot back."""
+    answered_at: float = -math.inf
     durations: RecentDurations = field(default_factory=RecentDurations)
     used_s: float = 0.0
     """The work of its recent calls as of `used_at`. `waiting.py` lets it fade."""
@@ -154,13 +155,15 @@ class Call:
     id: str = ""
     method: str = ""
     size: int | None = None
+    input: bytes = b""
+    """The digest of its request, or empty if that is unknown."""
     began_at: float
     """When its client was asked to make it. A call that comes back keeps its turn by this."""
     deadline: float = math.inf
     patience_s: float = math.inf
     """How long a gateway's caller has said that it waits."""
     left_s: float = math.inf
-    """The age at which a gateway's caller has left without an answer. It is known only at the end."""
+    """The age at which a gateway's caller has left without an answer."""
     place: Turn
     """Among the calls of its client. It is exact, while `began_at` has the delay of a message."""
     avoided: Collection[str] = ()
@@ -188,6 +191,11 @@ class Call:
     @property
     def http_method(self) -> str:
         return self.method.partition(" ")[0]
+
+    @property
+    def telling_kind(self) -> Kind:
+        """The kind whose answers show that calls like this one work. One that never had any shows nothing."""
+        return self.kinds[-1] if self.kinds[-1].releases else self.kinds[0]
 
     @property
     def timeout_s(self) -> float:
@@ -223,8 +231,39 @@ class Slot:
     """Those of each of the call's kinds when the slot began, for `pace.py`."""
     left_at: float = math.inf
     """When its call ceased to hold it."""
+    is_abandoned: bool = False
+    """Its caller has left before any answer."""
+    is_cut: bool = False
+    """Its connection has broken, and no supervisor has said why."""
+    is_repeated: bool = False
+    """A call with the same input has come after it was abandoned."""
+    is_alone: bool = False
+    """Its member gets no other call meanwhile."""
+    death: Death | None = None
+    """That of which it is a suspect."""
 
     @property
     def lapses_at(self) -> float:
         """By then, the client must have sent the call."""
         return self.since + self.call.grant_s
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class Death:
+    """A process has crashed, or is ended because it hangs."""
+
+    at: float
+    release: str
+    room: int
+    """The slots that the pool lacks until `is_replaced`."""
+    has_hung: bool
+    had_worked: bool
+    """The process has answered calls like those that it held."""
+    suspects: list[Slot]
+    """The tries that it held, without those whose input has been answered."""
+    ended_at: float | None = None
+    """By the clock of its supervisor, which names it so."""
+    is_replaced: bool = False
+    is_explained: bool = False
+    """An input is known to be the cause."""
+    is_forgiven: bool = False

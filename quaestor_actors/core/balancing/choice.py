@@ -30,6 +30,9 @@ class Hindrance(StrEnum):
     TRIED = "its last try has failed at the free member"
     FAILING = "the free member has failed its caller's last calls"
     UNREACHED = "its client gets no connection to the free member"
+    SHARED = "its input may end a process, so it waits for an idle member"
+    REPEAT = "an earlier call with the same input still runs, or has just lost its member"
+    LIMITED = "its caller's other calls have hung or crashed half of the members"
     STALLED = "its client does not answer"
 
 
@@ -75,7 +78,12 @@ def _find_avoidance(call: Call, member: Member, now: float) -> _Avoidance:
     return _Avoidance(by_line, by_call=address in call.avoided and now < call.avoids_until)
 
 
-def filter_startable(members: Sequence[Member], now: float, line: Iterable[Call]) -> Iterable[Call]:
+_OF_ONE_CALL = {Hindrance.TRIED, Hindrance.LOADING, Hindrance.SHARED, Hindrance.REPEAT}
+
+
+def filter_startable(
+    members: Sequence[Member], hinder: Callable[[Call, Member], Hindrance | None], line: Iterable[Call]
+) -> Iterable[Call]:
     """Yield the calls of a line that may use one of some members.
 
     A line can be very long, so the search ends at a hindrance that the later calls have, too.
@@ -83,12 +91,12 @@ def filter_startable(members: Sequence[Member], now: float, line: Iterable[Call]
     for call in line:
         hindrances = set[Hindrance]()
         for member in members:
-            if (hindrance := find_hindrance(call, member, now)) is None:
+            if (hindrance := hinder(call, member)) is None:
                 yield call
                 break
             hindrances.add(hindrance)
         else:
-            if hindrances.isdisjoint((Hindrance.TRIED, Hindrance.LOADING)):
+            if hindrances.isdisjoint(_OF_ONE_CALL):
                 return
 
 

@@ -22,6 +22,7 @@ class EndPassingOn(NamedTuple):
 class Refuse(NamedTuple):
     call: Call
     reason: str
+    is_bad_input: bool = False
 
 
 class Overrun(NamedTuple):

@@ -13,17 +13,22 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from quaestor_actors.core.balancing.call_result import End
-from quaestor_actors.core.balancing.calls import Caller, Slot
+from quaestor_actors.core.balancing.calls import Caller, Death, Slot
 from quaestor_actors.core.balancing.ejection import MIN_FAILURES_TO_EJECT
+from quaestor_actors.core.balancing.kinds import MAX_KINDS
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.slot import HELD, TRANSITIONS, SlotEvent, SlotState
+from quaestor_actors.core.balancing.spoiled import Streak
 from quaestor_actors.core.balancing.timing import AVOID_S, TICK_S
 from quaestor_actors.util.recent_durations import RecentDurations
+from quaestor_actors.util.recently_used import RecentlyUsed
 
 KEEP_S = 3.0
 """How long a pool remembers a member that has left, and what a supervisor has said."""
 MAX_UNSEEN = 8
 """The given-up slots that are kept at a member without load reports: the first, and the latest."""
+CRASH_SPAN_S = 0.2
+"""Within so long, the pool has heard of all connections that one crash has broken."""
 LOADING_S = 10.0
 """For so long after it has said that it loads, a member is taken to do so."""
 
@@ -168,6 +173,10 @@ class Member:
     """The HTTP methods of the gateways' requests that this process has answered with success."""
     turned_away: dict[str, float] = field(default_factory=dict)
     """The other methods for which it has said that it still loads, each with the last time."""
+    streaks: RecentlyUsed[str, Streak] = field(default_factory=lambda: RecentlyUsed(MAX_KINDS))
+    """Of its present process, by the names of kinds."""
+    death: Death | None = None
+    """The last one at this address."""
     granted_at: float = -math.inf
     answered_at: float = -math.inf
     used_at: float = -math.inf
@@ -203,6 +212,9 @@ class Member:
     def is_proven(self, http_method: str) -> bool:
         return http_method in self.proven or not self.proven <= _CHEAP_METHODS
 
+    def has_answered(self, kind: str) -> bool:
+        return kind in self.streaks and self.streaks[kind].answers > 0
+
     def is_loading(self, now: float) -> bool:
         return any(now < at + LOADING_S for at in self.turned_away.values())
 
@@ -227,8 +239,9 @@ class Member:
     def record_response(self, slot: Slot, end: End, now: float) -> None:
         """Hear that the member is done with a slot's call."""
         self.load.responded_at = now
-        # The process has outlived the failures from before this call.
-        self.failed = [each for each in self.failed if each.left_at > slot.since] + [slot] * (end is End.FAILED)
+        # The process has outlived the failures from before this call, unless that has met only its end.
+        alive_at = slot.since - CRASH_SPAN_S * slot.is_cut
+        self.failed = [each for each in self.failed if each.left_at > alive_at] + [slot] * (end is End.FAILED)
         if end is End.REFUSED and slot.call.is_proxied:
             self.turned_away[slot.call.http_method] = now
         elif end is End.REFUSED:
@@ -276,7 +289,9 @@ class Members(dict[str, Member]):
             member.load.members.append(member)
         return member
 
-    def replace(self, offers: Mapping[str, Offer], *, now: float) -> None:
+    def replace(self, offers: Mapping[str, Offer], *, now: float) -> int:
+        """Return how many processes are new."""
+        new = 0
         for address, offer in offers.items():
             member = self.find(address)
             if not member.is_offered:
@@ -286,6 +301,8 @@ class Members(dict[str, Member]):
                     member.forget_given_up(now)
             if member.offered_at == -math.inf or offer.incarnation != member.offer.incarnation:
                 member.offered_at, member.proven, member.turned_away = now, set(), {}
+                member.streaks.clear()
+                new += 1
             member.offer, member.is_offered = offer, True
             if offer.report is not None and not member.has_reports:
                 self.record_load(member, offer.report, now=now)
@@ -295,6 +312,7 @@ class Members(dict[str, Member]):
         for member in self.values():
             if member.is_offered and member.address not in offers:
                 member.is_offered, member.slots, member.kept_until = False, 0, now + KEEP_S
+        return new
 
     def close(self, addresses: Collection[str], *, shared: Collection[str]) -> None:
         """Give these members no slots, and all others theirs again. `PoolQuestion` explains `shared`."""

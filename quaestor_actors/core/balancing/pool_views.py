@@ -9,9 +9,10 @@ from heapq import nlargest
 from itertools import chain, repeat, zip_longest
 from operator import attrgetter
 
+from quaestor_actors.core.balancing import restraint
 from quaestor_actors.core.balancing.call_record import CallRecord, CallState
 from quaestor_actors.core.balancing.calls import Call
-from quaestor_actors.core.balancing.choice import Hindrance, find_hindrance
+from quaestor_actors.core.balancing.choice import Hindrance
 from quaestor_actors.core.balancing.ejection import FAILURE_MEMORY_S
 from quaestor_actors.core.balancing.kinds import Figures, Kind
 from quaestor_actors.core.balancing.members import Member
@@ -38,6 +39,8 @@ def describe(pool: Pool, now: float) -> PoolState:
         longest_s=pool.longest_s,
         is_resting=pool.is_resting(now),
         max_call_s=pool.orders.max_call_s,
+        is_stopped=pool.orders.is_stopped,
+        harm=restraint.describe(pool.harm, now),
     )
 
 
@@ -48,7 +51,9 @@ def list_calls(pool: Pool, now: float, is_wanted: Callable[[Call], bool] = bool)
     explain = cache(lambda first: _explain_wait(pool, first, now))
     lines = [zip(repeat(line[0]), filter(is_wanted, line)) for line in pool.waiting.iter_lines()]
     for first, call in filter(None, chain.from_iterable(zip_longest(*lines))):
-        yield make_record(call, CallState.WAITING, None, now=now)._replace(waits_for=explain(first))
+        has_own_cause = pool.harm.by_input.keys() & {first.input, call.input}
+        waits_for = explain(call if has_own_cause else first)
+        yield make_record(call, CallState.WAITING, None, now=now)._replace(waits_for=waits_for)
 
 
 def _list_calls_at(member: Member, now: float, is_wanted: Callable[[Call], bool] = bool) -> Iterator[CallRecord]:
@@ -58,7 +63,7 @@ def _list_calls_at(member: Member, now: float, is_wanted: Callable[[Call], bool]
 
 
 def _explain_wait(pool: Pool, call: Call, now: float) -> str:
-    found = {find_hindrance(call, each, now) for each in pool.members.values()}
+    found = {pool.find_hindrance(call, each, needs_idle=True, now=now) for each in pool.members.values()}
     last = next((each for each in reversed(Hindrance) if each in found), Hindrance.CLOSED)
     return (pool.orders.obstacle if last is Hindrance.CLOSED else "") or last.value
 

@@ -11,10 +11,12 @@ from quaestor_actors.core.balancing.call_record import CallRecord, CallState
 from quaestor_actors.core.balancing.call_result import ANSWERS, FAILURES, UNSENT, End
 from quaestor_actors.core.balancing.calls import Call, Slot
 from quaestor_actors.core.balancing.ejection import CallCounts
+from quaestor_actors.core.balancing.harm import Harm
 from quaestor_actors.core.balancing.kinds import Fault, Kind, Kinds
 from quaestor_actors.core.balancing.members import Member
 from quaestor_actors.core.balancing.pace import Pace, measure_call
 from quaestor_actors.core.balancing.slot import SlotState
+from quaestor_actors.core.balancing.spoiled import Streak
 
 
 class Evidence(NamedTuple):
@@ -67,14 +69,22 @@ def make_record(
     )
 
 
-def judge_try(slot: Slot, member: Member, ended: EndedTry, kinds: Kinds, now: float) -> EndedTry:
+def judge_try(slot: Slot, member: Member, ended: EndedTry, kinds: Kinds, harm: Harm, now: float) -> EndedTry:
     """Tell a try's kinds, its caller and its member how it has fared. Return it with the evidence for ejection."""
+    if slot.is_cut or slot.is_abandoned:
+        harm.watch(slot)
     if ended.end in ANSWERS:
+        harm.record_answer(slot, ended.end, now)
         return _take_answer(slot, member, ended, kinds, now)
     if ended.end.result not in FAILURES or ended.end in UNSENT:
         return ended
     fault = kinds.record_failure(slot.call.kinds[-1], slot.call.caller, member.address, now)
     ended = ended._replace(record=ended.record._replace(is_bad_input=fault is Fault.CALLER))
+    if ended.end is End.FAILED and fault is not Fault.CALLER:
+        is_new = slot.call.input and harm.find_answer(slot.call) == -math.inf
+        member.streaks.use(slot.call.kinds[-1].name, Streak).record_failure(
+            slot.call.input if is_new else object(), now
+        )
     # The supervisor deals with a crash or an overrun, and the client with its connections.
     if ended.end is End.FAILED or _is_timeout(slot, ended.end, now):
         return ended._replace(evidence=_take_failure(slot.call, member, ended.end, fault, now))
@@ -90,6 +100,12 @@ def _take_answer(slot: Slot, member: Member, ended: EndedTry, kinds: Kinds, now:
     member.failures_in_a_row, member.answered_at = 0, now
     if call.is_proxied and ended.end is End.ANSWERED:
         member.prove(call.http_method)
+    if ended.end is not End.REJECTED and not is_cheap:
+        # The first call of a path has the kind of all unknown paths.
+        for name in {every.name, kind.name, kind.name if kind.releases else call.method}:
+            member.streaks.use(name, Streak).record_answer()
+        for each in call.kinds:
+            each.releases.use(member.offer.release, lambda: None)
     _count_try([every] if is_cheap else call.kinds, member, has_failed=False)
     is_telling = kinds.is_telling(kind, now) and not is_cheap
     evidence = Evidence(member, call.client.network, has_failed=False, counts=is_telling, affects_streak=is_telling)

@@ -46,7 +46,7 @@ class Cause(StrEnum):
     TOO_SLOW = "too_slow"
     """Most of the calls that fail reach their deadline at a member."""
     BAD_INPUT = "bad_input"
-    """The calls of one caller fail, while the same method is answered for others."""
+    """The calls of one caller fail, while the same method is answered for others. Or the queue holds some back."""
 
 
 class Trouble(NamedTuple):
@@ -72,6 +72,10 @@ class PoolState(NamedTuple):
     """It has no member, and one starts on demand."""
     max_call_s: float = 0.0
     """For so long, a call may run by its agent's word. 0 if no agent says."""
+    is_stopped: bool = False
+    """The members of which it knows are all stopped or drained."""
+    harm: tuple[float, str] | None = None
+    """For how long the queue has held back an input or a caller, and why."""
 
 
 class _Failing:
@@ -154,6 +158,8 @@ def find_trouble(
         return _describe_failures(calls, "")
     if failing:
         return failing[0]
+    if pool is not None and pool.harm is not None:
+        return Trouble(Cause.BAD_INPUT, now - pool.harm[0], pool.harm[1])
     return None if kinds is None else kinds.find_bad_input(now)
 
 
@@ -169,6 +175,8 @@ def _find_stall(tally: Tally, pool: PoolState, now: float) -> Trouble | None:
     has_lost = sum(map(_count_lost, rows)) >= MIN_LOST_CALLS
     if has_lost and not pool.slots and not pool.is_resting:
         return _describe_stall(pool, min(each.at for each in rows if each.ended), now)
+    if pool.is_stopped and pool.waiting and not pool.slots:
+        return Trouble(Cause.NO_MEMBER, now - pool.blocked_s, "calls wait, and its members are stopped or drained")
     if pool.blocked_s < max(STALL_S, 2 * pool.longest_s):
         return None
     # Calls whose clients still wait may only be long, so the losses must go on.

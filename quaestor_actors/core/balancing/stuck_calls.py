@@ -12,8 +12,8 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from quaestor_actors.core.balancing.calls import Slot
-from quaestor_actors.core.balancing.members import Member
-from quaestor_actors.core.balancing.slot import HELD
+from quaestor_actors.core.balancing.members import CRASH_SPAN_S, Member
+from quaestor_actors.core.balancing.slot import HELD, SlotState
 from quaestor_actors.core.balancing.timing import TICK_S
 from quaestor_actors.util.printable import make_printable
 
@@ -80,6 +80,18 @@ def list_crashed(member: Member, now: float) -> list[Slot]:
     alive_at = max([now - CRASH_NEWS_S, *(each.since for each in member.held if now > each.since + 2 * TICK_S)])
     failed = [each for each in member.failed if each.left_at > alive_at]
     return [*(member.given_up if member.has_reports else _list_unanswered(member)), *failed, *member.held]
+
+
+def select_suspects(crashed: Sequence[Slot], now: float) -> Sequence[Slot]:
+    """Return those of a crash's slots whose calls ran at that moment, or else those that it had just failed."""
+    ends = {
+        each: each.left_at if each.is_cut else now
+        for each in crashed
+        if each.is_cut or each.state is not SlotState.FREE
+    }
+    last_at = max(ends.values(), default=now)
+    ends = {slot: at for slot, at in ends.items() if at > last_at - CRASH_SPAN_S}
+    return [each for each in ends if each.since < min(ends.values())] or crashed
 
 
 def name_calls(slots: Sequence[Slot]) -> str:

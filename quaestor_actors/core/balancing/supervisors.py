@@ -1,4 +1,4 @@
-"""Answers the supervisors of a pool's members: how many to start, which are idle, and which have a stuck call.
+"""Answers the supervisors of a pool's members: how many to start, which are idle, and which need a new process.
 
 Each question says all that the pool needs, and holds for a few seconds. So either side may restart at any time.
 `core/agent/demand.py` is the other end.
@@ -6,23 +6,29 @@ Each question says all that the pool needs, and holds for a few seconds. So eith
 
 from __future__ import annotations
 
+import math
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from itertools import islice
 
 from quaestor_actors.core.balancing import stuck_calls
+from quaestor_actors.core.balancing.blame import judge_death
 from quaestor_actors.core.balancing.call_result import End
+from quaestor_actors.core.balancing.calls import Slot
 from quaestor_actors.core.balancing.effects import Overrun, PollLoad
 from quaestor_actors.core.balancing.members import KEEP_S, Member
 from quaestor_actors.core.balancing.pool import Orders, Pool
 from quaestor_actors.core.balancing.slot import HELD
 from quaestor_actors.core.member.state import Slots
 from quaestor_actors.core.pool_question import ASK_INTERVAL_S, PoolAnswer, PoolQuestion
+from quaestor_actors.util.recently_used import RecentlyUsed
 
 OFFER_WAIT_S = 5.0
 """For so long, a member that serves counts as starting if the balancer does not offer it."""
 FAILED_STARTS_WAIT_S = 10.0
 """How long a gateway's call waits while all members keep failing to start. Unlike other calls, it has no deadline."""
+MAX_SPOILED = 1_000
 
 _Key = tuple[str, str]
 """An agent and its host."""
@@ -48,14 +54,23 @@ class Supervisors:
         self._pool, self._capacity = pool, capacity
         self._supplies: dict[_Key, _Supply] = {}
         self._announced = Counter[_Key]()
+        self._spoiled: dict[str, str] = {}
+        """The reasons, by address."""
+        self._spoiled_at = RecentlyUsed[tuple[str, str], float](MAX_SPOILED)
+        """When a member's last process was found spoiled, by its name and host."""
+        self._checked_at = -math.inf
 
     def answer(self, question: PoolQuestion, now: float) -> PoolAnswer:
         wanted, limit_s = self._hear(question, now), question["max_call_s"]
         serving, closed = self._list_known(question["serving"]), self._list_known(question["closed"])
-        crashed = self._list_known(question.get("crashed", ()))
+        if question.get("forgives"):
+            self._pool.harm.forgive()
+        ends = {address: at for address, at in question.get("crashed", ()) if address in self._pool.members}
+        crashed = self._list_known(ends)
         verdicts = {each.address: self._check_calls(each, limit_s, now) for each in serving} if limit_s else {}
         slots = {each.address: self._check_closed(each, limit_s, now) for each in closed}
-        held = {each.address: stuck_calls.list_crashed(each, now) for each in crashed}
+        held = {each.address: stuck_calls.list_crashed(each, now) for each in crashed if _is_news(each, ends, now)}
+        blames = {each.address: self._judge_crash(each, ends, held, question, now) for each in crashed}
         held |= {address: list(each.slots) for address, each in verdicts.items()}
         return PoolAnswer(
             wanted=wanted,
@@ -67,18 +82,49 @@ class Supervisors:
             stuck=tuple(address for address, each in slots.items() if each is Slots.STUCK),
             answered_s={each.address: now - each.answered_at for each in serving},
             held={address: stuck_calls.name_calls(each) for address, each in held.items() if each},
+            blames=blames,
+            spoiled={each.address: self._spoiled[each.address] for each in serving if each.address in self._spoiled},
         )
 
     def tick(self, now: float) -> bool:
         """Return whether the supervisors should ask at once."""
+        has_spoiled = now >= self._checked_at + ASK_INTERVAL_S and self._find_spoiled(now)
         if not self._supplies:
-            return False
+            return has_spoiled
         if any(now >= each.heard_at + KEEP_S for each in self._supplies.values()):
             self._update_pool(now)
         if self._pool.waiting and self._supplies and not any(each.is_offered for each in self._pool.members.values()):
             self._refuse_hopeless(now)
         before, self._announced = self._announced, self._plan_starts(now)
-        return not self._announced <= before
+        return has_spoiled or not self._announced <= before
+
+    def _find_spoiled(self, now: float) -> bool:
+        self._checked_at, before, self._spoiled = now, self._spoiled, {}
+        for member in (each for each in self._pool.members.values() if each.is_offered):
+            key, is_ejected = (member.offer.name, member.host), member.offer.share < 1
+            # Its own finding does not count against a process.
+            last_at = -math.inf if member.address in before else self._spoiled_at.get(key, -math.inf)
+            for kind, each in member.streaks.items():
+                if each.is_spoiled(is_ejected=is_ejected, spoiled_at=last_at, now=now):
+                    self._spoiled[member.address] = f"it has failed its last {each.failures} calls of {kind}"
+                    self._spoiled_at.pop(key, None)
+                    self._spoiled_at.use(key, lambda: now)
+        return bool(self._spoiled)
+
+    def _judge_crash(
+        self,
+        member: Member,
+        ends: Mapping[str, float],
+        held: Mapping[str, list[Slot]],
+        question: PoolQuestion,
+        now: float,
+    ) -> int:
+        harm, death = self._pool.harm, member.death
+        if death is None or member.address in held:
+            suspects = stuck_calls.select_suspects(held[member.address], now)
+            death = member.death = harm.record_death(member, suspects, has_hung=False, now=now)
+        death.ended_at, member.kept_until = ends[member.address], now + KEEP_S
+        return judge_death(harm, death, is_on_trial=question["is_on_trial"], now=now).value
 
     def _refuse_hopeless(self, now: float) -> None:
         pool, questions = self._pool, [each.question for each in self._supplies.values()]
@@ -105,6 +151,8 @@ class Supervisors:
     def _check_calls(self, member: Member, limit_s: float, now: float) -> stuck_calls.Verdict:
         verdict = stuck_calls.find_overrun(member, limit_s, now)
         self._tell_callers(member, verdict)
+        if verdict.reason and (member.death is None or member.death.at < member.offered_at):
+            member.death = self._pool.harm.record_death(member, verdict.slots, has_hung=True, now=now)
         if not verdict.reason and not verdict.next_s and member.has_reports:
             member.load.polled_at = min(member.load.polled_at, now)
             self._pool.effects.append(PollLoad(member.address))
@@ -134,7 +182,9 @@ class Supervisors:
         failure = next((each["failure"] for each in questions if each["failure"]), "")
         is_on_trial, is_starting = (any(each[key] for each in questions) for key in ("is_on_trial", "starting"))
         has_reserve = any(each.resting or self._count_coming(each, now) for each in self._supplies.values())
+        pool.harm.resting_room = self._capacity * sum(each["resting"] for each in questions)
         pool.orders = Orders(
+            is_stopped=bool(questions) and all(each.get("is_stopped") for each in questions),
             packs=any(each["is_on_demand"] for each in questions) and not is_on_trial,
             obstacle=failure or ("a member is still starting" if is_starting else ""),
             rests_until=now + KEEP_S if has_reserve and not failure else now,
@@ -163,7 +213,9 @@ class Supervisors:
         members = pool.members.list_open()
         self._capacity = min((each.offer.capacity for each in members), default=self._capacity)
         free = sum(max(0, each.slots - each.taken) for each in members)
-        lacking = max(len(pool.waiting) - free, self._count_stranded(members, now)) - self._capacity * coming
+        most = free + self._capacity * (coming + sum(each.resting for each in supplies.values()))
+        waiting = len(list(islice(pool.iter_wanting(now), most))) if pool.harm else len(pool.waiting)
+        lacking = max(waiting - free, self._count_stranded(members, now)) - self._capacity * coming
         busy = pool.members.measure_hosts() if lacking > 0 and len(supplies) > 1 else {}
 
         def rank(key: _Key) -> tuple[float, float, _Key]:
@@ -174,3 +226,10 @@ class Supervisors:
             starts[min(able, key=rank)] += 1
             lacking -= self._capacity
         return starts
+
+
+def _is_news(member: Member, ends: Mapping[str, float], now: float) -> bool:
+    """A supervisor may ask again about a death. And that of an overrun is known while its process still retires."""
+    if (death := member.death) is not None and death.ended_at is None:
+        return now >= member.kept_until
+    return death is None or death.ended_at != ends[member.address]

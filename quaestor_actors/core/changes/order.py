@@ -30,6 +30,7 @@ def order_steps(
     replaced: AbstractSet[str],
     conflicts: Sequence[Conflict],
     first: Sequence[str] = (),
+    resting: Sequence[str] = (),
 ) -> tuple[ChangeStep, ...]:
     """Return the steps of a change before its commit, in the order of the agents' dependencies.
 
@@ -41,18 +42,23 @@ def order_steps(
         replaced: the agents among these whose members get other processes.
         conflicts: the members that stop early.
         first: the agents that come as early as the one-off steps.
+        resting: the agents whose members all rest. They may not fit in memory together, so they take turns.
     """
     graph = build_graph(agents, risks)
     urgent = with_dependencies(graph, [name for name, risk in risks.items() if risk is Risk.ONE_OFF or name in first])
+    turns = {name: turn for turn, name in enumerate(resting)}
+    groups = list(_group(graph, {name: (name not in urgent, risk, turns.get(name, 0)) for name, risk in risks.items()}))
+    all_but_last = [name for names in groups for name in names if name in turns][:-1]
     proofs = [
         ChangeStep(
             kind=ChangeStepKind.RUN if risks[names[0]] is Risk.ONE_OFF else ChangeStepKind.PROVE,
             agents=names,
             released=tuple(dict.fromkeys(each.member for each in conflicts if each.agent in names)),
+            resting=tuple(name for name in names if name in all_but_last),
         )
-        for names in _group(graph, {name: (name not in urgent, risk) for name, risk in risks.items()})
+        for names in groups
     ]
-    replacements = _group(graph, {name: (False, risks[name]) for name in replaced})
+    replacements = _group(graph, {name: (risks[name],) for name in replaced})
     return (*proofs, *(ChangeStep(kind=ChangeStepKind.REPLACE, agents=names) for names in replacements))
 
 
@@ -75,7 +81,7 @@ def with_dependencies(graph: Mapping[str, list[str]], names: list[str]) -> set[s
     return found
 
 
-def _group(graph: Mapping[str, list[str]], ranks: Mapping[str, tuple[bool, Risk]]) -> Iterator[tuple[str, ...]]:
+def _group(graph: Mapping[str, list[str]], ranks: Mapping[str, tuple[int, ...]]) -> Iterator[tuple[str, ...]]:
     """Yield groups of agents that can change together, each group after the agents that it depends on.
 
     Among the agents whose dependencies are done, those with the lowest value in `ranks` form the next group.
@@ -83,7 +89,7 @@ def _group(graph: Mapping[str, list[str]], ranks: Mapping[str, tuple[bool, Risk]
     places = {name: place for place, name in enumerate(graph)}
     sorter = TopologicalSorter(graph)
     sorter.prepare()
-    ready: dict[tuple[bool, Risk], list[str]] = {}
+    ready: dict[tuple[int, ...], list[str]] = {}
     while sorter.is_active():
         while found := sorter.get_ready():
             for name in found:

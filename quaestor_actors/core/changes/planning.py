@@ -237,7 +237,8 @@ class _Planner:
         }
         # No successor is offered while the registry waits for etcd at its new address.
         first = (KEY_VALUE_STORE,) if old.has_other_hosts != new.has_other_hosts else ()
-        self.steps = order_steps(self._new_agents, risks, replaced, self.conflicts, first)
+        resting = [name for name, agent in self._new_agents.items() if name in risks and self._rests(agent)]
+        self.steps = order_steps(self._new_agents, risks, replaced, self.conflicts, first, resting)
         self._step_of = {name: at for at, step in reversed(list(enumerate(self.steps, 1))) for name in step.agents}
         self._to_run = {name for step in self.steps if step.kind is ChangeStepKind.RUN for name in step.agents}
         self._commit = len(self.steps) + 1 if self.steps else 0
@@ -258,6 +259,10 @@ class _Planner:
     def _is_on_trial(self, name: str) -> bool:
         agent = self._new_agents.get(name)
         return agent is not None and not interim.skips_trial(self._old_agents.get(name), agent)
+
+    def _rests(self, agent: AgentSpec) -> bool:
+        known = (self._members[each] for each in agent.members if each in self._members)
+        return agent.min_process_count == 0 and all(each.is_resting or each.is_stopped for each in known)
 
     def _replaces(self, agent: AgentSpec) -> bool:
         old = self._old_agents.get(agent.agent_type)

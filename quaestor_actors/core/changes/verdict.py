@@ -72,6 +72,8 @@ class ChangeStep:
     agents: tuple[str, ...]
     released: tuple[str, ...] = ()
     """The old members that must stop before this step, because its agents need their ports or data."""
+    resting: tuple[str, ...] = ()
+    """The agents whose member is woken for this step, and rests again before the next."""
 
 
 def describe_steps(steps: Sequence[ChangeStep]) -> tuple[str, ...]:

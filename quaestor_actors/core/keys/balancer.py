@@ -138,6 +138,12 @@ class BalancingKeys(SectionKeys):
         details="It is from 1 to 100,000. Background calls do not count",
         fills={ServiceSpec: "max_waiting_calls"},
     )
+    bad_input_seconds: ConfigKey[Seconds] = ConfigKey(
+        600,
+        "for how long the queue [refuses a request](bad-inputs.md) that has crashed or hung two processes",
+        details="With 0, the queue refuses no such request, and holds back no repeat and no caller",
+        fills={ServiceSpec: "bad_input_s"},
+    )
     gateway: ConfigKey[Subsection | None] = ConfigKey(
         None,
         "turns on a [gateway](http.md#the-gateway), a proxy through which HTTP clients use the service's queue: "

@@ -30,11 +30,13 @@ from quaestor_actors.core.member.state import (
     ENDING_STATES,
     HEALTHY_STATES,
     LIVE_STATES,
+    LOW_MEMORY_LIMIT,
     CallOverran,
     CallsTimed,
     CompletedOnOtherHost,
     CpuWaitMeasured,
     DeadlinePassed,
+    DeathJudged,
     DependantFailed,
     DeregisterMember,
     DrainRequested,
@@ -42,6 +44,7 @@ from quaestor_actors.core.member.state import (
     EndOrphans,
     FailedRunAwaited,
     ForeignProcessFound,
+    FoundSpoiled,
     Health,
     HealthChecksMissed,
     HealthReported,
@@ -83,6 +86,7 @@ from quaestor_actors.core.member.state import (
     WatchIdle,
     to_member_id,
 )
+from quaestor_actors.core.pool_question import Blame
 from quaestor_actors.core.restart import RestartType, compute_jitter_factor, derive_random_for_name
 from quaestor_actors.core.spec import BYTES_PER_MEGABYTE, SECONDS_PER_HOUR
 from quaestor_actors.core.states import MemberState
@@ -98,6 +102,8 @@ REST_CHECK_S = 2.0
 """A member goes back to work if it has not proven idle within so long on its way to rest."""
 RECYCLING_JITTER = 0.1
 """A fraction of the interval. quaestor-mini-cluster varies it, too."""
+NEW_PROCESS_S = 15.0
+"""By then, the memory of a process has been measured."""
 
 CHECK_MARGIN_S = 10.0
 """Beyond its timeout, before a check without a result is begun anew. One that is cut off never counts as failed."""
@@ -176,6 +182,10 @@ class _Transition:
                 self.on_calls(event)
             case CallOverran():
                 self.on_overrun(event.reason)
+            case FoundSpoiled():
+                self.make_due(event.reason)
+            case DeathJudged():
+                self.on_blame(event.blame)
             case ProcessBecameIdle():
                 self.on_idle(event)
             case SpawnFailed():
@@ -245,6 +255,9 @@ class _Transition:
         member, restart = self.member, self.rules.restart
         self.withdraw()
         member.process, member.foreign = None, False
+        has_served = member.state in CHECKED_STATES and member.state is not MemberState.STARTING
+        may_have_calls = has_served or (member.state in ENDING_STATES and member.blame is Blame.OPEN)
+        member.blame, member.crashed_port = Blame.MEMBER, None
         if not member.should_run:
             self.enter(member.afterwards, reason)
             self.end_orphans()
@@ -257,6 +270,8 @@ class _Transition:
             self.effects.append(self.restart_or_give_up(reason))
             if not is_normal and not member.failed_starts:
                 member.crashed_at = self.now
+        if may_have_calls and self.rules.has_queue and member.failed_at == self.now and member.port is not None:
+            member.blame, member.crashed_port = Blame.OPEN, member.port
 
     def restart_or_give_up(self, reason: str) -> Notice:
         """`core.agent.quick_restart` foresees the last case, and must change with it."""
@@ -279,6 +294,19 @@ class _Transition:
         else:
             self.enter(MemberState.PENDING, f"{reason}; restarted")
         return MemberRestarts(member.member_id, reason)
+
+    def on_blame(self, blame: Blame) -> None:
+        """A backoff would only keep a healthy member from the good calls."""
+        member = self.member
+        member.blame = blame
+        if blame is not Blame.OPEN:
+            member.crashed_port = None
+        if blame is Blame.INPUT:
+            member.crashed_at = None
+        if blame in {Blame.CALL, Blame.INPUT}:
+            self.clear_failures()
+            if member.state is MemberState.BACKING_OFF:
+                self.enter(MemberState.PENDING, f"{member.cause}; restarted")
 
     def stay_down(self, reason: str, *, is_normal: bool) -> None:
         member, restart = self.member, self.rules.restart
@@ -331,7 +359,8 @@ class _Transition:
     def clear_history(self) -> None:
         self.clear_failures()
         self.member.cause = ""
-        self.member.failed_at = self.member.crashed_at = None
+        self.member.failed_at = self.member.crashed_at = self.member.crashed_port = None
+        self.member.blame = Blame.MEMBER
         self.member.has_failed_run = self.member.is_excused = False
 
     # Starting
@@ -601,6 +630,8 @@ class _Transition:
         if self.member.foreign:
             self.end(f"{reason}; {_NOT_OURS}")
         else:
+            hangs = self.member.is_stuck or self.member.health in {Health.TIMEOUT, Health.BUSY}
+            self.member.blame = Blame.OPEN if hangs and self.rules.has_queue else Blame.MEMBER
             self.take_down(reason)
 
     def on_overrun(self, reason: str) -> None:
@@ -793,12 +824,17 @@ class _Transition:
 
     def recycle_if_old(self) -> None:
         if self.member.due is None and self.has_passed(self.member.recycle_at):
-            self.member.due = f"it is older than {self.rules.recycling_interval_s / SECONDS_PER_HOUR:.3g} h"
+            self.make_due(f"it is older than {self.rules.recycling_interval_s / SECONDS_PER_HOUR:.3g} h")
 
     def on_memory(self, resident_bytes: int) -> None:
         used, limit = resident_bytes / BYTES_PER_MEGABYTE, self.rules.recycling_memory_bytes / BYTES_PER_MEGABYTE
-        if 0 < limit < used and not self.member.foreign:
-            self.member.due = f"it uses {used:.0f} MB of memory, limit {limit:.0f}"
+        if 0 < limit < used:
+            is_new = (self.now if self.member.due is None else self.member.due_at) < self.member.since + NEW_PROCESS_S
+            self.make_due(f"it uses {used:.0f} MB of memory, limit {limit:.0f}{LOW_MEMORY_LIMIT * is_new}")
+
+    def make_due(self, reason: str) -> None:
+        if not (member := self.member).foreign:
+            member.due, member.due_at = reason, self.now if member.due is None else member.due_at
 
     # Time
 

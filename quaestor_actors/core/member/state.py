@@ -6,6 +6,7 @@ from dataclasses import field
 from enum import StrEnum
 from typing import Annotated
 
+from quaestor_actors.core.pool_question import Blame
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy
 from quaestor_actors.core.states import MemberState
@@ -149,6 +150,10 @@ class Member:
     failed_at: float | None = None
     crashed_at: float | None = None
     """When a process that had served last ended abnormally. Neither a failed start nor a normal exit counts."""
+    blame: Annotated[Blame, NOT_STORED] = Blame.MEMBER
+    """For its last failure."""
+    crashed_port: Annotated[int | None, NOT_STORED] = None
+    """That of its last process, until the queues have said why that has died."""
     failures: int = 0
     """Unexpected ends in a row, until it serves stably. They set the backoff; see also `supervision._is_urgent`."""
     failing_since: float | None = None
@@ -166,6 +171,7 @@ class Member:
     recycle_at: float | None = None
     due: str | None = None
     """Why the process is to be replaced by one with the same settings."""
+    due_at: Annotated[float, NOT_STORED] = 0.0
     idle_watched: bool = False
     """It is drained, and may still have calls."""
     slots: Annotated[Slots, NOT_STORED] = Slots.BYPASSED
@@ -233,6 +239,10 @@ class Member:
         """None also for a foreign process that has not passed the health check yet."""
         is_unverified = self.foreign and self.state is MemberState.STARTING
         return None if self.process is None or is_unverified else self.process.pid
+
+
+LOW_MEMORY_LIMIT = ", just after its start"
+"""Ends the reason for a recycling that the next process will probably need, too."""
 
 
 def to_successor_id(member_id: str) -> str:
@@ -448,6 +458,19 @@ class CallOverran:
 
 
 @dataclass(frozen=True, slots=True)
+class FoundSpoiled:
+    incarnation: int
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class DeathJudged:
+    """The queues say why the last process has died."""
+
+    blame: Blame
+
+
+@dataclass(frozen=True, slots=True)
 class MemoryMeasured:
     incarnation: int
     resident_bytes: int
@@ -485,9 +508,16 @@ SpawnResult = (
     ProcessSpawned | ForeignProcessFound | PortHeldByMember | StartDeferred | CompletedOnOtherHost | SpawnFailed
 )
 Measurement = (
-    HealthReported | ProcessBecameIdle | SlotsChecked | CallsTimed | CallOverran | CpuWaitMeasured | MemoryMeasured
+    HealthReported
+    | ProcessBecameIdle
+    | SlotsChecked
+    | CallsTimed
+    | CallOverran
+    | FoundSpoiled
+    | CpuWaitMeasured
+    | MemoryMeasured
 )
-MemberEvent = Request | AgentNews | SpawnResult | Measurement | ProcessExited | SettingsAnnounced
+MemberEvent = Request | AgentNews | SpawnResult | Measurement | ProcessExited | SettingsAnnounced | DeathJudged
 
 # Effects, which the supervisor performs
 

@@ -256,7 +256,8 @@ class ChildPlans:
         for number, name in enumerate(self.balancers, start=1):
             from quaestor_actors.actors.balancer.balancer_actor import BalancerActor
 
-            yield self._plan(name, BalancerActor, partial(self._start_balancer, number), rank=balancer_rank)
+            start, members = partial(self._start_balancer, number), self._member_count
+            yield self._plan(name, BalancerActor, start, rank=balancer_rank, member_count=members, needs_pings=True)
         for name, spec in self.user_actors.items():
             from quaestor_actors.actors.user_actor import UserActor
 
@@ -385,6 +386,8 @@ class ChildPlans:
             released=stopped,
             is_new=previous is None,
             is_rollback=change.is_rollback,
+            must_rest=plan.member_rules.min_members is not None
+            and any(agent.agent_type in each.resting for each in change.steps),
             stage=progress.stage_of(agent.agent_type),
             stop_reason=progress.failure_reason,
         )

@@ -57,6 +57,8 @@ class CallDocument(OptionalHostNameField):
     is_background: bool
     waits_for: Filled | None
     """Why a waiting call gets no member."""
+    reason: Filled | None
+    """Why the queue has refused an ended call as bad input, or has held it back."""
 
 
 class CallLogDocument(SchemaVersionAndClusterFields):
@@ -97,6 +99,7 @@ _COLUMNS: tuple[Column[CallRecord], ...] = (
         tier=Tier.FULL,
         has_content=lambda call: bool(call.waits_for),
     ),
+    Column(title="REASON", text=lambda call: call.reason or None, has_content=lambda call: bool(call.reason)),
 )
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.held_calls import OVERRUN
+from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.data_classes import dataclass
 
 _DIGITS = re.compile(r"\d+")
@@ -34,7 +35,9 @@ def fold_failures(events: Iterable[Event]) -> list[FoldedEvent]:
     open_runs: dict[str, list[Event]] = {}
     for event in events:
         run = open_runs.get(event.subject)
-        if run is not None and _normalise_cause(run[0].reason) == _normalise_cause(event.reason):
+        # A health check may notice a crash before the supervisor does.
+        is_symptom = run is not None and run[-1].failed and event.after == MemberState.DEGRADED
+        if run is not None and (is_symptom or _normalise_cause(run[0].reason) == _normalise_cause(event.reason)):
             run.append(event)
         else:
             open_runs[event.subject] = [event]

@@ -221,7 +221,7 @@ def _describe_symptom(problem: Problem) -> str:  # noqa: PLR0911 - a table
 
 def _suggest_remedy(problem: Problem, agent: AgentView | None, host: str) -> str:
     if problem.cause is not None:
-        return _advise_service(problem.cause, problem.agent or "AGENT")
+        return _advise_service(problem.cause, problem.reason, problem.agent or "AGENT")
     if problem.kind is ProblemKind.WITHHELD:
         return suggest_withheld_remedy(problem.reason)
     if problem.member is not None and problem.member.is_excused:
@@ -245,15 +245,21 @@ def advise_failure(reason: str, agent: str, *, is_on_trial: bool) -> str:
     remedy = suggest_remedy(reason, agent)
     if not (held := find_held_calls(reason)):
         return remedy
-    command = format_advised_command("calls", "--id", found[1] if (found := _PLAIN_ID.search(held)) else "ID")
-    suspect = f"it held {held}, whose input may be the cause: see `{command}`"
+    suspect = f"it held {held}, whose input may be the cause: see `{_advise_call(held)}`"
     return f"{remedy}. Otherwise: {suspect}" if is_on_trial else f"{suspect}. Otherwise: {remedy}"
 
 
-def _advise_service(cause: Cause, agent: str) -> str:
+def _advise_call(text: str) -> str:
+    return format_advised_command("calls", "--id", found[1] if (found := _PLAIN_ID.search(text)) else "ID")
+
+
+def _advise_service(cause: Cause, reason: str, agent: str) -> str:
     logs, restart, start = (f"`{format_advised_command(each, agent)}`" for each in ("logs", "restart", "start"))
     scale, rollback = f"`{format_advised_command('scale', agent, 'N')}`", f"`{format_advised_command('rollback')}`"
     failed = f"`{format_advised_command('calls', '--result', 'failed')}`"
+    if cause is Cause.BAD_INPUT and " (id " in reason:
+        call = f"`{_advise_call(reason)}` shows the request, and {logs} may have the error"
+        return f"correct what that caller sends; {call}. To let it try again, run {start}"
     return {
         Cause.NO_MEMBER: f"mend the problems of its members, if they have any; {start} starts stopped ones",
         Cause.STALLED: f"if stuck calls hold its slots, {restart} ends them; otherwise it needs more members",

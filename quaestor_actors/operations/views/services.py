@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.actors.services import ServiceView
 from quaestor_actors.core.balancing.call_result import CallResult
+from quaestor_actors.core.balancing.service_health import Cause
 from quaestor_actors.core.balancing.tally import Row
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
@@ -23,7 +24,13 @@ MAX_SLOTS = 20
 def format_service_lines(services: Iterable[ServiceView]) -> list[str]:
     """Return a line for each service, first for those that fail their callers."""
     ordered = sorted(services, key=lambda each: each.trouble is None)
-    return [escape_unprintable(f"service {each.service}: {describe_service(each)}") for each in ordered]
+    return [escape_unprintable(line) for each in ordered for line in _iter_lines(each)]
+
+
+def _iter_lines(service: ServiceView) -> Iterator[str]:
+    yield f"service {service.service}: {describe_service(service)}"
+    if service.trouble is not None and service.trouble.cause is Cause.BAD_INPUT:
+        yield f"service {service.service}: {service.trouble.reason}"
 
 
 def describe_service(service: ServiceView) -> str:

@@ -241,6 +241,7 @@ def _render_pool_balancer(starter: InitialConfig) -> list[str]:
         "      queue: true  # each call waits for the first free member",
         "      requestCapacity: 1  # how many calls one member gets at once",
         "      # maxWaitingCalls: 1000  # further calls of one client are refused",
+        "      # badInputSeconds: 600  # for so long, a request that has cost two processes is refused",
         *(_render_gateway(starter) if starter.pool == "http" else []),
     ]
 

@@ -10,7 +10,7 @@ import { escapeUnprintable, formatNumber, formatState, formatTimeOfDay, getServe
 /**
  * @typedef {{at: string, id: string, service: string, state: string, result: string | null, caller: string,
  *   method: string, member: string | null, address: string | null, wait_s: number, work_s: number,
- *   waits_for: string | null}} Call
+ *   waits_for: string | null, reason: string | null}} Call
  * @typedef {{title: string, empty: string, values: import("./api.js").Values, intervalMs: number,
  *   fetched: FetchedDocument}} CallList
  */
@@ -110,7 +110,7 @@ function buildRow(call) {
     formatNumber(call.wait_s, 2),
     formatNumber(call.work_s, 2),
     call.service,
-    call.member ? buildMemberLink(call.member) : (call.waits_for ?? call.address ?? MISSING_VALUE),
+    call.member ? buildMemberLink(call.member) : (call.reason ?? call.waits_for ?? call.address ?? MISSING_VALUE),
     ...[call.method, call.caller, call.id].map((text) => h("bdi", {}, escapeUnprintable(text) || MISSING_VALUE)),
   ];
   return h(

@@ -30,6 +30,8 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(f"{release} {os.getpid()}".encode())
     def do_POST(self):
+        if b"poison" in self.rfile.read(int(self.headers["Content-Length"] or 0)):
+            os.kill(os.getpid(), 9)
         time.sleep(float(self.path[1:]))
         self.do_GET(500 if release == "bad" else 200)
 HTTPServer(("localhost", int(port)), Handler).serve_forever()
@@ -206,3 +208,59 @@ def test__request_that_hangs__gets_504__and_costs_one_process(cluster):
     balancers = Balancers([f"localhost:{cluster.balancer_port}"])
     with balancers, pytest.raises(OverrunError), balancers.slot("W", timeout=PATIENCE_S) as address:
         post(address, 1000)
+
+
+def upload(cluster, content):
+    """Each request has a boundary of its own."""
+    command = "curl", "-s", "-w", "%{http_code}", "-F", "file=@-", f"127.0.0.1:{cluster.gateway_port}/0"
+    output = subprocess.run(command, input=content, capture_output=True, text=True, check=True).stdout
+    return int(output[-3:]), output[:-3]
+
+
+@pytest.mark.long
+def test__upload_that_crashes__costs_two_processes__is_reported__and_can_be_forgiven(cluster):
+    configure(cluster, "first")
+    launch(cluster)
+    assert upload(cluster, "fine")[0] == 200
+    answers = [upload(cluster, "poison") for _ in range(4)]
+    assert [status for status, _ in answers] == [502, 502, 422, 422]
+    assert "has crashed or hung 2 processes, so it is refused for another" in answers[-1][1]
+    assert upload(cluster, "also fine")[0] == 200
+    assert cluster.run("wait").returncode == 0
+    assert sum(each["restarts"] for each in cluster.status()["members"]) == 2
+
+    status = " ".join(cluster.run("status").stdout.split())
+    assert re.search(r"POST /0 from 127.0.0.1 \(id \w+\) has crashed or hung 2 processes", status)
+    advice = cluster.run("doctor").stdout
+    assert ("quaestor start W" in advice, "rollback" in advice, "scale" in advice) == (True, False, False)
+    wait_until(lambda: "refused for another" in cluster.run("calls", "--result", "refused").stdout, what="the reason")
+
+    assert cluster.run("start", "W").returncode == 0
+    wait_until(lambda: [upload(cluster, "poison")[0]] == [502], what="a new try")
+    assert [upload(cluster, "poison")[0] for _ in range(2)] == [502, 422]
+    configure(cluster, "second")
+    assert cluster.run("apply", "--yes").returncode == 0
+    assert upload(cluster, "poison")[0] == 502
+
+
+@pytest.mark.long
+def test__balancer_that_hangs__is_replaced__and_wakes_the_pool(cluster):
+    configure(cluster, "first", minProcessCount=0)
+    launch(cluster)
+    os.kill(next(each["pid"] for each in cluster.status()["actors"] if each["name"] == "balancer"), signal.SIGSTOP)
+    assert call(cluster)[0] == 200
+
+
+@pytest.mark.long
+def test__stopped_pool_with_a_waiting_call__and_a_low_memory_limit__are_found_by_doctor(cluster):
+    configure(cluster, "first", processCount=1, recyclingMemoryMegabytes=1, probeIntervalSeconds=1)
+    launch(cluster)
+    wait_until(lambda: "raise recyclingMemoryMegabytes of W" in cluster.run("doctor").stdout, what="the warning")
+    assert cluster.run("stop", "W").returncode == 0
+    with ThreadPoolExecutor() as threads:
+        answer = threads.submit(call, cluster)
+        try:
+            wait_until(lambda: "members are stopped or drained" in cluster.run("doctor").stdout, what="the problem")
+        finally:
+            cluster.run("start", "W", "--no-wait")
+        assert answer.result()[0] == 200

@@ -3,16 +3,18 @@
 import asyncio
 import json
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 from urllib.request import urlopen
 
 import grpc
 import pytest
-from support.web_members import WebPool
+from support.running_balancer import RunningBalancer
+from support.web_members import WebPool, build_question
 from testbed.ports import free_port
-from testbed.waiting import PATIENCE_S
+from testbed.waiting import PATIENCE_S, wait_until
 
 from quaestor_actors.client import Balancers, DiscoveryTimeoutError, QueueError, aio
+from quaestor_actors.core.spec import ServiceSpec
 
 
 @pytest.fixture
@@ -93,3 +95,17 @@ def test__no_balancer_within_the_timeout__says_so():
     balancers = Balancers([f"127.0.0.1:{free_port()}"])
     with balancers, pytest.raises(DiscoveryTimeoutError), balancers.slot("Worker", timeout=0.3):
         pytest.fail("there is no member")
+
+
+def test__balancer_without_the_list_of_etcd__lets_a_call_wait_for_a_member_that_rests():
+    spec = ServiceSpec(name="Worker", has_queue=True)
+    with closing(RunningBalancer(services=(spec,))) as running, Balancers([f"127.0.0.1:{running.port}"]) as balancers:
+        running.balancer.change_registrations(added=(), removed=())
+        question = build_question(is_on_demand=True, resting=1)
+        running.balancer.ask_pools(question)
+        with ThreadPoolExecutor() as threads:
+            threads.submit(balancers.slot("Worker", timeout=PATIENCE_S).__enter__)
+            try:
+                wait_until(lambda: running.balancer.ask_pools(question)[0].wanted, what="the wish for a member")
+            finally:
+                balancers.close()

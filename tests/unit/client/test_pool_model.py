@@ -564,7 +564,9 @@ def test__bypassers_that_keep_all_members_full__do_not_starve_the_queue(capacity
 
         def bypass(member, *_):
             answers.append(member)
-            member.receive(SimpleNamespace(work_s=0.3, starts=[], method=WORK, fails=False), partial(go_on, member))
+            member.receive(
+                SimpleNamespace(work_s=0.3, starts=[], method=WORK, fails=False, effect=""), partial(go_on, member)
+            )
 
         def go_on(member, *_):
             member.lane.call_later(2 * WAY_S, bypass, member)

@@ -1,41 +1,30 @@
 """Draws calls, commands and faults for a pool with its supervisor, and judges by what the processes really run."""
 
 import math
-from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from support.agent_story import RULES, by_name
-from support.profiles import story_counts
-from support.simple_pool import POLL, WORK, Call, Request
-from support.spans import Spans
-from support.supervised_pool import SupervisedWorld
-
-from quaestor_actors.core.agent.state import AgentSpecChanged, RestartMember, RollingRestartRequested, ToMember
-from quaestor_actors.core.agent.trial import TrialStage
-from quaestor_actors.core.balancing.supervisors import Supervisors
-from quaestor_actors.core.member.state import DrainRequested, Health, HealthReported, MemoryMeasured, UndrainRequested
-
-LOAD_S, IDLE_S, MAX_CALL_S, PATIENT_S, STUCK_S = 2, 5, 6, 600, 10_000
-SETTLE_S = 4
-RECOVERY_S = 4
-"""After an outage, clients may be at different balancers."""
-POOL = replace(
-    RULES,
-    has_queue=True,
-    drain_s=20,
-    max_call_s=MAX_CALL_S,
-    idle_s=IDLE_S,
-    max_surge=1,
-    recycling_memory_bytes=100,
-    startup_retries=3,
-    settle_time_s=SETTLE_S,
-    offer_timeout_s=30,
+from support.agent_story import by_name
+from support.pool_story import (
+    IDLE_S,
+    LOAD_S,
+    MAX_CALL_S,
+    PATIENT_S,
+    SMALL,
+    STUCK_S,
+    await_verdict,
+    codes,
+    repeat,
+    story,
 )
-SMALL = {"capacity": 1, "has_sdk": True, "balancers": 1, "clients": 2}
+from support.profiles import story_counts
+from support.simple_pool import POLL, WORK
+
+from quaestor_actors.core.agent.state import AgentSpecChanged
+from quaestor_actors.core.balancing.supervisors import Supervisors
 
 SHAPES = st.fixed_dictionaries(
     {
@@ -54,6 +43,8 @@ STEPS = {
     "stream": st.tuples(_NUMBERS, st.integers(1, 5), st.sampled_from([0.3, 4])),
     "hang": st.tuples(_NUMBERS),
     "hang_request": st.tuples(_NUMBERS),
+    "retry_crash": st.tuples(_NUMBERS, st.booleans()),
+    "retry_hang": st.tuples(_NUMBERS, st.booleans()),
     "try_release": st.just(()),
     "scale": st.tuples(st.integers(2, 4)),
     "deploy": st.just(()),
@@ -81,173 +72,22 @@ _HARD_KINDS = st.tuples(st.sampled_from(["hang", "hang_request"]), st.sampled_fr
 STORIES = st.one_of(_KINDS, _KINDS, _HARD_KINDS).flatmap(draw_steps)
 
 
-class Story:
-    def __init__(self, world, count):
-        self.world, self.supervisor, self.count, self.release = world, world.supervisor, count, 0
-        self.most, self.outages, self.verdicts, self.last_good = count, Spans(), [], None
-        self.hurts = Spans()
-        """Something happens to a process that rightly fails a trial."""
-
-    def call(self, client, count, work_s, timeout_s=PATIENT_S, kind=Call, **options):
-        client = _pick(self.world.clients, client)
-        return [kind(client, "A", work_s=work_s, timeout_s=timeout_s, **options) for _ in range(count)]
-
-    def request(self, client, count, work_s, caller, **options):
-        return self.call(client, count, work_s, kind=Request, caller=caller, **options)
-
-    def stream(self, client, count, work_s):
-        return self.call(client, count, work_s, reads_s=0)
-
-    def hang_request(self, client):
-        self.request(client, 1, STUCK_S, "second")
-
-    def hang(self, client, timeout_s=PATIENT_S):
-        return self.call(client, 1, STUCK_S, timeout_s)[0]
-
-    def scale(self, count):
-        self.count, self.most = count, max(self.most, count)
-        if self.last_good is None:
-            self.supervisor.feed(AgentSpecChanged(configured=self._configure()))
-
-    def try_release(self, *, is_broken=False):
-        """As the root does, let a change wait until the one before it has its verdict."""
-        if self.last_good is None:
-            self.last_good, self.release = self.supervisor.state.trial.new, self.release + 1
-            self.world.broken_releases.update([str(self.release)] * is_broken)
-            change = AgentSpecChanged(
-                configured=self._configure(), last_good=self.last_good, change_number=self.release
-            )
-            self.supervisor.feed(change)
-            self._await_verdict(self.world.now)
-
-    def _await_verdict(self, began_at):
-        state = self.supervisor.state
-        if (
-            not (reason := state.trial.stop_reason)
-            and state.trial.find_finished_stage(state.members) < TrialStage.REPLACE
-        ):
-            self.world.at(self.world.now + 0.1, self._await_verdict, began_at)
-            return
-        self.verdicts.append((began_at, self.world.now, reason))
-        configured = by_name(self.last_good["W/1"], self.count) if reason else self._configure()
-        self.last_good = None
-        self.supervisor.feed(AgentSpecChanged(configured=configured, is_rollback=bool(reason)))
-
-    def _configure(self):
-        return by_name(str(self.release or "first"), self.count)
-
-    def deploy(self):
-        self.release += 1
-        self.scale(self.count)
-
-    def roll_back(self):
-        self.supervisor.feed(AgentSpecChanged(configured=by_name("earlier", self.count), is_rollback=True))
-
-    def roll(self):
-        self.supervisor.feed(RollingRestartRequested(members=tuple(self.supervisor.state.configured)))
-
-    def restart(self, number):
-        self.supervisor.feed(RestartMember(member_id=self._name(number), reason="by hand"))
-
-    def leak(self, number):
-        if self.world.members:
-            self.supervisor.tell(_pick(self.world.members, number), MemoryMeasured, resident_bytes=200)
-
-    def sicken(self, number):
-        self.hurts.add(self.world.now, self.world.now + LOAD_S + SETTLE_S + MAX_CALL_S)
-        if self.world.members:
-            self.supervisor.tell(
-                _pick(self.world.members, number), HealthReported, health=Health.NOT_SERVING, detail=""
-            )
-
-    def drain(self, number, seconds):
-        name = self._name(number)
-        self.supervisor.feed(ToMember(name, DrainRequested("by hand")))
-        self.world.at(self.world.now + seconds, self.supervisor.feed, ToMember(name, UndrainRequested("by hand")))
-
-    def restart_supervisor(self):
-        self.supervisor.restart()
-
-    def kill_balancer(self, number, seconds):
-        self.outages.add(self.world.now, self.world.now + seconds + RECOVERY_S)
-        self.world.kill_balancer(_pick(list(self.world.balancers), number), for_s=seconds)
-
-    def hang_balancer(self, number, seconds):
-        self.outages.add(self.world.now, self.world.now + seconds + RECOVERY_S)
-        _pick(list(self.world.balancers.values()), number).lane.hold(seconds)
-
-    def finish(self):
-        world, end = self.world, self.world.now + PATIENT_S / 2
-        while not all(each.ends for each in world.calls) or self.last_good is not None:
-            assert world.now < end, f"calls do not end: {[each for each in world.calls if not each.ends]}"
-            world.run(1, self.check_count)
-
-    def check_count(self):
-        assert len(self.world.alive) <= self.most + self.supervisor.rules.max_surge + self.count_stuck()
-
-    def check_calls(self):
-        for call in self.world.calls:
-            if call.work_s == STUCK_S:
-                self._check_stuck(call)
-            # In an outage, clients send calls of which nobody knows, also behind stuck ones.
-            elif not (call.lost_members and self.outages.touch(call.starts[0] if call.starts else call.ends[0][0])):
-                assert (len(call.starts), codes([call])) == (1, ["OK"]), f"{call} was cut off"
-            elif call.may_repeat and call.lost_members == 1:
-                assert codes([call]) == ["OK"], f"{call} was not repeated"
-
-    def _check_stuck(self, call):
-        assert call.starts or self.outages.touch(call.began_at, call.ends[0][0]), f"{call} never ran"
-        if not call.starts:
-            return
-        ended_at = min(each.ended_at for each in self.world.processes.values() if call in each.cut)
-        if not self.outages.touch(ended_at):
-            assert (len(call.starts), codes([call])) == (1, ["DEADLINE_EXCEEDED"]), f"{call} was not told"
-        if not self.outages.touch(call.starts[0], ended_at):
-            assert MAX_CALL_S - 0.1 <= ended_at - call.starts[0] <= self.world.capacity * MAX_CALL_S + 1.5, call
-
-    def check_verdicts(self):
-        stuck = [each for each in self.world.calls if each.work_s == STUCK_S]
-        for began_at, ended_at, reason in self.verdicts:
-            has_stuck = any(began_at <= at <= ended_at for each in stuck for at in each.starts)
-            assert not reason or has_stuck or self.hurts.touch(ended_at), f"a good release has failed: {reason}"
-
-    def count_stuck(self):
-        return sum(each.work_s == STUCK_S for each in self.world.calls)
-
-    def _name(self, number):
-        return _pick(list(self.supervisor.state.configured), number)
-
-
-def _pick(items, number):
-    return items[number % len(items)]
-
-
-def codes(calls):
-    return [each.ends[0][1].name for each in calls]
-
-
-@contextmanager
-def story(count=3, **options):
-    shape = {key: options.pop(key, usual) for key, usual in SMALL.items()}
-    with SupervisedWorld(load_s=LOAD_S, **shape).running() as world:
-        world.supervise(replace(POOL, **options), count)
-        yield Story(world, count)
-
-
 def judge(shape, steps):
     with story(**shape) as pool:
         world = pool.world
         for name, arguments, pause_s in steps:
             getattr(pool, name)(*arguments)
             world.run(pause_s, pool.check_count)
+        world.run(20 * bool(pool.bad_inputs), pool.check_count)
         pool.finish()
         pool.check_calls()
+        pool.check_bad_inputs()
         pool.check_verdicts()
 
         world.run(40)
         least = pool.count if shape["min_members"] is None else shape["min_members"]
         assert (len(world.alive), [each for each in world.alive if each.present]) == (least, [])
-        last = pool.call(0, pool.count * shape["capacity"], LOAD_S + 1)
+        last = pool.request(0, pool.count * shape["capacity"], LOAD_S + 1, "a caller that has done no harm")
         world.run(2 * LOAD_S + 1.5)
         assert codes(last) == ["OK"] * len(last), "all members can still serve"
 
@@ -371,26 +211,14 @@ def test__unhealthy_member__its_successor_loads_while_it_finishes_its_call(has_s
         assert pool.supervisor.state.members["W/1"].failures == 1
 
 
-def test__stuck_call_in_a_trial__fails_the_change():
+def test__stuck_call_in_a_trial__fails_a_release_that_has_answered_nothing():
     with story(count=1, min_members=0, settle_time_s=30) as pool:
         pool.supervisor.feed(AgentSpecChanged(configured=by_name("new", 1), last_good=by_name("first", 1)))
         pool.world.run(LOAD_S + 1)
         assert not pool.supervisor.state.trial.stop_reason
         pool.hang(0)
-        pool.finish()
+        pool.world.run(MAX_CALL_S + 5)
         assert "maxCallSeconds" in pool.supervisor.state.trial.stop_reason
-
-
-def repeat(pool, caller, *, every_s, work_s, **options):
-    for number in range(round(90 / every_s)):
-        request = partial(pool.request, 0, 1, work_s, caller, **options)
-        pool.world.at(pool.world.now + number * every_s, request)
-
-
-def await_verdict(pool):
-    while not pool.verdicts:
-        pool.world.run(0.1)
-    return pool.verdicts[0][2]
 
 
 @pytest.mark.parametrize("has_sdk", [True, False])

@@ -3,7 +3,7 @@
 import pytest
 from support.simulation import agent
 
-from quaestor_actors.core.pool_question import PoolAnswer
+from quaestor_actors.core.pool_question import Blame, PoolAnswer
 
 QUEUE = {"services": {"Worker": {"queue": True}}}
 CALL = "POST /convert from 10.0.0.7 (id 3f2a9c)"
@@ -18,7 +18,7 @@ def hold(cluster, text, *, overrun=""):
         questions.append(question)
         if overrun and address in question["serving"]:
             return PoolAnswer(overruns={address: overrun}, held={address: text})
-        return PoolAnswer(held={address: text} if address in question.get("crashed", ()) else {})
+        return PoolAnswer(held={address: text} if address in dict(question["crashed"]) else {})
 
     cluster._machine.balancer.answer_pool = answer
     return questions
@@ -99,3 +99,14 @@ def test__crash_on_trial__points_to_the_call_only_second(simulate):
     cluster.command("apply --yes --canary 1")
     crash(cluster, CALL)
     assert f"a log of its own. Otherwise: it held {CALL}" in explain(cluster)
+
+
+def test__crashes_of_bad_input__count_towards_no_limit__and_are_no_problem_of_the_member(simulate):
+    cluster = simulate(agent(port=None, intensity=1, periodSeconds=600), balancer=QUEUE)
+    cluster._machine.balancer.answer_pool = lambda question: PoolAnswer(
+        blames=dict.fromkeys(dict(question["crashed"]), Blame.INPUT.value)
+    )
+    for _ in range(4):
+        cluster.exit("Worker/1", 3)
+        cluster.advance(2)
+    assert [cluster.member("Worker/1")[key] for key in ("state", "restarts", "failures")] == ["serving", 4, 0]

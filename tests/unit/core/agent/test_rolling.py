@@ -144,7 +144,16 @@ def test__recycling__time_passes_while_degraded__is_due_all_the_same() -> None:
 def test__recycling__memory__above_the_limit_only() -> None:
     story = Story(LARGE).fact(1, MemoryMeasured(incarnation=1, resident_bytes=500_000_000))
     assert story.member().due is None
-    assert story.large(1).member().due == "it uses 612 MB of memory, limit 500"
+    assert story.large(1).member().due == "it uses 612 MB of memory, limit 500, just after its start"
+
+
+def test__recycling__memory_of_a_process_that_has_served_for_a_while__is_not_called_new() -> None:
+    assert Story(LARGE).time(20).large(1).member().due == "it uses 612 MB of memory, limit 500"
+
+
+def test__recycling__takes_the_longest_overdue_member_first() -> None:
+    story = Story(LARGE, members=3).large(1).time(1).large(3).time(1).large(2, 3)
+    assert story.exited(1).spawned(1).serving(1).states == [SERVING, SERVING, STOPPING]
 
 
 def test__recycling__memory_of_an_older_incarnation__is_ignored() -> None:
@@ -183,7 +192,7 @@ def test__recycling__foreign_process__is_never_due() -> None:
 def test__recycling__without_a_successor__is_replaced_and_says_why() -> None:
     story = Story(LARGE).large(1)
     assert (story.states, story.kinds) == ([STOPPING], [DeregisterMember, StopProbe, TerminateProcess])
-    assert story.exited().member().reason == "recycled: it uses 612 MB of memory, limit 500"
+    assert story.exited().member().reason == "recycled: it uses 612 MB of memory, limit 500, just after its start"
     assert (story.states, story.member().failures) == ([STARTING], 0)
 
 

@@ -198,3 +198,10 @@ def test__agent_that_awaits_several_others__always_names_the_same_one():
 def test__changed_balancer__announces_its_gap():
     (action,) = plan_of(cluster(balancer=BalancerSpec()), cluster(balancer=BalancerSpec(frontends=2))).actions
     assert action.has_gap
+
+
+def test__agents_that_rest__are_tried_in_turn__and_all_but_the_last_rest_again():
+    old = cluster(*(server(name, min_process_count=0) for name in "ABCD"))
+    members = {f"{name}/1": RunningMember(is_resting=name != "B") for name in "ABCD"}
+    steps = plan_change(old, None, release(old), members).steps
+    assert [(each.agents, each.resting) for each in steps[:3]] == [(("A", "B"), ("A",)), (("C",), ("C",)), (("D",), ())]
