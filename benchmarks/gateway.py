@@ -12,7 +12,6 @@ import heapq
 import os
 import random
 import statistics
-import subprocess
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -25,20 +24,27 @@ from typing import Any, NamedTuple
 from balancing import isolation
 from balancing.children import Child, ChildError
 from balancing.goals import Goal, is_broken
-from balancing.proxies import haproxy_version
 from balancing.statistic import quantile
-from balancing.web_pool import WORKERS, configure, list_haproxy_programs, read_gateway_mb, run_cluster, run_programs
-from balancing.whole_run import BROKEN_GOAL, NOTHING_MEASURED, conditions, run, say
+from balancing.web_pool import (
+    WORKERS,
+    configure,
+    describe_peers,
+    install_peer,
+    list_haproxy_programs,
+    read_gateway_mb,
+    run_cluster,
+    run_programs,
+)
+from balancing.whole_run import BROKEN_GOAL, conditions, run_isolated, say
 from measure import processes
-from peers.packages import cache_directory, python_program
-from peers.peer import Launch, UnavailableError
+from peers.peer import Launch
 from testbed.cluster import Cluster
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
 _PROGRAMS = Path(__file__).resolve().parent / "balancing"
 _CONTENDERS = "gateway", "litserve", "mosec", "slot", "haproxy", "ray-queue", "ray"
-_PACKAGES = {"litserve": "litserve", "mosec": "mosec", "ray": "ray[serve]"}
+_PEERS = "litserve", "mosec", "ray"
 _RAY_ON_LOOPBACK = {
     "RAY_USAGE_STATS_ENABLED": "0",
     "RAY_USAGE_STATS_REPORT_URL": "http://127.0.0.1:9",  # It also reports that its reports are off.
@@ -86,19 +92,6 @@ def simulate(calls: Sequence[_Call]) -> list[float]:
 # The contenders
 
 
-def _install(name: str) -> Path:
-    """Return the Python of a peer's environment."""
-    return python_program(name, package=_PACKAGES[name], cache=cache_directory(), install=True).with_name("python")
-
-
-def _describe_peers() -> str:
-    """Return their versions, after installing those that are missing."""
-    script = "import importlib.metadata, sys; print(importlib.metadata.version(sys.argv[1]))"
-    versions = {name: subprocess.check_output([_install(name), "-c", script, name], text=True) for name in _PACKAGES}
-    versions["haproxy"] = haproxy_version().partition("-")[0]
-    return ", ".join(f"{name} {version.strip()}" for name, version in versions.items())
-
-
 def _confine_ray(home: Path) -> dict[str, str]:
     """Return the environment of Ray's processes."""
     # Without this file, it asks the clouds' metadata addresses where it runs.
@@ -110,7 +103,7 @@ def _list_programs(name: str, directory: Path, port: int) -> list[Launch]:
     if name == "haproxy":
         return list_haproxy_programs(directory, port)
     peer = name.partition("-")[0]
-    program = str(_install(peer)), f"{_PROGRAMS}/{peer}_server.py"
+    program = str(install_peer(peer)), f"{_PROGRAMS}/{peer}_server.py"
     if peer == "ray":
         return [Launch(command=(*program, str(port), str(WORKERS), name), environment=_confine_ray(directory))]
     if name == "litserve":
@@ -124,7 +117,7 @@ def _list_programs(name: str, directory: Path, port: int) -> list[Launch]:
 
 def _start_client(name: str, directory: Path, port: int) -> Child:
     if name == "ray-queue":
-        return Child("ray_client", _install("ray"), **_confine_ray(directory))
+        return Child("ray_client", install_peer("ray"), **_confine_ray(directory))
     return Child("web_client", ADDRESS=f"127.0.0.1:{port}", BY_SLOT="1" * (name == "slot"))
 
 
@@ -215,7 +208,7 @@ def _measure_upload_mb(cluster: Cluster, port: int) -> float:
 
 
 def _measure(directory: Path, *, rounds: int) -> int:
-    print(f"{conditions()}\npeers: {_describe_peers()}")
+    print(f"{conditions()}\npeers: {describe_peers(*_PEERS)}")
     found: dict[str, list[_Figures]] = {name: [] for name in _CONTENDERS}
     for seed in range(1, rounds + 1):
         for name in _CONTENDERS[:: 1 if seed % 2 else -1]:
@@ -250,18 +243,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--quick", action="store_true", help="one round instead of five")
     rounds = 1 if parser.parse_args().quick else 5
-    if os.geteuid() != 0:
-        say("run this as root, so that it can keep the peers on loopback")
-        return NOTHING_MEASURED
-    try:
-        if not isolation.is_isolated():
-            say(f"peers: {_describe_peers()}")
-            isolation.restart_isolated()
-        isolation.set_up_loopback()
-        return run(lambda directory: _measure(directory, rounds=rounds), in_memory=True)
-    except UnavailableError as error:
-        say(f"a peer is missing: {error}")
-        return NOTHING_MEASURED
+    return run_isolated(lambda directory: _measure(directory, rounds=rounds), lambda: describe_peers(*_PEERS))
 
 
 if __name__ == "__main__":

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import os
 import resource
 import socket
 import sys
@@ -17,13 +16,17 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from tempfile import mkdtemp
 
-from balancing import isolation
 from balancing.goals import Goal, is_broken
 from balancing.impatient_callers import Load, build_request, connect, measure_useful_share, time_health_ms
-from balancing.proxies import haproxy_version
-from balancing.web_pool import WORKERS, list_haproxy_programs, read_gateway_mb, run_cluster, run_programs
-from balancing.whole_run import BROKEN_GOAL, NOTHING_MEASURED, conditions, run, say
-from peers.peer import UnavailableError
+from balancing.web_pool import (
+    WORKERS,
+    describe_peers,
+    list_haproxy_programs,
+    read_gateway_mb,
+    run_cluster,
+    run_programs,
+)
+from balancing.whole_run import BROKEN_GOAL, conditions, run_isolated
 from testbed.cluster import Cluster
 from testbed.ports import free_port
 from testbed.waiting import wait_until
@@ -93,7 +96,7 @@ def _measure_peak_mb(parent: Path, *, connects_first: bool) -> float:
 
 
 def _measure(directory: Path, *, capacity: int) -> int:
-    print(f"{conditions()}\npeers: haproxy {haproxy_version().partition('-')[0]}")
+    print(f"{conditions()}\npeers: {describe_peers()}")
     names = "gateway", *_QUEUE_TIMEOUTS
     print(f"\n{'useful/capacity':16}", *(f"{name:>14}" for name in names))
     goals = []
@@ -117,19 +120,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--quick", action="store_true", help="rows of 250 possible answers instead of 1,000")
     capacity = 250 if parser.parse_args().quick else 1_000
-    if os.geteuid() != 0:
-        say("run this as root, so that it can have a network of its own")
-        return NOTHING_MEASURED
-    try:
-        if not isolation.is_isolated():
-            say(f"peers: haproxy {haproxy_version()}")
-            isolation.restart_isolated()
-        isolation.set_up_loopback()
-        resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-        return run(lambda directory: _measure(directory, capacity=capacity), in_memory=True)
-    except UnavailableError as error:
-        say(f"a peer is missing: {error}")
-        return NOTHING_MEASURED
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    return run_isolated(lambda directory: _measure(directory, capacity=capacity), describe_peers)
 
 
 if __name__ == "__main__":

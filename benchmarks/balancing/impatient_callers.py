@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import math
 import random
 import socket
@@ -26,8 +27,8 @@ class Load(NamedTuple):
     callers: int = 1
 
 
-def build_request(work_s: float, body_bytes: int = 0) -> bytes:
-    body = (b'\n{"work_s": %f}' % work_s).rjust(body_bytes)
+def build_request(work_s: float, body_bytes: int = 0, **further: float) -> bytes:
+    body = f"\n{json.dumps({'work_s': work_s} | further)}".encode().rjust(body_bytes)
     return b"POST /do HTTP/1.1\r\nHost: pool\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
 
 
@@ -36,7 +37,7 @@ def connect(port: int, caller: int = 0) -> socket.socket:
     return socket.create_connection(("127.0.0.1", port), timeout=30, source_address=(str(_FIRST_CALLER + caller), 0))
 
 
-async def _is_answered(port: int, caller: int, request: bytes) -> bool:
+async def _exchange(port: int, caller: int, request: bytes) -> dict[str, float] | None:
     loop = asyncio.get_running_loop()
     with socket.socket() as connection:
         connection.setblocking(False)  # noqa: FBT003 - it takes no keyword
@@ -49,8 +50,16 @@ async def _is_answered(port: int, caller: int, request: bytes) -> bool:
             if not answer.startswith(b"HTTP/1.1 200"):
                 break
             if answer.endswith(b"}"):
-                return True
-        return False
+                return dict(json.loads(answer.partition(b"\r\n\r\n")[2]))
+        return None
+
+
+async def ask(port: int, request: bytes, *, patience_s: float, caller: int = 0) -> dict[str, float] | None:
+    """Return the worker's answer, or None if the call fails or takes longer than the patience."""
+    with suppress(OSError):
+        async with asyncio.timeout(patience_s):
+            return await _exchange(port, caller, request)
+    return None
 
 
 async def measure_useful_share(port: int, load: Load, *, slots: int, capacity: int) -> float:
@@ -67,10 +76,8 @@ async def measure_useful_share(port: int, load: Load, *, slots: int, capacity: i
 
     async def call(at: float, work_s: float, caller: int) -> bool:
         await asyncio.sleep(zero + at - loop.time())
-        with suppress(OSError):
-            async with asyncio.timeout_at(zero + min(at + _PATIENCE * load.work_s, span_s)):
-                return await _is_answered(port, caller, build_request(work_s, load.body_bytes))
-        return False
+        patience_s = zero + min(at + _PATIENCE * load.work_s, span_s) - loop.time()
+        return bool(await ask(port, build_request(work_s, load.body_bytes), patience_s=patience_s, caller=caller))
 
     calls = [call(at, each * scale, chance.randrange(load.callers)) for at, each in zip(arrivals, work, strict=True)]
     return sum(await asyncio.gather(*calls)) / capacity

@@ -4,16 +4,35 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import sys
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
-_in_use = threading.Lock()
+_in_use, _spoiled = threading.Lock(), threading.Event()
+
+
+class SpoiledError(Exception):
+    """An earlier call has left this process unable to work."""
+
+
+def load() -> None:
+    """Note this process in the file $WORKER_STARTS, if there is one, and take $WORKER_LOAD_S seconds."""
+    with Path(os.environ.get("WORKER_STARTS", os.devnull)).open("a", encoding="ascii") as starts:
+        print(os.getpid(), file=starts)
+    time.sleep(float(os.environ.get("WORKER_LOAD_S", "0")))
 
 
 def work(call: dict[str, float]) -> dict[str, float]:
-    """Do what every contender's workers do."""
+    """Do what every contender's workers do. A call with `spoils` is the last one that this process answers."""
+    if _spoiled.is_set():
+        raise SpoiledError
+    if call.get("spoils"):
+        _spoiled.set()
+    if call.get("crashes"):
+        signal.raise_signal(signal.SIGSEGV)
     began = time.monotonic()
     time.sleep(call["work_s"])
     return {"pid": os.getpid(), "began": began, "ended": time.monotonic()}
@@ -25,8 +44,8 @@ class _Handler(BaseHTTPRequestHandler):
     def log_message(self, *_: object) -> None:
         pass
 
-    def do_GET(self, body: bytes = b"") -> None:
-        self.send_response(200)
+    def do_GET(self, body: bytes = b"", status: int = 200) -> None:
+        self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
@@ -34,9 +53,13 @@ class _Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         """The call is the last line of the body, so an incomplete upload causes no work."""
         call = json.loads(self.rfile.read(int(self.headers["Content-Length"])).rpartition(b"\n")[2])
-        with _in_use:
-            done = work(call)
-        self.do_GET(json.dumps(done).encode())
+        try:
+            with _in_use:
+                done = work(call)
+        except SpoiledError:
+            self.do_GET(status=500)
+        else:
+            self.do_GET(json.dumps(done).encode())
 
     def do_PUT(self) -> None:
         size, expected = 0, int(self.headers["Content-Length"])
@@ -46,4 +69,5 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
+    load()
     ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), _Handler).serve_forever()

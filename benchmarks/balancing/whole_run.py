@@ -16,7 +16,9 @@ from typing import NoReturn
 from measure import processes
 from measure.follower import DeadlineError
 from peers.ours import program
+from peers.peer import UnavailableError
 
+from balancing import isolation
 from balancing.children import ChildError
 
 _MEMORY = Path("/dev/shm")  # noqa: S108 - what is made there is private
@@ -48,6 +50,22 @@ def run(measure: Callable[[Path], int], *, in_memory: bool = False) -> int:
             return INTERRUPTED
         finally:
             processes.kill_descendants(of=os.getpid())
+
+
+def run_isolated(measure: Callable[[Path], int], describe_peers: Callable[[], str]) -> int:
+    """Run a benchmark in namespaces that have only loopback. Before that, `describe_peers` may install them."""
+    if os.geteuid() != 0:
+        say("run this as root, so that it can have a network of its own")
+        return NOTHING_MEASURED
+    try:
+        if not isolation.is_isolated():
+            say(f"peers: {describe_peers()}")
+            isolation.restart_isolated()
+        isolation.set_up_loopback()
+        return run(measure, in_memory=True)
+    except UnavailableError as error:
+        say(f"a peer is missing: {error}")
+        return NOTHING_MEASURED
 
 
 def conditions() -> str:
