@@ -51,6 +51,7 @@ STEPS = {
     "request": st.tuples(*_CALLS, _CALLERS),
     "bad_request": st.tuples(*_CALLS, _CALLERS),
     "leave": st.tuples(*_CALLS, _CALLERS, st.sampled_from([0.03, 0.5])),
+    "retry": st.tuples(_NUMBERS, _NUMBERS, st.sampled_from(["first", ""])),
     "stream": st.tuples(*_CALLS, st.sampled_from([0, 1])),
     "cancel_stream": st.tuples(*_CALLS, st.sampled_from([0.03, 0.5])),
     "background": st.tuples(*_CALLS),
@@ -94,6 +95,7 @@ class Story:
         self.late_reports, self.replacements = Spans(), Spans()
         self.troubles = {each: Spans() for each in world.clients}
         """The client hangs or gets no connection, or yields after that."""
+        self.retries_until = 0.0
         self.delays = []
         """How late the message may be by which a call tells its age, and until when. It counts as so much younger."""
 
@@ -108,7 +110,7 @@ class Story:
 
     def is_quiet(self):
         world = self.world
-        calm_at = max(self.blind.end, *(each.end for each in self.troubles.values()))
+        calm_at = max(self.retries_until, self.blind.end, *(each.end for each in self.troubles.values()))
         return (
             world.now > calm_at
             and all(each.ends for each in world.calls)
@@ -136,6 +138,14 @@ class Story:
 
     def leave(self, *arguments):
         self.request(*arguments[:-1], cancel_s=arguments[-1])
+
+    def retry(self, client, service, caller):
+        """A caller gives one long call up three times. Without a name, it is a channel."""
+        data, options = str(self.world.now).encode(), {"kind": Request, "caller": caller} if caller else {}
+        for number in range(3):
+            send = partial(self.call, client, service, 1, 4, cancel_s=0.5, data=data, **options)
+            self.world.at(self.world.now + 0.7 * number, send)
+        self.retries_until = self.world.now + 2
 
     def stream(self, *arguments):
         self.call(*arguments[:-1], reads_s=arguments[-1])
@@ -245,7 +255,31 @@ class Story:
     def _list_waiting(self):
         now, gated = self.world.now, {call for _, call in self.world.gated}
         waiting = (each for each in self.world.calls if not each.starts and not each.ends and each not in gated)
+        waiting = (each for each in waiting if not self._may_be_held_back(each, now))
         return [] if self.blind.touch(now) else [each for each in waiting if not self.troubles[each.client].touch(now)]
+
+    def _may_be_held_back(self, call, at):
+        """A repeat waits for its abandoned try, and a caller for its abandoned calls, if it is not the only one."""
+        calls = [each for each in self.world.calls if each.service == call.service]
+        abandoned = [
+            each
+            for each in calls
+            if (each.is_cancelled or not _is_patient(each))
+            and any(began_at <= at <= began_at + each.work_s + LAPSE_S for began_at in each.starts)
+        ]
+        if call.tries.input and any(each.tries.input == call.tries.input for each in abandoned):
+            return True
+        is_alone = all(_get_caller(each) == _get_caller(call) for each in calls)
+        return not is_alone and _get_caller(call) in map(_get_caller, abandoned)
+
+    def check_repeats(self):
+        seen = [each for each in self.world.calls if each.tries.input and (self.world.has_sdk or each.caller)]
+        for first, repeat in permutations([each for each in seen if each.starts], 2):
+            times = first.began_at, repeat.starts[0]
+            excuses = self.blind, self.outages, self.late_reports, self.replacements, self.troubles[first.client]
+            if first.tries.input == repeat.tries.input and not any(each.touch(*times) for each in excuses):
+                is_beside = first.starts[0] < repeat.starts[0] < first.starts[0] + first.work_s
+                assert not is_beside or first.has_met_broken, f"{repeat} has run beside {first}"
 
     def _find_idle_limit_s(self, since):
         """A troubled client, a call that was given up, and an unread stream may each have a slot that seems used."""
@@ -282,7 +316,7 @@ class Story:
             is_apart = earlier.service != later.service and (known or self.outages.touch(at))
             # A caller that has found a member failing leaves it to others.
             is_left = _get_caller(earlier) != _get_caller(later) and _get_caller(earlier) in map(_get_caller, known)
-            if not (is_apart or is_left or self._may_yield(earlier.client, at)):
+            if not (is_apart or is_left or self._may_yield(earlier.client, at) or self._may_be_held_back(earlier, at)):
                 assert not self._goes_first(earlier, later), f"{later} has passed {earlier}"
 
     def _may_yield(self, client, at):
@@ -385,6 +419,7 @@ def judge(shape, steps):
         story.play(steps)
         story.check_capacity()
         story.check_order()
+        story.check_repeats()
         story.check_ends()
         story.check_counts()
         story.check_second_round()
