@@ -88,7 +88,8 @@ def filter_startable(
 
     A line can be very long, so the search ends at a hindrance that the later calls have, too.
     """
-    for call in line:
+    repeated = set[bytes]()
+    for call in (each for each in line if each.input not in repeated):
         hindrances = set[Hindrance]()
         for member in members:
             if (hindrance := hinder(call, member)) is None:
@@ -98,6 +99,8 @@ def filter_startable(
         else:
             if hindrances.isdisjoint(_OF_ONE_CALL):
                 return
+            if Hindrance.REPEAT in hindrances:
+                repeated.add(call.input)
 
 
 def choose_member(free: Sequence[Member], chance: Callable[[], float], *, packs: bool) -> Member:
