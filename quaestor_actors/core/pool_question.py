@@ -55,8 +55,11 @@ class PoolQuestion(TypedDict):
     """Each member that should run has failed its last starts."""
     is_stopped: NotRequired[bool]
     """All members are stopped or drained, so none comes by itself."""
-    crashed: NotRequired[tuple[tuple[str, float], ...]]
-    """Their processes have just crashed, or were ended because they hung. Each comes with the time of its end."""
+    crashed: NotRequired[tuple[tuple[str, float, bool], ...]]
+    """Their processes have just crashed, or were ended because they hung.
+
+    Each comes with the time of its end, and whether that was a signal that a person may have sent.
+    """
     forgives: NotRequired[bool]
     """An operator has started or restarted members, so no input or caller is held back any more."""
 

@@ -203,7 +203,10 @@ class MemberTry:
         if had_caller:
             return End.CANCELLED if is_slow else End.EXPIRED_RUNNING
         # If that happens again and again, the pool finds that the member is stuck.
-        return End.UNREAD if self.has_answered else End.EXPIRED_RUNNING
+        if not self.has_answered:
+            return End.EXPIRED_RUNNING
+        # A stream that has fallen silent may hang.
+        return End.CANCELLED if silence_s >= PACE_S and not self._is_listening else End.UNREAD
 
     async def _wind_down(self, seconds: float) -> None:
         left_s = self._began_at + self._limit_s - self._early_s / 2 - monotonic()

@@ -178,7 +178,9 @@ class Story:
     def check_bad_inputs(self):
         """Where calls share members, a third process may have to show which of them is the cause."""
         for calls in self.bad_inputs.values():
-            if not self.release and not self.outages.touch(calls[0].began_at, self.world.now):
+            # A server without load reports does not show what becomes of a call that a channel has given up.
+            is_seen = self.world.has_sdk or calls[0].caller or calls[0].effect
+            if is_seen and not self.release and not self.outages.touch(calls[0].began_at, self.world.now):
                 assert count_starts(calls) <= (2 if self.world.capacity == 1 else 3), calls
 
     def _has_met_bad_input(self, call):

@@ -170,8 +170,8 @@ class Supervisor:
         else:
             self.tell(process, facts.ProcessBecameIdle, detail="no request", is_observed=self.world.has_sdk)
 
-    def crash(self, process):
-        self._end(process, "killed by SIGSEGV")
+    def crash(self, process, signal="SIGSEGV"):
+        self._end(process, f"killed by {signal}")
 
     def _end(self, process, reason):
         if process.ended_at == math.inf:

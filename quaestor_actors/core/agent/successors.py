@@ -29,6 +29,7 @@ from quaestor_actors.core.member.state import (
     SpawnFailed,
     StartProbe,
     StopRequested,
+    to_member_id,
     to_successor_id,
 )
 from quaestor_actors.core.pool_question import Blame
@@ -219,6 +220,10 @@ def judge_calls(step: Transition, event: CallsCounted) -> None:
         trial.is_urgent = True
         for name in list(step.successors):
             _stop(step, name, "the previous process fails every call, and stops first")
+    if trial.is_urgent:
+        # The new version cannot do worse.
+        trial.is_in_doubt = False
+        return
     may_rest = bool(trial.last_good) and step.rules.min_members is not None
     poll = failing_calls.split_by_kind(event.poll)
     state.calls, failures = failing_calls.compare(
@@ -226,7 +231,9 @@ def judge_calls(step: Transition, event: CallsCounted) -> None:
     )
     growth, settle_s = Growth(len(trial.last_good or ()), len(trial.new)), step.rules.settle_time_s
     state.calls, slow = failing_calls.compare_paces(state.calls, poll, step.now, growth=growth, settle_s=settle_s)
-    failures, state.trial_remarks = slow | failures, (trial.change_number, tuple(state.calls.list_remarks()))
+    excused = (each for each in state.all_processes if each.blame is Blame.INPUT and trial.tries(each))
+    remarks = [f"{to_member_id(each.member_id)}: its death was put down to bad input: {each.cause}" for each in excused]
+    failures, state.trial_remarks = slow | failures, (trial.change_number, (*state.calls.list_remarks(), *remarks))
     for location, reason in failures.items():
         successor = step.successors.get(location.member)
         if successor is not None and successor.should_run and successor.incarnation == location.incarnation:

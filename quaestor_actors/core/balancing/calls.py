@@ -45,6 +45,8 @@ class Caller:
     freed_at: float = -math.inf
     """When it has last given a slot back."""
     answered_at: float = -math.inf
+    peak: tuple[int, float] = 0, -math.inf
+    """The most calls that it has lately had when one was answered, and that time."""
     durations: RecentDurations = field(default_factory=RecentDurations)
     used_s: float = 0.0
     """The work of its recent calls as of `used_at`. `waiting.py` lets it fade."""
@@ -235,6 +237,8 @@ class Slot:
     """Its caller has left before any answer."""
     is_cut: bool = False
     """Its connection has broken, and no supervisor has said why."""
+    is_overdue: bool = False
+    """It has run much longer than any call that was answered."""
     is_repeated: bool = False
     """A call with the same input has come after it was abandoned."""
     is_alone: bool = False
@@ -257,13 +261,23 @@ class Death:
     room: int
     """The slots that the pool lacks until `is_replaced`."""
     has_hung: bool
+    was_killed: bool
+    """By a signal that another process may have sent."""
     had_worked: bool
     """The process has answered calls like those that it held."""
     suspects: list[Slot]
     """The tries that it held, without those whose input has been answered."""
+    held: str = ""
+    """Names the calls that it held, for its supervisor."""
     ended_at: float | None = None
     """By the clock of its supervisor, which names it so."""
+    is_in_round: bool = False
+    """Processes with other calls, or none, were killed at about the same time."""
     is_replaced: bool = False
     is_explained: bool = False
-    """An input is known to be the cause."""
+    """Its input or its caller has ended processes of another release, too."""
     is_forgiven: bool = False
+
+    def has_only(self, digest: bytes) -> bool:
+        """Return whether no other input is suspected."""
+        return all(each.call.input == digest for each in self.suspects)

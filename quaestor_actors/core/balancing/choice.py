@@ -32,7 +32,7 @@ class Hindrance(StrEnum):
     UNREACHED = "its client gets no connection to the free member"
     SHARED = "its input may end a process, so it waits for an idle member"
     REPEAT = "an earlier call with the same input still runs, or has just lost its member"
-    LIMITED = "its caller's other calls have hung or crashed half of the members"
+    LIMITED = "its caller's calls crash members or run very long, so the free ones are kept for others"
     STALLED = "its client does not answer"
 
 

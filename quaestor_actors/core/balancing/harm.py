@@ -7,18 +7,24 @@ An *input* is the digest of a request. That of a stream is unknown, and empty.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
+from operator import attrgetter
 
 from quaestor_actors.core.balancing.call_result import End
 from quaestor_actors.core.balancing.calls import Call, Caller, Death, Slot
-from quaestor_actors.core.balancing.members import Member, Members
+from quaestor_actors.core.balancing.kinds import Kind
+from quaestor_actors.core.balancing.members import SLOW_EXIT_S, Member, Members
 from quaestor_actors.core.balancing.slot import HELD, SlotState
 from quaestor_actors.util.recently_used import RecentlyUsed
 
 MAX_DEATHS = 2
 """An input is refused when it has cost so many processes."""
-MAX_NEW_SUSPECTS = 4
-"""If so many inputs cost their first process without an answer between them, any input would."""
+MAX_NEW_SUSPECTS = 3
+"""If more inputs cost processes without an answer between them, any input may do that. The later are not refused."""
+ROUND_S = 2.0
+"""A person or a script kills all members within so long."""
+SERVED_S = 60.0
+"""For so long after an answer, its caller is protected from the others."""
 DEATH_NEWS_S = 1.0
 """Within so long after a connection has broken, a supervisor has usually told of a crash."""
 MAX_INPUTS, MAX_SUSPECTS, MAX_SERVED_CALLERS = 10_000, 1_000, 8
@@ -38,20 +44,24 @@ class Harm:
         self.has_news = False
         """A waiting call may have to be refused."""
         self._answered = RecentlyUsed[bytes, float](MAX_INPUTS)
+        self.answered_earlier: Collection[bytes] = ()
+        """The inputs that the previous release has answered."""
         self._releases: set[str] = set()
 
     def __bool__(self) -> bool:
         return bool(self.by_input or self.by_caller)
 
     def watch(self, slot: Slot) -> None:
-        """Hear that a try's caller has left, that its connection has broken, or that its process has died."""
+        """Hear that a try is abandoned, cut or overdue, or that its process has died."""
         if self.memory_s:
             of_input = [self.by_input.use(slot.call.input, list)] if slot.call.input else []
             for slots in *of_input, self.by_caller.use(slot.call.caller, list):
                 if slot not in slots:
                     slots.append(slot)
 
-    def record_death(self, member: Member, slots: Sequence[Slot], *, has_hung: bool, now: float) -> Death:
+    def record_death(
+        self, member: Member, slots: Sequence[Slot], *, has_hung: bool = False, was_killed: bool = False, now: float
+    ) -> Death:
         """`slots` are those whose calls may be the cause. An input that was answered a while ago is not."""
         suspects = [each for each in slots if now >= self.find_answer(each.call) + self.memory_s]
         death = Death(
@@ -59,39 +69,60 @@ class Harm:
             release=member.offer.release,
             room=member.offer.capacity,
             has_hung=has_hung,
+            was_killed=was_killed,
             had_worked=any(member.has_answered(each.call.telling_kind.name) for each in slots),
             suspects=suspects,
         )
         self.deaths, self.has_news = [*self.deaths[-MAX_SUSPECTS:], death], True
+        kills = [each for each in self.deaths if each.was_killed and now < each.at + ROUND_S]
+        if len({frozenset(one.call.input for one in each.suspects) for each in kills}) > 1:
+            for each in kills:
+                each.is_in_round = True
         for slot in slots:
-            if slot in suspects:
-                self._accuse(slot, death)
             slot.is_abandoned = slot.is_cut = False
+        for slot in suspects:
+            slot.death = death
+            self.watch(slot)
+            for first in self._list_new_suspects(slot.call.telling_kind)[MAX_NEW_SUSPECTS:]:
+                self._give_another_try(first)
         return death
 
-    def _accuse(self, slot: Slot, death: Death) -> None:
-        new = slot.call.telling_kind.new_suspects
-        if slot.call.input and not self.list_fatal(slot.call):
-            new.use(slot.call.input, lambda: None)
-        slot.death = death
-        self.watch(slot)
-        for each in new.keys() & self.by_input.keys() if len(new) >= MAX_NEW_SUSPECTS else ():
-            self.by_input[each] = [one for one in self.by_input[each] if one.death is not None][:1]
+    def _list_new_suspects(self, kind: Kind) -> list[Slot]:
+        """Return the first fatal try of each input that has ended a process alone, and none before a kind's answer."""
+        new = []
+        for key, slots in self.by_input.items():
+            fatal = list_deaths_in_turn(slots)
+            deaths = [each.death for each in fatal if each.death is not None]
+            is_new = deaths and kind in fatal[-1].call.kinds and deaths[0].at > kind.answered_at
+            if is_new and any(each.has_only(key) for each in deaths):
+                new.append(fatal[0])
+        return sorted(new, key=attrgetter("since"))
+
+    def _give_another_try(self, first: Slot) -> None:
+        self.by_input[first.call.input] = [first]
 
     def record_answer(self, slot: Slot, end: End, now: float) -> None:
         """An answer clears its input. An error of the caller shows nothing, because the work may not have begun."""
         call = slot.call
         if end is End.REJECTED or not self.memory_s:
             return
+        if self.deaths and self.deaths[-1].at > call.kinds[-1].answered_at:
+            # One such input is probably bad. Several may have met an outage, which is over now.
+            new = self._list_new_suspects(call.kinds[-1])
+            for each in new if len(new) > 1 else ():
+                self._give_another_try(each)
         for kind in call.kinds:
-            kind.new_suspects.clear()
+            kind.answered_at = now
         for each in self.by_input.get(call.input, ()):
             if each.death is not None:
                 each.death.suspects.remove(each)
                 each.death, self.has_news = None, True
         if end is End.ANSWERED:
-            call.caller.answered_at = now
-            self.served.use(call.caller, lambda: None)
+            caller, (most, most_at) = call.caller, call.caller.peak
+            caller.answered_at = now
+            if caller.calls + 1 >= most or now >= most_at + SERVED_S:
+                caller.peak = caller.calls + 1, now
+            self.served.use(caller, lambda: None)
             if call.input:
                 self._answered.use(call.input, float)
                 self._answered[call.input] = now
@@ -102,7 +133,7 @@ class Harm:
             death.is_replaced = True
         if releases := {each.offer.release for each in self.members.values() if each.is_offered}:
             if self._releases - releases:
-                self._answered.clear()
+                self.answered_earlier, self._answered = self._answered, RecentlyUsed(MAX_INPUTS)
             for death in self.deaths:
                 death.is_forgiven |= death.release not in releases
             self._releases = releases
@@ -120,7 +151,7 @@ class Harm:
         def matters(slot: Slot) -> bool:
             if slot.death is not None:
                 return slot.death.at > since or slot.call.input in running
-            return self.still_runs(slot) or self.awaits_news(slot, now)
+            return self.still_runs(slot) or self.awaits_news(slot, now) or (slot.is_overdue and slot.state in HELD)
 
         for table in self.by_input, self.by_caller:
             for key, slots in list(table.items()):
@@ -150,7 +181,9 @@ class Harm:
         return self.still_runs(slot) and (slot.state in HELD or self.members.find(slot.address).has_reports)
 
     def awaits_news(self, slot: Slot, now: float) -> bool:
-        return slot.is_cut and now < slot.left_at + DEATH_NEWS_S
+        if not slot.is_cut or (member := self.members.get(slot.address)) is None:
+            return False
+        return now < slot.left_at + (DEATH_NEWS_S if member.is_offered else SLOW_EXIT_S)
 
 
 def list_deaths_in_turn(slots: Iterable[Slot]) -> list[Slot]:
@@ -159,5 +192,5 @@ def list_deaths_in_turn(slots: Iterable[Slot]) -> list[Slot]:
     for slot in sorted(slots, key=lambda each: each.since):
         if slot.death is not None and not slot.death.is_forgiven and slot.since >= last_at:
             found.append(slot)
-            last_at = slot.death.at
+            last_at = slot.death.at + ROUND_S * slot.death.is_in_round
     return found

@@ -30,7 +30,7 @@ WITNESS_S = 10.0
 CHEAP = 0.1
 """An answer that takes this part of the time that a failing caller's calls used to take says nothing about those."""
 RECENT_CALLS = 20
-MAX_RELEASES, MAX_SUSPECTS = 8, 100
+MAX_RELEASES = 8
 
 _ID = re.compile(r"(?<=/)(\d+(?![^/])|([^/\d]*\d){4}[^/]*)")
 """A part of a path that is a number, or has four digits."""
@@ -101,8 +101,7 @@ class Kind:
     """The recent calls of the last member that has left, and had some."""
     releases: RecentlyUsed[str, None] = field(default_factory=lambda: RecentlyUsed(MAX_RELEASES))
     """Those that have answered it."""
-    new_suspects: RecentlyUsed[bytes, None] = field(default_factory=lambda: RecentlyUsed(MAX_SUSPECTS))
-    """The inputs that have cost their first process since its last answer."""
+    answered_at: float = -math.inf
     _standings: RecentlyUsed[Hashable, _Standing] = field(default_factory=lambda: RecentlyUsed(MAX_CALLERS))
 
     def get_figures(self, address: str) -> Figures:

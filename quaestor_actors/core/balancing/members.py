@@ -29,6 +29,8 @@ MAX_UNSEEN = 8
 """The given-up slots that are kept at a member without load reports: the first, and the latest."""
 CRASH_SPAN_S = 0.2
 """Within so long, the pool has heard of all connections that one crash has broken."""
+SLOW_EXIT_S = 15.0
+"""A member may end so long after its connections have broken, as a script around the server does."""
 LOADING_S = 10.0
 """For so long after it has said that it loads, a member is taken to do so."""
 
@@ -311,7 +313,8 @@ class Members(dict[str, Member]):
             self._resize(member)
         for member in self.values():
             if member.is_offered and member.address not in offers:
-                member.is_offered, member.slots, member.kept_until = False, 0, now + KEEP_S
+                keep_s = SLOW_EXIT_S if any(each.is_cut for each in (*member.failed, *member.given_up)) else KEEP_S
+                member.is_offered, member.slots, member.kept_until = False, 0, now + keep_s
         return new
 
     def close(self, addresses: Collection[str], *, shared: Collection[str]) -> None:

@@ -7,15 +7,14 @@ from collections.abc import Iterator
 
 from quaestor_actors.core.balancing.calls import Call, Caller, Slot
 from quaestor_actors.core.balancing.choice import Hindrance
-from quaestor_actors.core.balancing.harm import MAX_DEATHS, Harm, list_deaths_in_turn
+from quaestor_actors.core.balancing.harm import MAX_DEATHS, SERVED_S, Harm, list_deaths_in_turn
 from quaestor_actors.core.balancing.members import Member
+from quaestor_actors.core.balancing.slot import HELD
 from quaestor_actors.core.balancing.stuck_calls import name_calls
 from quaestor_actors.core.duration import format_duration
 
-SERVED_S = 60.0
-"""For so long after an answer, its caller is protected from the others."""
 LONE_PAUSE_S = 60.0
-"""A pool with one slot has no half. A caller that keeps ending its member waits so long after each time."""
+"""A pool with one slot can reserve none. A caller that keeps ending its member waits so long after each time."""
 LASTING_S = 10.0
 """An abandoned try is reported when it has run for so long."""
 
@@ -28,7 +27,7 @@ def find_refusal(harm: Harm, call: Call, now: float) -> str:
     fatal = harm.list_fatal(call)
     if len(fatal) < MAX_DEATHS or (death := fatal[-1].death) is None or now >= death.at + harm.memory_s:
         return ""
-    if any(each.call.input != call.input for each in death.suspects):
+    if not death.has_only(call.input):
         return ""
     left = format_duration(math.ceil(death.at + harm.memory_s - now), in_sentence=True)
     return f"this request {_describe_deaths(fatal)}, so it is refused for another {left}"
@@ -44,19 +43,21 @@ def is_repeat(harm: Harm, call: Call, now: float) -> bool:
     if (slots := harm.by_input.get(call.input)) is None:
         return False
     answered_at = harm.find_answer(call)
-    abandoned = sum(harm.takes_room(each) and each.since > answered_at for each in slots)
+    abandoned = [each.since for each in slots if harm.takes_room(each) and each.since > answered_at]
+    if answered_at > -math.inf and (len(abandoned) <= 1 or call.kinds[-1].answered_at < max(abandoned)):
+        # All calls may have this input. It is the cause only if it keeps hanging while others are answered.
+        abandoned = []
     if now < answered_at + harm.memory_s:
-        # All calls may have this input. One of them that hangs must not hold up the others.
-        return abandoned > 1
+        return bool(abandoned)
     deaths, cuts = len(harm.list_fatal(call)), sum(harm.awaits_news(each, now) for each in slots)
     is_running = deaths and any(each.call.input == call.input for one in harm.members.values() for each in one.held)
     return bool(abandoned or is_running or (cuts and cuts + deaths >= MAX_DEATHS))
 
 
-def find_member_hindrance(harm: Harm, call: Call, member: Member, now: float) -> Hindrance | None:
+def find_member_hindrance(harm: Harm, call: Call, member: Member) -> Hindrance | None:
     if any(each.is_alone for each in member.held):
         return Hindrance.FULL
-    if (slots := harm.by_input.get(call.input)) is None or now < harm.find_answer(call) + harm.memory_s:
+    if (slots := harm.by_input.get(call.input)) is None or harm.find_answer(call) > -math.inf:
         return None
     # Where nothing shows the end of an abandoned try, its repeat could hang one member after the other.
     if any(harm.still_runs(each) and each.address != member.address for each in slots):
@@ -69,9 +70,27 @@ def find_member_hindrance(harm: Harm, call: Call, member: Member, now: float) ->
 
 def is_limited(harm: Harm, call: Call, now: float) -> bool:
     """Return whether a call must leave the remaining slots to callers whose calls succeed."""
-    if call.caller not in harm.by_caller or not _has_cost_half(harm, call.caller, now, call=call):
+    if (caller := call.caller) not in harm.by_caller:
         return False
-    return _has_victims(harm, call.caller, now)
+    harmful = _list_harmful(harm, caller, now)
+    overdue = [each for each in harm.by_caller[caller] if each.is_overdue and each.state in HELD and not each.death]
+    inputs = {_identify(each.call) for each in harmful}
+    # A caller that was answered before may have had bad luck once. The retry of that one input is no further risk.
+    is_unproven = caller.answered_at == -math.inf and inputs and _identify(call) not in inputs
+    if len(inputs.union(_identify(each.call) for each in overdue)) <= 1 and not is_unproven:
+        return False
+    if not (needed := _count_needed(harm, caller, now)):
+        return False
+    lost = {each for each in harm.deaths if not each.is_replaced and now < each.at + harm.memory_s}
+    living = sum(each.slots for each in harm.members.values() if each.death not in lost)
+    total = living + sum(each.room for each in lost) + harm.resting_room
+    deaths = {each.death for each in harm.by_caller[caller] if each.death and not each.death.is_forgiven}
+    if total <= 1 and keeps_harming(harm, caller, now):
+        return any(now < each.at + LONE_PAUSE_S for each in deaths)
+    given_up = sum(each.death is None and each.state not in HELD for each in harmful)
+    cuts = sum(harm.awaits_news(each, now) for each in harm.by_caller[caller])
+    cost = caller.held + given_up + cuts + sum(each.room for each in deaths & lost)
+    return cost >= max(1, total - min(needed, total // 2))
 
 
 def keeps_harming(harm: Harm, caller: Caller, now: float) -> bool:
@@ -80,28 +99,18 @@ def keeps_harming(harm: Harm, caller: Caller, now: float) -> bool:
     return len({_identify(each.call) for each in harmful if each.since >= caller.answered_at}) > 1
 
 
-def _has_victims(harm: Harm, caller: Caller, now: float) -> bool:
+def is_harmful(harm: Harm, caller: Caller, now: float) -> bool:
+    """Return whether different inputs of a caller have done harm, while the calls of another one succeed."""
+    return (
+        len({_identify(each.call) for each in _list_harmful(harm, caller, now)}) > 1
+        and _count_needed(harm, caller, now) > 0
+    )
+
+
+def _count_needed(harm: Harm, caller: Caller, now: float) -> int:
+    """Return the slots that the other callers have lately used at once, of those whose calls succeed."""
     others = (each for each in harm.served if each is not caller and now < each.answered_at + SERVED_S)
-    return not all(_has_cost_half(harm, each, now) for each in others)
-
-
-def _has_cost_half(harm: Harm, caller: Caller, now: float, *, call: Call | None = None) -> bool:
-    """Half of the pool's slots, with those of the members that rest, or load after a death."""
-    harmful = _list_harmful(harm, caller, now)
-    inputs = {_identify(each.call) for each in harmful}
-    # A caller that was answered before may have had bad luck once. The retry of that one input is no further risk.
-    if len(inputs) <= 1 and (caller.answered_at > -math.inf or not inputs or not call or _identify(call) in inputs):
-        return False
-    deaths = {each.death for each in harm.by_caller[caller] if each.death and not each.death.is_forgiven}
-    lost = {each for each in harm.deaths if not each.is_replaced and now < each.at + harm.memory_s}
-    total = sum(each.slots for each in harm.members.values()) + sum(each.room for each in lost) + harm.resting_room
-    cost = sum(each.room for each in deaths & lost)
-    abandoned = [each for each in harmful if each.death is None]
-    if not keeps_harming(harm, caller, now):
-        return 2 * (cost + len(abandoned)) >= max(1, total)
-    if total <= 1:
-        return any(now < each.at + LONE_PAUSE_S for each in deaths)
-    return 2 * (cost + caller.held + sum(each.left_at < math.inf for each in abandoned) + 1) > total
+    return sum(each.peak[0] for each in others if not keeps_harming(harm, each, now))
 
 
 def _list_harmful(harm: Harm, caller: Caller, now: float) -> list[Slot]:
@@ -133,9 +142,13 @@ def describe(harm: Harm, now: float) -> tuple[float, str] | None:
 def _iter_reports(harm: Harm, now: float) -> Iterator[tuple[float, str]]:
     for caller in reversed(harm.by_caller):
         harmful = [each for each in _list_harmful(harm, caller, now) if each.death or now >= each.since + LASTING_S]
-        if len({_identify(each.call) for each in harmful}) > 1 and is_harmful(harm, caller, now):
-            reason = f"different requests keep crashing or hanging members, the last one {name_calls(harmful[-1:])}"
-            yield _find_start(harmful), f"{reason}; their caller gets at most half of the slots"
+        if len(inputs := {_identify(each.call) for each in harmful}) <= 1:
+            continue
+        if _count_needed(harm, caller, now):
+            reason = (
+                f"{len(inputs)} different requests have crashed or hung members, the last {name_calls(harmful[-1:])}"
+            )
+            yield _find_start(harmful), f"{reason}; their caller must leave slots to the others"
     for slots in reversed(harm.by_input.values()):
         if slots and find_refusal(harm, slots[0].call, now):
             fatal, period = list_deaths_in_turn(slots), f"badInputSeconds ({harm.memory_s:g} s)"
@@ -143,11 +156,6 @@ def _iter_reports(harm: Harm, now: float) -> Iterator[tuple[float, str]]:
         repeated = (each for each in slots if each.is_repeated and harm.takes_room(each))
         for slot in (each for each in repeated if now >= each.since + LASTING_S):
             yield slot.since, f"{name_calls([slot])} still runs after its caller has left; its repeats wait"
-
-
-def is_harmful(harm: Harm, caller: Caller, now: float) -> bool:
-    """Return whether a caller keeps doing harm, while the calls of another one succeed."""
-    return (keeps_harming(harm, caller, now) or _has_cost_half(harm, caller, now)) and _has_victims(harm, caller, now)
 
 
 def _find_start(slots: list[Slot]) -> float:

@@ -9,14 +9,18 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, field
 
-MIN_INPUTS = 5
+MIN_INPUTS, MIN_INPUTS_IF_EJECTED = 5, 3
 """Different ones, unless they were answered before. Otherwise one bad input and its retries would be enough."""
 LASTING_S = 5.0
+LONE_S = 20.0
+"""No other member can show whether an input is bad. So after this long, its retries count, too."""
 MAX_CHANCE = 0.001
 """Of so many failures in a row, at the rate at which the process has failed before."""
 ASSUMED_FAILURES = 0.1
-AGAIN_S, AGAIN_ANSWERS = 600.0, 5
-"""Within so long after a member was spoiled, its next process must have given so many answers to count as healed."""
+AGAIN_S = 600.0
+"""Within so long after a member was spoiled, one answer of its next process does not show that this has helped."""
+AGAIN_ANSWERS, AGAIN_FIRST_ANSWERS = 5, 2
+"""That takes so many, or so many before any failure."""
 
 
 @dataclass(slots=True)
@@ -43,9 +47,13 @@ class Streak:
         if len(self.inputs) < MIN_INPUTS:
             self.inputs.add(key)
 
-    def is_spoiled(self, *, is_ejected: bool, spoiled_at: float, now: float) -> bool:
+    def is_spoiled(self, *, is_ejected: bool, is_alone: bool, spoiled_at: float, now: float) -> bool:
         """An ejected member gets hardly any calls, so its failures need not go on."""
-        has_worked = self.answers >= (AGAIN_ANSWERS if now < spoiled_at + AGAIN_S else 1)
-        lasts = (now if is_ejected else self.failed_at) >= self.began_at + LASTING_S
+        again_answers = AGAIN_ANSWERS if self.earlier_failures else AGAIN_FIRST_ANSWERS
+        if self.answers < (again_answers if now < spoiled_at + AGAIN_S else 1):
+            return False
+        lasted_s = (now if is_ejected else self.failed_at) - self.began_at
+        inputs = self.failures if is_alone and lasted_s >= LONE_S else len(self.inputs)
+        has_enough = inputs >= (MIN_INPUTS_IF_EJECTED if is_ejected else MIN_INPUTS)
         rate = (self.earlier_failures + ASSUMED_FAILURES) / (self.earlier_failures + self.answers + 1)
-        return has_worked and lasts and len(self.inputs) >= MIN_INPUTS and rate**self.failures <= MAX_CHANCE
+        return has_enough and lasted_s >= LASTING_S and rate**self.failures <= MAX_CHANCE

@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from quaestor_actors.core.balancing.calls import Slot
-from quaestor_actors.core.balancing.members import CRASH_SPAN_S, Member
+from quaestor_actors.core.balancing.members import CRASH_SPAN_S, SLOW_EXIT_S, Member
 from quaestor_actors.core.balancing.slot import HELD, SlotState
 from quaestor_actors.core.balancing.timing import TICK_S
 from quaestor_actors.util.printable import make_printable
@@ -77,8 +77,9 @@ def _list_begun(member: Member) -> list[Slot]:
 def list_crashed(member: Member, now: float) -> list[Slot]:
     """Return the slots that a member had when its process ended, a moment ago."""
     # A call that has since run for a while shows that the process has outlived a failure.
-    alive_at = max([now - CRASH_NEWS_S, *(each.since for each in member.held if now > each.since + 2 * TICK_S)])
-    failed = [each for each in member.failed if each.left_at > alive_at]
+    alive_at = max((each.since for each in member.held if now > each.since + 2 * TICK_S), default=-math.inf)
+    recent = (each for each in member.failed if now < each.left_at + (SLOW_EXIT_S if each.is_cut else CRASH_NEWS_S))
+    failed = [each for each in recent if each.left_at > alive_at]
     return [*(member.given_up if member.has_reports else _list_unanswered(member)), *failed, *member.held]
 
 

@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 
 from quaestor_actors.core.balancing import stuck_calls
 from quaestor_actors.core.balancing.blame import judge_death
 from quaestor_actors.core.balancing.call_result import End
-from quaestor_actors.core.balancing.calls import Slot
+from quaestor_actors.core.balancing.calls import Death
 from quaestor_actors.core.balancing.effects import Overrun, PollLoad
 from quaestor_actors.core.balancing.members import KEEP_S, Member
 from quaestor_actors.core.balancing.pool import Orders, Pool
@@ -65,13 +66,13 @@ class Supervisors:
         serving, closed = self._list_known(question["serving"]), self._list_known(question["closed"])
         if question.get("forgives"):
             self._pool.harm.forgive()
-        ends = {address: at for address, at in question.get("crashed", ()) if address in self._pool.members}
-        crashed = self._list_known(ends)
         verdicts = {each.address: self._check_calls(each, limit_s, now) for each in serving} if limit_s else {}
         slots = {each.address: self._check_closed(each, limit_s, now) for each in closed}
-        held = {each.address: stuck_calls.list_crashed(each, now) for each in crashed if _is_news(each, ends, now)}
-        blames = {each.address: self._judge_crash(each, ends, held, question, now) for each in crashed}
-        held |= {address: list(each.slots) for address, each in verdicts.items()}
+        crashes = (each for each in question.get("crashed", ()) if each[0] in self._pool.members)
+        deaths = {each[0]: self._record_crash(*each, now=now) for each in crashes}
+        judge = partial(judge_death, self._pool.harm, is_on_trial=question["is_on_trial"], now=now)
+        held = {address: each.held for address, each in deaths.items()}
+        held |= {address: stuck_calls.name_calls(each.slots) for address, each in verdicts.items()}
         return PoolAnswer(
             wanted=wanted,
             idle_s={each.address: 0.0 if each.taken else now - each.used_at for each in serving},
@@ -81,8 +82,8 @@ class Supervisors:
             given_up=tuple(address for address, each in slots.items() if each is Slots.GIVEN_UP),
             stuck=tuple(address for address, each in slots.items() if each is Slots.STUCK),
             answered_s={each.address: now - each.answered_at for each in serving},
-            held={address: stuck_calls.name_calls(each) for address, each in held.items() if each},
-            blames=blames,
+            held={address: each for address, each in held.items() if each},
+            blames={address: judge(each).value for address, each in deaths.items()},
             spoiled={each.address: self._spoiled[each.address] for each in serving if each.address in self._spoiled},
         )
 
@@ -100,31 +101,29 @@ class Supervisors:
 
     def _find_spoiled(self, now: float) -> bool:
         self._checked_at, before, self._spoiled = now, self._spoiled, {}
-        for member in (each for each in self._pool.members.values() if each.is_offered):
+        offered = [each for each in self._pool.members.values() if each.is_offered]
+        for member in offered:
             key, is_ejected = (member.offer.name, member.host), member.offer.share < 1
             # Its own finding does not count against a process.
             last_at = -math.inf if member.address in before else self._spoiled_at.get(key, -math.inf)
             for kind, each in member.streaks.items():
-                if each.is_spoiled(is_ejected=is_ejected, spoiled_at=last_at, now=now):
+                if each.is_spoiled(is_ejected=is_ejected, is_alone=len(offered) == 1, spoiled_at=last_at, now=now):
                     self._spoiled[member.address] = f"it has failed its last {each.failures} calls of {kind}"
                     self._spoiled_at.pop(key, None)
                     self._spoiled_at.use(key, lambda: now)
         return bool(self._spoiled)
 
-    def _judge_crash(
-        self,
-        member: Member,
-        ends: Mapping[str, float],
-        held: Mapping[str, list[Slot]],
-        question: PoolQuestion,
-        now: float,
-    ) -> int:
-        harm, death = self._pool.harm, member.death
-        if death is None or member.address in held:
-            suspects = stuck_calls.select_suspects(held[member.address], now)
-            death = member.death = harm.record_death(member, suspects, has_hung=False, now=now)
-        death.ended_at, member.kept_until = ends[member.address], now + KEEP_S
-        return judge_death(harm, death, is_on_trial=question["is_on_trial"], now=now).value
+    def _record_crash(self, address: str, ended_at: float, was_killed: bool, *, now: float) -> Death:  # noqa: FBT001 - as in the question
+        member = self._pool.members[address]
+        death = member.death
+        # A supervisor may ask again. And the death by an overrun is known while its process still retires.
+        if death is None or (now >= member.kept_until if death.ended_at is None else death.ended_at != ended_at):
+            slots = stuck_calls.list_crashed(member, now)
+            suspects = stuck_calls.select_suspects(slots, now)
+            death = member.death = self._pool.harm.record_death(member, suspects, was_killed=was_killed, now=now)
+            death.held = stuck_calls.name_calls(slots)
+        death.ended_at, member.kept_until = ended_at, now + KEEP_S
+        return death
 
     def _refuse_hopeless(self, now: float) -> None:
         pool, questions = self._pool, [each.question for each in self._supplies.values()]
@@ -226,10 +225,3 @@ class Supervisors:
             starts[min(able, key=rank)] += 1
             lacking -= self._capacity
         return starts
-
-
-def _is_news(member: Member, ends: Mapping[str, float], now: float) -> bool:
-    """A supervisor may ask again about a death. And that of an overrun is known while its process still retires."""
-    if (death := member.death) is not None and death.ended_at is None:
-        return now >= member.kept_until
-    return death is None or death.ended_at != ends[member.address]

@@ -303,10 +303,9 @@ class _Transition:
             member.crashed_port = None
         if blame is Blame.INPUT:
             member.crashed_at = None
-        if blame in {Blame.CALL, Blame.INPUT}:
             self.clear_failures()
-            if member.state is MemberState.BACKING_OFF:
-                self.enter(MemberState.PENDING, f"{member.cause}; restarted")
+        if blame in {Blame.CALL, Blame.INPUT} and member.state is MemberState.BACKING_OFF:
+            self.enter(MemberState.PENDING, f"{member.cause}; restarted")
 
     def stay_down(self, reason: str, *, is_normal: bool) -> None:
         member, restart = self.member, self.rules.restart
@@ -630,8 +629,8 @@ class _Transition:
         if self.member.foreign:
             self.end(f"{reason}; {_NOT_OURS}")
         else:
-            hangs = self.member.is_stuck or self.member.health in {Health.TIMEOUT, Health.BUSY}
-            self.member.blame = Blame.OPEN if hangs and self.rules.has_queue else Blame.MEMBER
+            is_silent = self.member.is_stuck or self.member.health is not Health.NOT_SERVING
+            self.member.blame = Blame.OPEN if is_silent and self.rules.has_queue else Blame.MEMBER
             self.take_down(reason)
 
     def on_overrun(self, reason: str) -> None:

@@ -259,7 +259,8 @@ def _advise_service(cause: Cause, reason: str, agent: str) -> str:
     failed = f"`{format_advised_command('calls', '--result', 'failed')}`"
     if cause is Cause.BAD_INPUT and " (id " in reason:
         call = f"`{_advise_call(reason)}` shows the request, and {logs} may have the error"
-        return f"correct what that caller sends; {call}. To let it try again, run {start}"
+        again = f"{start} lets it try again, and {restart} also ends calls that hang"
+        return f"correct what that caller sends; {call}; {again}"
     return {
         Cause.NO_MEMBER: f"mend the problems of its members, if they have any; {start} starts stopped ones",
         Cause.STALLED: f"if stuck calls hold its slots, {restart} ends them; otherwise it needs more members",

@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 from support.agent_story import by_name
-from support.pool_story import LOAD_S, MAX_CALL_S, STUCK_S, await_verdict, codes, count_starts, repeat, story
+from support.pool_story import LOAD_S, STUCK_S, await_verdict, codes, count_starts, repeat, story
 from support.simple_pool import POLL, World
 
 from quaestor_actors.core.agent.state import AgentSpecChanged
@@ -42,7 +42,7 @@ def kill_during(pool, data, count=1):
     while not all(each.starts for each in calls):
         pool.world.run(0.1)
     for process in [each for each in pool.world.alive if each.running]:
-        pool.supervisor.crash(process)
+        pool.supervisor.crash(process, "SIGKILL")
     pool.world.run(0.1)
 
 
@@ -90,6 +90,31 @@ def test__repeats_that_wait_together__are_tried_one_at_a_time():
         assert codes(repeats) == ["UNAVAILABLE", REFUSED, REFUSED]
 
 
+def test__bad_input_among_long_calls_at_the_same_members__costs_three_processes():
+    with story(2, capacity=4, has_sdk=False) as pool:
+        for number in range(6):
+            repeat(pool, f"shop {number}", every_s=5.5, work_s=5)
+        pool.world.run(1)
+        bad = pool.retry_crash(0, is_request=True, tries=20)
+        pool.world.run(32)
+        assert (count_starts(bad), codes(bad)[-1]) == (3, REFUSED)
+
+
+def test__member_that_ends_a_while_after_its_server__is_a_death_all_the_same():
+    with story(4, has_sdk=False) as pool:
+        crash = pool.supervisor.crash
+
+        def crash_slowly(process):
+            process.kill()
+            process.present.clear()
+            pool.world.members.remove(process)
+            pool.world.deregister(process)
+            pool.world.at(pool.world.now + 5, crash, process)
+
+        pool.supervisor.crash = crash_slowly
+        assert [send(pool, b"bad", effect="crash") for _ in range(3)] == ["UNAVAILABLE", "UNAVAILABLE", REFUSED]
+
+
 def test__refusal__ends_with_its_time__and_a_further_try_costs_one_process():
     with story(2) as pool:
         convict(pool)
@@ -116,6 +141,26 @@ def test__one_kill__refuses_nothing(count):
     with story(3) as pool:
         kill_during(pool, b"same", count)
         assert send(pool, b"same") == "OK"
+
+
+@pytest.mark.parametrize("calls", [1, 2])
+def test__members_that_are_killed_one_after_the_other__refuse_no_call_that_was_repeated_meanwhile(calls):
+    with story(4) as pool:
+        inputs = [b"%d" % number for number in range(calls)]
+        first = [each for data in inputs for each in pool.call(0, 1, 5, data=data)]
+        for _ in range(4):
+            pool.world.run(0.2)
+            pool.supervisor.crash(max(pool.world.members, key=lambda each: len(each.running)), "SIGKILL")
+        pool.finish()
+        assert (count_starts(first), {send(pool, data) for data in inputs}) == (2 * calls, {"OK"})
+
+
+def test__few_inputs_of_an_outage__get_another_try_after_the_next_answer_of_their_kind():
+    with story(3) as pool:
+        repeat(pool, "monitor", every_s=0.5, work_s=0, method=POLL)
+        outage = [send(pool, data, effect="crash") for data in (b"one", b"two") for _ in range(3)]
+        assert (outage.count(REFUSED), send(pool, b"one")) == (2, REFUSED)
+        assert [send(pool, data) for data in (b"new", b"one", b"two")] == ["OK"] * 3
 
 
 def test__input_that_was_answered__is_not_refused_after_any_number_of_kills():
@@ -149,12 +194,12 @@ def test__release_that_crashes_on_everything__refuses_no_input_for_long__and_bac
         pool.world.run(10)
         inputs = [b"input %d" % number for number in range(5)]
         assert [send(pool, data) for data in inputs for _ in range(3)][-6:] == ["UNAVAILABLE"] * 6
-        assert (describe(pool).harm, any("in a row" in each for each in pool.supervisor.reasons)) == (None, True)
+        assert any("in a row" in each for each in pool.supervisor.reasons)
         # The cause passes without a deploy.
         pool.world.crashing_releases.clear()
         for process in pool.world.alive:
             process.crashes_at_work = False
-        assert {send(pool, data) for data in inputs} == {"OK"}
+        assert {send(pool, data) for data in reversed(inputs)} == {"OK"}
 
 
 # Abandoned work
@@ -178,31 +223,64 @@ def test__repeat_that_waits__wakes_no_member():
         assert len(pool.world.processes) == 1
 
 
-def test__calls_that_all_have_one_input__get_every_slot__also_beside_one_that_hangs():
+def test__calls_that_all_have_one_input__get_every_slot__also_beside_some_that_hang():
     with story(4, max_call_s=None) as pool:
         first = pool.request(0, 4, 1, "shop", data=b"same")
         pool.world.run(1.1)
-        pool.retry_hang(0, is_request=True, caller="shop", data=b"same", tries=1)
+        pool.retry_hang(0, is_request=True, caller="shop", data=b"same", tries=2)
+        pool.world.run(3)
+        later = pool.request(0, 2, 1, "shop", data=b"same")
         pool.world.run(1.1)
-        later = pool.request(0, 3, 1, "shop", data=b"same")
-        pool.world.run(1.1)
-        assert codes(first + later) == ["OK"] * 7
+        assert codes(first + later) == ["OK"] * 6
+
+
+def test__input_that_was_answered__and_now_hangs_beside_others__takes_two_members():
+    with story(4, max_call_s=None) as pool:
+        send(pool, b"same")
+        keep_calling(pool, 20)
+        pool.retry_hang(0, is_request=True, caller="shop", data=b"same")
+        pool.world.run(21)
+        assert sum(bool(each.running) for each in pool.world.alive) == 2
+
+
+def test__caller_with_two_hanging_calls__leaves_a_monitor_one_slot__and_gets_the_other():
+    with story(4, max_call_s=None) as pool:
+        repeat(pool, "monitor", every_s=1, work_s=0, method=POLL)
+        for _ in range(2):
+            pool.retry_hang(0, is_request=True, caller="shop", tries=1)
+        pool.world.run(2.5)
+        calls = pool.request(0, 2, 1, "shop")
+        pool.world.run(0.2)
+        assert count_starts(calls) == 1
 
 
 @WAYS
 @pytest.mark.parametrize("fault", ["retry_crash", "retry_hang"])
 @pytest.mark.parametrize("count", [2, 4])
-def test__different_bad_inputs_of_one_caller__leave_half_of_the_members(has_sdk, is_request, fault, count):
+def test__different_bad_inputs_of_one_caller__leave_the_members_that_others_need(has_sdk, is_request, fault, count):
     with story(count, has_sdk=has_sdk, max_call_s=30) as pool:
-        good, free = keep_calling(pool, 60), []
+        good, free = keep_calling(pool, 60, every_s=0.15 if count > 2 else 0.3), []
         pool.world.run(2)
         for _ in range(45):
             getattr(pool, fault)(1, is_request, tries=1)
             pool.world.run(1.2)
             free.append(sum(all(one.call in good for one in each.running) for each in pool.world.members))
-        assert "different requests keep crashing or hanging members" in describe(pool).harm[1]
+        assert "different requests have crashed or hung members" in describe(pool).harm[1]
         pool.world.run(10)
         assert (set(codes(good)), min(free[2:]) >= count / 2) == ({"OK"}, True)
+
+
+def test__patient_caller_with_good_and_hanging_inputs__leaves_another_its_member__also_before_any_overrun():
+    with story(4, has_sdk=False) as pool:
+        other = keep_calling(pool, 30, caller="other")
+        keep_calling(pool, 30)
+        pool.world.run(2)
+        for _ in range(20):
+            pool.request(0, 1, STUCK_S, "shop")
+            pool.world.run(1.2)
+        assert "from shop" in describe(pool).harm[1]
+        pool.world.run(5)
+        assert max(each.starts[0] - each.began_at for each in other) < 0.3
 
 
 def test__caller_that_has_done_harm__gets_every_slot_while_it_is_alone():
@@ -235,6 +313,7 @@ def test__bad_inputs_among_good_ones__cause_no_backoff():
             began_at = pool.world.now
             assert [send(pool, b"good"), send(pool, b"%d" % number, effect="crash")] == ["OK", "UNAVAILABLE"]
             assert pool.world.now - began_at < LOAD_S + 1
+        assert pool.supervisor.state.members["W/1"].failures == 5, "nothing has shown whose fault that is"
 
 
 @pytest.mark.parametrize("fault", ["retry_crash", "retry_hang"])
@@ -251,14 +330,27 @@ def test__retried_bad_input__fails_no_good_release(fault, count, max_surge, begi
 
 @pytest.mark.parametrize("effect", ["crash", ""], ids=["crash", "hang"])
 @pytest.mark.parametrize(("inputs", "has_failed"), [(1, False), (2, True)])
-def test__new_process_that_has_answered__may_die_of_one_new_input(effect, inputs, has_failed):
+@pytest.mark.parametrize("tries", [1, 3])
+def test__new_process_that_has_answered__may_die_of_one_new_input(effect, inputs, has_failed, tries):
     with story(1, max_surge=0, settle_time_s=20) as pool:
         pool.try_release()
         pool.world.run(LOAD_S + 1)
         for number in range(inputs):
             send(pool, b"good")
-            send(pool, b"%d" % number, effect=effect, work_s=0.01 if effect else STUCK_S)
+            for _ in range(tries):
+                send(pool, b"%d" % number, effect=effect, work_s=0.01 if effect else STUCK_S)
         assert bool(await_verdict(pool)) == has_failed
+        assert has_failed or "put down to bad input" in pool.supervisor.state.trial_remarks[1][-1]
+
+
+def test__new_process_that_dies_of_what_the_old_release_has_answered__fails_the_change():
+    with story(1, max_surge=0, settle_time_s=20) as pool:
+        send(pool, b"same")
+        pool.try_release()
+        pool.world.run(LOAD_S + 1)
+        send(pool, b"good")
+        send(pool, b"same", effect="crash")
+        assert "killed by SIGSEGV" in await_verdict(pool)
 
 
 @pytest.mark.parametrize("data", [None, b"same"], ids=["different inputs", "one input"])
@@ -316,12 +408,13 @@ def test__database_that_is_down__costs_each_member_one_restart__and_no_agent():
         assert (count_new_processes(pool) <= 3, pool.supervisor.state.phase) == (True, AgentPhase.RUNNING)
 
 
-def test__one_input_that_fails_again_and_again__spoils_no_member():
-    with story(1) as pool:
+@pytest.mark.parametrize(("count", "new"), [(2, 0), (1, 1)])
+def test__one_input_that_fails_again_and_again__costs_a_process_only_if_no_other_member_can_try_it(count, new):
+    with story(count) as pool:
         send(pool, b"good")
-        keep_calling(pool, MAX_CALL_S + 30, data=b"bad", fails=True)
-        pool.world.run(MAX_CALL_S + 30)
-        assert count_new_processes(pool) == 0
+        keep_calling(pool, 60, data=b"bad", fails=True)
+        pool.world.run(60)
+        assert count_new_processes(pool) == new
 
 
 # Members that rest

@@ -64,7 +64,7 @@ def test__request_that_has_cost_two_processes__gets_422__also_at_another_gateway
     for count in 1, 2:
         assert send().status == 502
         pool.expect_results(failed=count)
-        pool.ask(crashed=((registration(pool.members[0].port).location.address, count),))
+        pool.ask(crashed=((registration(pool.members[0].port).location.address, count, False),))
     pool.start_gateway()
     answer = send()
     assert (answer.status, json.loads(answer.body)["error"]["code"]) == (422, "bad_input")

@@ -18,7 +18,7 @@ def hold(cluster, text, *, overrun=""):
         questions.append(question)
         if overrun and address in question["serving"]:
             return PoolAnswer(overruns={address: overrun}, held={address: text})
-        return PoolAnswer(held={address: text} if address in dict(question["crashed"]) else {})
+        return PoolAnswer(held={address: text} if address in [each[0] for each in question["crashed"]] else {})
 
     cluster._machine.balancer.answer_pool = answer
     return questions
@@ -104,7 +104,7 @@ def test__crash_on_trial__points_to_the_call_only_second(simulate):
 def test__crashes_of_bad_input__count_towards_no_limit__and_are_no_problem_of_the_member(simulate):
     cluster = simulate(agent(port=None, intensity=1, periodSeconds=600), balancer=QUEUE)
     cluster._machine.balancer.answer_pool = lambda question: PoolAnswer(
-        blames=dict.fromkeys(dict(question["crashed"]), Blame.INPUT.value)
+        blames={address: Blame.INPUT.value for address, *_ in question["crashed"]}
     )
     for _ in range(4):
         cluster.exit("Worker/1", 3)
