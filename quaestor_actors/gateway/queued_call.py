@@ -112,8 +112,8 @@ class QueuedCall:
         has_answer = exchange.response is not None if self._try is None else self._try.has_answered
         if tries is not None and not exchange.has_caller and not has_answer:
             tries.left_s = monotonic() - tries.began_at
+        if tries is not None and self._try is not None and not exchange.has_caller:
             self._lender.watch.slots.report_caller_left(tries)
-        if self._try is not None and not exchange.has_caller:
             self._try.lose_caller()
         self.stop_waiting()
 

@@ -32,6 +32,7 @@ class Transition:
     """`state`, `state.trial` and `state.rollout` are drafts. The other attributes last for this decision only."""
 
     def __init__(self, before: AgentState, now: float, rules: MemberRules, draw: float) -> None:
+        rules = replace(rules, settle_time_s=0.0) if before.trial.is_urgent else rules
         self.before, self.now, self.rules, self.draw = before, now, rules, draw
         self.state = state = draft(before)
         state.trial, state.rollout = draft(before.trial), draft(before.rollout)

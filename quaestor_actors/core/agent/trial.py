@@ -62,7 +62,7 @@ class Trial:
     stop_reason: Annotated[str, Key("stopped")] = ""
     is_rollback: Annotated[bool, NOT_STORED] = False
     is_urgent: Annotated[bool, NOT_STORED] = False
-    """The old processes fail every call, so none is worth keeping until the verdict."""
+    """The old processes fail every call, so none is kept until the verdict, and the new ones need not settle."""
     must_rest: Annotated[bool, NOT_STORED] = False
     """The member that is woken for the trial has yet to rest again, because the next agent may need its memory."""
 

@@ -83,6 +83,7 @@ class Harm:
         for slot in suspects:
             slot.death = death
             self.watch(slot)
+        for slot in list(suspects):
             for first in self._list_new_suspects(slot.call.telling_kind)[MAX_NEW_SUSPECTS:]:
                 self._give_another_try(first)
         return death
@@ -99,7 +100,13 @@ class Harm:
         return sorted(new, key=attrgetter("since"))
 
     def _give_another_try(self, first: Slot) -> None:
-        self.by_input[first.call.input] = [first]
+        self._clear(each for each in self.by_input[first.call.input] if each is not first)
+
+    def _clear(self, slots: Iterable[Slot]) -> None:
+        for slot in slots:
+            if slot.death is not None:
+                slot.death.suspects.remove(slot)
+                slot.death, self.has_news = None, True
 
     def record_answer(self, slot: Slot, end: End, now: float) -> None:
         """An answer clears its input. An error of the caller shows nothing, because the work may not have begun."""
@@ -113,10 +120,7 @@ class Harm:
                 self._give_another_try(each)
         for kind in call.kinds:
             kind.answered_at = now
-        for each in self.by_input.get(call.input, ()):
-            if each.death is not None:
-                each.death.suspects.remove(each)
-                each.death, self.has_news = None, True
+        self._clear(self.by_input.get(call.input, ()))
         if end is End.ANSWERED:
             caller, (most, most_at) = call.caller, call.caller.peak
             caller.answered_at = now

@@ -155,6 +155,8 @@ class Kinds:
         """The beginnings of recent paths that have no name yet."""
         self._branches = RecentlyUsed[str, set[str]](MAX_PATHS)
         """For each beginning, the names that follow it."""
+        self._releases = RecentlyUsed[str, str](MAX_PATHS)
+        """The one that has answered a path which had no name yet."""
 
     def __iter__(self) -> Iterator[Kind]:
         return iter((self.all, *self.by_name.values()))
@@ -163,7 +165,17 @@ class Kinds:
         """Return the kind of all calls, and that of a method."""
         # That of gRPC begins with a slash, and has no ids.
         name = method if method.startswith("/") else self._learn_path(_ID.sub("*", method) or "*")
-        return self.all, self.by_name.use(name, lambda: Kind(name))
+        kind = self.by_name.use(name, lambda: Kind(name))
+        if name in self._releases:
+            kind.releases.use(self._releases.pop(name), lambda: None)
+        return self.all, kind
+
+    def record_release(self, kind: Kind, method: str, release: str) -> None:
+        """Hear that a release has answered a call."""
+        for each in self.all, kind:
+            each.releases.use(release, lambda: None)
+        if method != kind.name:
+            self._releases.use(method, lambda: release)
 
     def _learn_path(self, path: str) -> str:
         """Remember a path, and return it with `*` for each part that may be an id, even without digits.

@@ -104,8 +104,7 @@ def _take_answer(slot: Slot, member: Member, ended: EndedTry, kinds: Kinds, now:
         # The first call of a path has the kind of all unknown paths.
         for name in {every.name, kind.name, kind.name if kind.releases else call.method}:
             member.streaks.use(name, Streak).record_answer()
-        for each in call.kinds:
-            each.releases.use(member.offer.release, lambda: None)
+        kinds.record_release(kind, call.method, member.offer.release)
     _count_try([every] if is_cheap else call.kinds, member, has_failed=False)
     is_telling = kinds.is_telling(kind, now) and not is_cheap
     evidence = Evidence(member, call.client.network, has_failed=False, counts=is_telling, affects_streak=is_telling)

@@ -116,12 +116,13 @@ def _count_needed(harm: Harm, caller: Caller, now: float) -> int:
 def _list_harmful(harm: Harm, caller: Caller, now: float) -> list[Slot]:
     slots = harm.by_caller.get(caller, ())
     fatal = {*list_deaths_in_turn(slots), *(each for each in slots if each.death and each.death.has_hung)}
-    return [
-        each
-        for each in slots
-        if harm.takes_room(each)
-        or (each in fatal and each.death and not each.death.is_forgiven and now < each.death.at + harm.memory_s)
-    ]
+    return [each for each in slots if harm.takes_room(each) or (each in fatal and _may_be_cause(harm, each, now))]
+
+
+def _may_be_cause(harm: Harm, slot: Slot, now: float) -> bool:
+    if (death := slot.death) is None or death.is_forgiven or now >= death.at + harm.memory_s:
+        return False
+    return not any(find_refusal(harm, each.call, now) for each in death.suspects if each.call.input != slot.call.input)
 
 
 def _identify(call: Call) -> bytes | str:
@@ -140,7 +141,7 @@ def describe(harm: Harm, now: float) -> tuple[float, str] | None:
 
 
 def _iter_reports(harm: Harm, now: float) -> Iterator[tuple[float, str]]:
-    for caller in reversed(harm.by_caller):
+    for caller in sorted(harm.by_caller, key=lambda each: -len(harm.by_caller[each])):
         harmful = [each for each in _list_harmful(harm, caller, now) if each.death or now >= each.since + LASTING_S]
         if len(inputs := {_identify(each.call) for each in harmful}) <= 1:
             continue

@@ -98,6 +98,7 @@ def test__bad_input_among_long_calls_at_the_same_members__costs_three_processes(
         bad = pool.retry_crash(0, is_request=True, tries=20)
         pool.world.run(32)
         assert (count_starts(bad), codes(bad)[-1]) == (3, REFUSED)
+        assert describe(pool).harm[1].endswith("it is refused for badInputSeconds (600 s)"), "nobody else is blamed"
 
 
 def test__member_that_ends_a_while_after_its_server__is_a_death_all_the_same():
@@ -161,6 +162,7 @@ def test__few_inputs_of_an_outage__get_another_try_after_the_next_answer_of_thei
         outage = [send(pool, data, effect="crash") for data in (b"one", b"two") for _ in range(3)]
         assert (outage.count(REFUSED), send(pool, b"one")) == (2, REFUSED)
         assert [send(pool, data) for data in (b"new", b"one", b"two")] == ["OK"] * 3
+        assert describe(pool).harm is None
 
 
 def test__input_that_was_answered__is_not_refused_after_any_number_of_kills():

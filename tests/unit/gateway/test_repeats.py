@@ -91,6 +91,16 @@ def test__repeat_of_an_abandoned_request__waits_beside_a_free_member(make_pool):
 
 
 @pytest.mark.long
+def test__repeat_of_a_stream_that_has_fallen_silent__goes_to_the_same_member(make_pool):
+    pool = make_pool(2)
+    for _ in range(2):
+        caller = pool.send("POST /quiet", body=b"prompt")
+        assert caller.read_head().readline() == b"data: hello\n"
+        caller.close()
+    assert sorted(each.requests.count("/quiet") for each in pool.members) == [0, 2]
+
+
+@pytest.mark.long
 def test__request_beyond_its_limit__tells_clients_not_to_repeat_it(make_pool):
     answer = make_pool(max_call_s=0.1).send("POST /hold").read()
     assert (answer.status, answer.headers["X-Should-Retry"]) == (504, "false")
