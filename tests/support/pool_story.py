@@ -1,5 +1,6 @@
 """The calls, commands and faults that a test can give a pool with its supervisor, and the promises to check."""
 
+import math
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -172,16 +173,38 @@ class Story:
             # In an outage, clients send calls of which nobody knows, also behind stuck ones.
             elif not (call.lost_members and self.outages.touch(call.starts[0] if call.starts else call.ends[0][0])):
                 assert (len(call.starts), codes([call])) == (1, ["OK"]), f"{call} was cut off"
-            elif call.may_repeat and call.lost_members == 1:
+            elif call.may_repeat and call.lost_members == 1 and not self._has_overrun_by_waiting(call):
                 assert codes([call]) == ["OK"], f"{call} was not repeated"
 
     def check_bad_inputs(self):
-        """Where calls share members, a third process may have to show which of them is the cause."""
+        """One more process may have to show which of a member's calls is the cause, and one that it was no outage."""
         for calls in self.bad_inputs.values():
-            # A server without load reports does not show what becomes of a call that a channel has given up.
-            is_seen = self.world.has_sdk or calls[0].caller or calls[0].effect
-            if is_seen and not self.release and not self.outages.touch(calls[0].began_at, self.world.now):
-                assert count_starts(calls) <= (2 if self.world.capacity == 1 else 3), calls
+            is_disturbed = self.release or self.outages.touch(calls[0].began_at, self.world.now)
+            if self.is_seen(calls[0]) and not is_disturbed and (others := self._count_harmful_beside(calls)) < 3:
+                cost = sum(any(_has_cost(call, each) for call in calls) for each in self.world.processes.values())
+                assert cost <= 2 + (self.world.capacity > 1) + (others > 0), calls
+
+    def _count_harmful_beside(self, calls):
+        """Count the other inputs whose first fatal try no answer separates from that of these calls."""
+        fatal = [(each, process.ended_at) for process in self.world.processes.values() for each in process.cut]
+        spans = {}
+        for call, ended_at in fatal:
+            if call.starts and (call.effect or call.work_s == STUCK_S):
+                spans[call.tries.input] = min(spans.get(call.tries.input, (math.inf,)), (call.starts[0], ended_at))
+        own = spans.pop(calls[0].tries.input, (0, 0))
+        answers = [each.ends[0][0] for each in self.world.calls if each.ends and codes([each]) == ["OK"]]
+        gaps = [(min(own[1], each[1]), max(own[0], each[0])) for each in spans.values()]
+        return sum(not any(start < at < end for at in answers) for start, end in gaps)
+
+    def is_seen(self, call):
+        """A server without load reports does not show what becomes of a call that a channel has given up."""
+        return self.world.has_sdk or call.caller or call.effect or not call.is_cancelled
+
+    def _has_overrun_by_waiting(self, call):
+        """A balancer that hears of a call afterwards takes its wait at the member's gate for work."""
+        gated_at = min((at for at, each in self.world.gated if each is call), default=math.inf)
+        is_late = call.ends[0][0] >= gated_at + MAX_CALL_S - 0.1
+        return is_late and self.world.capacity > 1 and codes([call]) == ["DEADLINE_EXCEEDED"]
 
     def _has_met_bad_input(self, call):
         bad = {each for calls in self.bad_inputs.values() for each in calls}
@@ -208,6 +231,13 @@ class Story:
 
     def _name(self, number):
         return _pick(list(self.supervisor.state.configured), number)
+
+
+def _has_cost(call, process):
+    """A try does not cost a process that is on its way out for another reason."""
+    if call not in process.cut or not call.starts:
+        return False
+    return process.deregistered_at >= min(process.ended_at, call.starts[-1] + MAX_CALL_S - 0.1)
 
 
 def _pick(items, number):

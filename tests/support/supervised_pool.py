@@ -37,6 +37,7 @@ class Process(Member):
         super().__init__(world, port, world.capacity)
         self.id = ProcessId(pid=port, start_ticks=7)
         self.spawned_at, self.ready_at, self.ended_at = world.now, world.now + world.load_s, math.inf
+        self.deregistered_at = math.inf
         self.cut = []
         """The calls that it had when it ended."""
 
@@ -211,11 +212,13 @@ class SupervisedWorld(World):
     def register(self, process):
         if process not in self._registered:
             self._registered.append(process)
+            process.deregistered_at = math.inf
             self._announce("add", process)
 
     def deregister(self, process):
         if process in self._registered:
             self._registered.remove(process)
+            process.deregistered_at = self.now
             self._announce("remove", process)
 
     def _announce(self, change, process):

@@ -214,6 +214,11 @@ class Member:
     def is_proven(self, http_method: str) -> bool:
         return http_method in self.proven or not self.proven <= _CHEAP_METHODS
 
+    @property
+    def has_overrun(self) -> bool:
+        """Its present process is about to be ended for a call."""
+        return self.death is not None and self.death.has_hung and self.death.at >= self.offered_at
+
     def has_answered(self, kind: str) -> bool:
         return kind in self.streaks and self.streaks[kind].answers > 0
 

@@ -59,6 +59,9 @@ def find_member_hindrance(harm: Harm, call: Call, member: Member) -> Hindrance |
         return Hindrance.FULL
     if (slots := harm.by_input.get(call.input)) is None or harm.find_answer(call) > -math.inf:
         return None
+    if member.has_overrun:
+        # The process would be kept until the repeat has overrun, too.
+        return Hindrance.REPEAT
     # Where nothing shows the end of an abandoned try, its repeat could hang one member after the other.
     if any(harm.still_runs(each) and each.address != member.address for each in slots):
         return Hindrance.REPEAT

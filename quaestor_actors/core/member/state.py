@@ -171,7 +171,7 @@ class Member:
     recycle_at: float | None = None
     due: str | None = None
     """Why the process is to be replaced by one with the same settings."""
-    due_at: Annotated[float, NOT_STORED] = 0.0
+    due_at: float = 0.0
     idle_watched: bool = False
     """It is drained, and may still have calls."""
     slots: Annotated[Slots, NOT_STORED] = Slots.BYPASSED

@@ -218,6 +218,14 @@ def test__repeat_of_a_call_that_still_runs__takes_no_further_member(has_sdk, is_
             assert describe(pool).blocked_s == 0
 
 
+@WAYS
+def test__repeat_of_a_call_that_has_overrun__does_not_prolong_its_process(has_sdk, is_request):
+    with story(1, capacity=2, has_sdk=has_sdk) as pool:
+        (old,), (first, *_) = pool.world.alive, pool.retry_hang(0, is_request)
+        pool.world.run(20)
+        assert old.cut == [first]
+
+
 def test__repeat_that_waits__wakes_no_member():
     with story(4, min_members=1, max_call_s=None) as pool:
         pool.retry_hang(0, is_request=True)

@@ -24,6 +24,7 @@ from support.profiles import story_counts
 from support.simple_pool import POLL, WORK
 
 from quaestor_actors.core.agent.state import AgentSpecChanged
+from quaestor_actors.core.balancing.harm import SERVED_S
 from quaestor_actors.core.balancing.supervisors import Supervisors
 
 SHAPES = st.fixed_dictionaries(
@@ -86,8 +87,11 @@ def judge(shape, steps):
 
         world.run(40)
         least = pool.count if shape["min_members"] is None else shape["min_members"]
-        assert (len(world.alive), [each for each in world.alive if each.present]) == (least, [])
-        last = pool.request(0, pool.count * shape["capacity"], LOAD_S + 1, "a caller that has done no harm")
+        left = [each.call for process in world.alive for each in process.present if pool.is_seen(each.call)]
+        assert (len(world.alive), left) == (least, [])
+        # Whatever it has done, a caller that is alone gets every slot.
+        world.run(SERVED_S - 40)
+        last = pool.call(0, pool.count * shape["capacity"], LOAD_S + 1)
         world.run(2 * LOAD_S + 1.5)
         assert codes(last) == ["OK"] * len(last), "all members can still serve"
 

@@ -130,7 +130,7 @@ RELEASED_KEYS = {
     Member: """member_id state reason since incarnation retired process port foreign fingerprint configured
         wanted planned forced afterwards drained completed cause failures failed_starts failed_checks health check
         check_pending deadline recycle_at due idle_watched busy_since failed_at failing_since crashed_at has_failed_run
-        load_unknown watchdog""",
+        load_unknown watchdog due_at""",
     Takeovers: "count first_at last_at",
     Trial: "number taken attempts served proven stopped stage released most",
 }

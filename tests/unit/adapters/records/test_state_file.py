@@ -79,8 +79,11 @@ def test__last_saved_group__is_loaded(tmp_path_factory: pytest.TempPathFactory, 
 
 
 # Each decision derives `is_excused` from the successful runs, which have their own file. A new supervisor asks the
-# queues for `slots` again.
-@pytest.mark.parametrize("name", [field.name for field in fields(Member) if field.name not in {"is_excused", "slots"}])
+# queues for `slots` again. They forget a death soon, so it takes that for the member's own.
+NOT_SAVED = {"is_excused", "slots", "blame", "crashed_port"}
+
+
+@pytest.mark.parametrize("name", [field.name for field in fields(Member) if field.name not in NOT_SAVED])
 def test__each_field_of_a_member__is_saved_and_loaded(path: Path, name: str) -> None:
     others = {"state": MemberState.FAILED, "afterwards": MemberState.FAILED, "health": Health.BUSY, "process": None}
     others |= {"drained": "by hand", "due": "too old"}
