@@ -1,10 +1,11 @@
 """A gRPC service whose calls fail on demand: `failing_member.py SERVICE PORT FOLDER`, and its client.
 
-Each call of `/SERVICE/Call` fails while the file `FOLDER/PORT.fails` exists.
+Each call of `/SERVICE/Call` fails while the file `FOLDER/PORT.fails` exists. The request `crash` ends the process.
 """
 
 from __future__ import annotations
 
+import os
 import sys
 import threading
 from collections.abc import Iterable, Iterator
@@ -61,7 +62,9 @@ def main() -> None:
     """Serve until SIGTERM."""
     service, port, folder = sys.argv[1:]
 
-    def call(_request: bytes, context: grpc.ServicerContext) -> bytes:
+    def call(request: bytes, context: grpc.ServicerContext) -> bytes:
+        if request == b"crash":
+            os._exit(1)
         if (Path(folder) / f"{port}.fails").exists():
             sys.stderr.write("ERROR the database is gone\n")
             context.abort(grpc.StatusCode.INTERNAL, "the database is gone")

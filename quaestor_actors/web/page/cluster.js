@@ -97,6 +97,14 @@ export function selectMembers(matches) {
 }
 
 /**
+ * Bad input is only a warning: the service works for all other calls.
+ * @param {Service | undefined} service
+ */
+export function failsCallers(service) {
+  return Boolean(service?.problem) && service?.problem !== "bad_input";
+}
+
+/**
  * Return the tone that shows how a member is doing. Each tone has one colour and one shape.
  * @param {string} name
  * @returns {Tone}

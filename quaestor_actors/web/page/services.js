@@ -1,7 +1,7 @@
 // How the calls of each service fare and are balanced, and which member leads each group.
 
 import { buildCallCharts } from "./calls.js";
-import { chooseTone, cluster, selectMembers, sum } from "./cluster.js";
+import { chooseTone, cluster, failsCallers, selectMembers, sum } from "./cluster.js";
 import { getElement, h, measureWidestText, render } from "./dom.js";
 import { buildErrorsCell, buildLoadBar, buildMemberLink, buildToneIcon } from "./parts.js";
 import { compareNames, formatAge, formatCount, formatNumber, formatState, MISSING_VALUE } from "./text.js";
@@ -110,10 +110,11 @@ function buildService(name, service, endpoints, { isOpen, hasCharts }) {
     isOpenByService.set(name, !isOpen);
     showServices();
   };
-  const tone = service?.problem ? "bad" : chooseServiceTone(service?.agents ?? [], endpoints, offered);
+  const problemTone = failsCallers(service) ? "bad" : "warn";
+  const tone = service?.problem ? problemTone : chooseServiceTone(service?.agents ?? [], endpoints, offered);
   return h(
     "section",
-    { key: name, class: service?.problem ? "service-card bad" : "service-card", "aria-label": name },
+    { key: name, class: failsCallers(service) ? "service-card bad" : "service-card", "aria-label": name },
     h(
       "div",
       { class: "service-head" },

@@ -1,7 +1,7 @@
 // The state at a glance: the verdict, and the hosts with a square for each member.
 
 import { buildHostUrl, buildMemberUrl } from "./address.js";
-import { chooseTone, cluster, getDisplayState, listFailingActors, selectMembers } from "./cluster.js";
+import { chooseTone, cluster, failsCallers, getDisplayState, listFailingActors, selectMembers } from "./cluster.js";
 import { countMembers, describeFailures, describeServing, formatShortCount } from "./counts.js";
 import { getElement, h, render } from "./dom.js";
 import { buildToneIcon } from "./parts.js";
@@ -18,7 +18,7 @@ function computeVerdict() {
   const counts = countMembers(selectMembers(() => true));
   const silent = cluster.hosts.filter((host) => !host.is_current).map((host) => host.name);
   const actors = listFailingActors().length;
-  const failing = cluster.services.filter((each) => each.problem);
+  const failing = cluster.services.filter(failsCallers);
   const errors = [
     silent.length === 1 && `${silent[0] ? `Host ${silent[0]}` : "The cluster"} does not answer`,
     silent.length > 1 && `${silent.length} hosts do not answer`,

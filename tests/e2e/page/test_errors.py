@@ -38,6 +38,24 @@ def test__ejected_member__stands_out_with_its_error_rate(browser: Browser, tmp_p
             expect(member.locator("dl")).to_contain_text("100% of its recent calls")
 
 
+def test__input_that_crashes_members__is_a_warning_that_names_it(browser: Browser, tmp_path: Path) -> None:
+    with (
+        running_shop(tmp_path, failing_agent("Cart", tmp_path), balancer="services: {Cart: {queue: true}}") as shop,
+        opened(browser, shop.url) as page,
+        Balancers([shop.hosts[0].status()["balancer_address"]]) as balancers,
+        balanced_channel("Cart", balancers) as channel,
+    ):
+        call = channel.unary_unary("/Cart/Call")
+        call(b"", timeout=30)
+        errors = [call.future(b"crash", timeout=30).exception() for _ in range(3)]
+        assert "has crashed or hung 2 processes" in str(errors[-1])
+        expect(page.locator("#problems")).to_contain_text(re.compile("/Cart/Call from .* has crashed or hung 2"))
+        expect(page.locator("#verdict")).to_contain_text("warning")
+        expect(page.locator("#services .service-card.bad")).to_have_count(0)
+        open_view(page, "Calls")
+        expect(page.get_by_text("so it is refused for another").first).to_be_visible()
+
+
 def test__queue__shows_its_waiting_and_lost_calls__and_the_return_of_its_members(
     browser: Browser, tmp_path: Path
 ) -> None:
