@@ -87,7 +87,7 @@ CONDA := $(VENV)/conda
 test-conda: $(RUN_READY)
 	@if ! command -v micromamba > /dev/null; then echo "micromamba is not installed, so test-conda is skipped"; else \
 	  { test -x $(CONDA)/python/bin/python || \
-	    micromamba create -qy -p $(abspath $(CONDA))/python --override-channels -c conda-forge python=3.14; } && \
+	    micromamba create -qy -p $(abspath $(CONDA))/python --override-channels -c conda-forge python=3.15; } && \
 	  $(MAKE) test-sample VENV=$(CONDA)/venv PYTHON=$(CONDA)/python/bin/python; fi
 
 test-sample: $(TEST_READY) $(GRPCURL)

@@ -27,8 +27,8 @@ INSTALL = -m pip install -qq --disable-pip-version-check --constraint $(VERSIONS
 INSTALL_GROUP = $(INSTALL) --no-compile --group
 
 $(RUN_READY): pyproject.toml setup.cfg $(VERSIONS)
-	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 11) else \
-	  "quaestor needs Python 3.11 or later, this is " + sys.version.split()[0] + "; try: make PYTHON=python3.11")'
+	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 15) else \
+	  "quaestor needs Python 3.15 or later, this is " + sys.version.split()[0] + "; try: make PYTHON=python3.15")'
 	test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV)
 	$(BIN)/python $(INSTALL) pip
 	$(BIN)/python $(INSTALL) --build-constraint $(VERSIONS) --editable '.[api,etcd]' --group pool

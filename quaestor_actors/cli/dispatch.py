@@ -118,7 +118,7 @@ ALIASES = {
 
 HELP_COMMAND = "help"
 
-MIN_PYTHON_VERSION = (3, 11)
+MIN_PYTHON_VERSION = (3, 15)
 
 
 class Dispatcher:
@@ -358,7 +358,7 @@ def _run_and_exit(arguments: Sequence[str]) -> NoReturn:
     """Run one command and exit with its code, printing any `QuaestorError` as a single message."""
     if not sys.platform.startswith("linux") or sys.version_info < MIN_PYTHON_VERSION:
         here = f"{sys.platform}, Python {sys.version_info[0]}.{sys.version_info[1]}"
-        click.echo(f"quaestor: needs Linux and Python 3.11 or later, but this is {here}; nothing was started", err=True)
+        click.echo(f"quaestor: needs Linux and Python 3.15 or later, but this is {here}; nothing was started", err=True)
         sys.exit(ExitCode.FAILED)
     if isinstance(sys.stdout, TextIOWrapper):
         # A character that the terminal cannot show is escaped, as on standard error.

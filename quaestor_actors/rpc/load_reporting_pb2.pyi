@@ -3,147 +3,167 @@
 isort:skip_file
 How a server tells the balancer how busy it is."""
 
-import builtins
-import google.protobuf.descriptor
-import google.protobuf.message
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+import builtins as _builtins
 import sys
-import typing
+import typing as _typing
 
-if sys.version_info >= (3, 10):
-    import typing as typing_extensions
+if sys.version_info >= (3, 11):
+    from typing import TypeAlias as _TypeAlias, Never as _Never
 else:
-    import typing_extensions
+    from typing_extensions import TypeAlias as _TypeAlias, Never as _Never
 
-DESCRIPTOR: google.protobuf.descriptor.FileDescriptor
+DESCRIPTOR: _descriptor.FileDescriptor
 
-@typing.final
-class LoadReportRequest(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class LoadReportRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    SCOPE_FIELD_NUMBER: builtins.int
-    SERVICE_NAME_FIELD_NUMBER: builtins.int
-    MIN_INTERVAL_MS_FIELD_NUMBER: builtins.int
-    HAS_QUEUE_FIELD_NUMBER: builtins.int
-    scope: builtins.str
-    service_name: builtins.str
-    min_interval_ms: builtins.int
+    SCOPE_FIELD_NUMBER: _builtins.int
+    SERVICE_NAME_FIELD_NUMBER: _builtins.int
+    MIN_INTERVAL_MS_FIELD_NUMBER: _builtins.int
+    HAS_QUEUE_FIELD_NUMBER: _builtins.int
+    scope: _builtins.str
+    service_name: _builtins.str
+    min_interval_ms: _builtins.int
     """For WatchLoad: after each report, collect changes for this long, unless the capacity changes. A server may send
     sooner. 0: as soon as it can.
     """
-    has_queue: builtins.bool
+    has_queue: _builtins.bool
     """Whether the service has a queue. The server should then let calls above its capacity wait. Unset: not known."""
     def __init__(
         self,
         *,
-        scope: builtins.str = ...,
-        service_name: builtins.str = ...,
-        min_interval_ms: builtins.int = ...,
-        has_queue: builtins.bool | None = ...,
+        scope: _builtins.str = ...,
+        service_name: _builtins.str = ...,
+        min_interval_ms: _builtins.int = ...,
+        has_queue: _builtins.bool | None = ...,
     ) -> None: ...
-    def HasField(self, field_name: typing.Literal["_has_queue", b"_has_queue", "has_queue", b"has_queue"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["_has_queue", b"_has_queue", "has_queue", b"has_queue", "min_interval_ms", b"min_interval_ms", "scope", b"scope", "service_name", b"service_name"]) -> None: ...
-    def WhichOneof(self, oneof_group: typing.Literal["_has_queue", b"_has_queue"]) -> typing.Literal["has_queue"] | None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_has_queue", b"_has_queue", "has_queue", b"has_queue"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_has_queue", b"_has_queue", "has_queue", b"has_queue", "min_interval_ms", b"min_interval_ms", "scope", b"scope", "service_name", b"service_name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__has_queue: _TypeAlias = _typing.Literal["has_queue"]  # noqa: Y015
+    _WhichOneofArgType__has_queue: _TypeAlias = _typing.Literal["_has_queue", b"_has_queue"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__has_queue) -> _WhichOneofReturnType__has_queue | None: ...
 
-Global___LoadReportRequest: typing_extensions.TypeAlias = LoadReportRequest
+Global___LoadReportRequest: _TypeAlias = LoadReportRequest  # noqa: Y015
 
-@typing.final
-class LoadReportResponse(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class LoadReportResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    TIMESTAMP_TICKS_FIELD_NUMBER: builtins.int
-    KNOWN_LOAD_RATE_FIELD_NUMBER: builtins.int
-    SERVER_STATS_FIELD_NUMBER: builtins.int
-    STARTED_REQUESTS_FIELD_NUMBER: builtins.int
-    REPORTS_ORCA_FIELD_NUMBER: builtins.int
-    FAILED_REQUESTS_FIELD_NUMBER: builtins.int
-    ANSWERED_REQUESTS_FIELD_NUMBER: builtins.int
-    BUSY_SECONDS_FIELD_NUMBER: builtins.int
-    LOAD_ID_FIELD_NUMBER: builtins.int
-    OLDEST_SECONDS_FIELD_NUMBER: builtins.int
-    OLDEST_METHOD_FIELD_NUMBER: builtins.int
-    timestamp_ticks: builtins.int
+    TIMESTAMP_TICKS_FIELD_NUMBER: _builtins.int
+    KNOWN_LOAD_RATE_FIELD_NUMBER: _builtins.int
+    SERVER_STATS_FIELD_NUMBER: _builtins.int
+    STARTED_REQUESTS_FIELD_NUMBER: _builtins.int
+    REPORTS_ORCA_FIELD_NUMBER: _builtins.int
+    FAILED_REQUESTS_FIELD_NUMBER: _builtins.int
+    ANSWERED_REQUESTS_FIELD_NUMBER: _builtins.int
+    BUSY_SECONDS_FIELD_NUMBER: _builtins.int
+    LOAD_ID_FIELD_NUMBER: _builtins.int
+    OLDEST_SECONDS_FIELD_NUMBER: _builtins.int
+    OLDEST_METHOD_FIELD_NUMBER: _builtins.int
+    timestamp_ticks: _builtins.int
     """When the content last changed, in ticks of 100 ns since 0001-01-01 UTC; 0 means never."""
-    known_load_rate: builtins.float
+    known_load_rate: _builtins.float
     """Zero or more: rank by this and ignore the statistics. Negative: compute the load from the statistics."""
-    started_requests: builtins.int
+    started_requests: _builtins.int
     """Requests that the server has begun to work on since it started, ended ones included. Whoever handed the server out
     sees by it which of its clients have arrived. Unset: not counted, as by servers of the original.
     """
-    reports_orca: builtins.bool
+    reports_orca: _builtins.bool
     """Whether each response to a client carries an ORCA report, by which gRPC's own clients weight the servers."""
-    failed_requests: builtins.int
+    failed_requests: _builtins.int
     """Requests since the start that have failed, and not because of their client; also those whose deadline has passed,
     even if they still run. Unset: not counted.
     """
-    answered_requests: builtins.int
+    answered_requests: _builtins.int
     """Requests since the start that have got any other answer. A cancelled request counts in neither."""
-    busy_seconds: builtins.float
+    busy_seconds: _builtins.float
     """The time that all requests have been worked on since the start, up to the last change. Time in the queue counts a
     tenth. Unset: not measured.
     """
-    load_id: builtins.int
+    load_id: _builtins.int
     """The same in the reports of services that share their capacity at this server. Their queues do, too. 0: none."""
-    oldest_seconds: builtins.float
+    oldest_seconds: _builtins.float
     """For how long its oldest request has run, without a wait for its turn; 0 if none runs. That it grows is no change.
     With it, `maxCallSeconds` also finds calls that no queue knows. Unset: not measured.
     """
-    oldest_method: builtins.str
-    @property
+    oldest_method: _builtins.str
+    @_builtins.property
     def server_stats(self) -> Global___ServerStats: ...
     def __init__(
         self,
         *,
-        timestamp_ticks: builtins.int = ...,
-        known_load_rate: builtins.float = ...,
+        timestamp_ticks: _builtins.int = ...,
+        known_load_rate: _builtins.float = ...,
         server_stats: Global___ServerStats | None = ...,
-        started_requests: builtins.int | None = ...,
-        reports_orca: builtins.bool | None = ...,
-        failed_requests: builtins.int | None = ...,
-        answered_requests: builtins.int = ...,
-        busy_seconds: builtins.float | None = ...,
-        load_id: builtins.int = ...,
-        oldest_seconds: builtins.float | None = ...,
-        oldest_method: builtins.str = ...,
+        started_requests: _builtins.int | None = ...,
+        reports_orca: _builtins.bool | None = ...,
+        failed_requests: _builtins.int | None = ...,
+        answered_requests: _builtins.int = ...,
+        busy_seconds: _builtins.float | None = ...,
+        load_id: _builtins.int = ...,
+        oldest_seconds: _builtins.float | None = ...,
+        oldest_method: _builtins.str = ...,
     ) -> None: ...
-    def HasField(self, field_name: typing.Literal["_busy_seconds", b"_busy_seconds", "_failed_requests", b"_failed_requests", "_oldest_seconds", b"_oldest_seconds", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "busy_seconds", b"busy_seconds", "failed_requests", b"failed_requests", "oldest_seconds", b"oldest_seconds", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["_busy_seconds", b"_busy_seconds", "_failed_requests", b"_failed_requests", "_oldest_seconds", b"_oldest_seconds", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "answered_requests", b"answered_requests", "busy_seconds", b"busy_seconds", "failed_requests", b"failed_requests", "known_load_rate", b"known_load_rate", "load_id", b"load_id", "oldest_method", b"oldest_method", "oldest_seconds", b"oldest_seconds", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests", "timestamp_ticks", b"timestamp_ticks"]) -> None: ...
-    @typing.overload
-    def WhichOneof(self, oneof_group: typing.Literal["_busy_seconds", b"_busy_seconds"]) -> typing.Literal["busy_seconds"] | None: ...
-    @typing.overload
-    def WhichOneof(self, oneof_group: typing.Literal["_failed_requests", b"_failed_requests"]) -> typing.Literal["failed_requests"] | None: ...
-    @typing.overload
-    def WhichOneof(self, oneof_group: typing.Literal["_oldest_seconds", b"_oldest_seconds"]) -> typing.Literal["oldest_seconds"] | None: ...
-    @typing.overload
-    def WhichOneof(self, oneof_group: typing.Literal["_reports_orca", b"_reports_orca"]) -> typing.Literal["reports_orca"] | None: ...
-    @typing.overload
-    def WhichOneof(self, oneof_group: typing.Literal["_started_requests", b"_started_requests"]) -> typing.Literal["started_requests"] | None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_busy_seconds", b"_busy_seconds", "_failed_requests", b"_failed_requests", "_oldest_seconds", b"_oldest_seconds", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "busy_seconds", b"busy_seconds", "failed_requests", b"failed_requests", "oldest_seconds", b"oldest_seconds", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_busy_seconds", b"_busy_seconds", "_failed_requests", b"_failed_requests", "_oldest_seconds", b"_oldest_seconds", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "answered_requests", b"answered_requests", "busy_seconds", b"busy_seconds", "failed_requests", b"failed_requests", "known_load_rate", b"known_load_rate", "load_id", b"load_id", "oldest_method", b"oldest_method", "oldest_seconds", b"oldest_seconds", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests", "timestamp_ticks", b"timestamp_ticks"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__busy_seconds: _TypeAlias = _typing.Literal["busy_seconds"]  # noqa: Y015
+    _WhichOneofArgType__busy_seconds: _TypeAlias = _typing.Literal["_busy_seconds", b"_busy_seconds"]  # noqa: Y015
+    _WhichOneofReturnType__failed_requests: _TypeAlias = _typing.Literal["failed_requests"]  # noqa: Y015
+    _WhichOneofArgType__failed_requests: _TypeAlias = _typing.Literal["_failed_requests", b"_failed_requests"]  # noqa: Y015
+    _WhichOneofReturnType__oldest_seconds: _TypeAlias = _typing.Literal["oldest_seconds"]  # noqa: Y015
+    _WhichOneofArgType__oldest_seconds: _TypeAlias = _typing.Literal["_oldest_seconds", b"_oldest_seconds"]  # noqa: Y015
+    _WhichOneofReturnType__reports_orca: _TypeAlias = _typing.Literal["reports_orca"]  # noqa: Y015
+    _WhichOneofArgType__reports_orca: _TypeAlias = _typing.Literal["_reports_orca", b"_reports_orca"]  # noqa: Y015
+    _WhichOneofReturnType__started_requests: _TypeAlias = _typing.Literal["started_requests"]  # noqa: Y015
+    _WhichOneofArgType__started_requests: _TypeAlias = _typing.Literal["_started_requests", b"_started_requests"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__busy_seconds) -> _WhichOneofReturnType__busy_seconds | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__failed_requests) -> _WhichOneofReturnType__failed_requests | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__oldest_seconds) -> _WhichOneofReturnType__oldest_seconds | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__reports_orca) -> _WhichOneofReturnType__reports_orca | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__started_requests) -> _WhichOneofReturnType__started_requests | None: ...
 
-Global___LoadReportResponse: typing_extensions.TypeAlias = LoadReportResponse
+Global___LoadReportResponse: _TypeAlias = LoadReportResponse  # noqa: Y015
 
-@typing.final
-class ServerStats(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class ServerStats(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    REQUEST_CAPACITY_FIELD_NUMBER: builtins.int
-    CURRENT_REQUESTS_FIELD_NUMBER: builtins.int
-    SERVER_UTILIZATION_FIELD_NUMBER: builtins.int
-    SERVER_MEMORY_USAGE_PERCENT_FIELD_NUMBER: builtins.int
-    request_capacity: builtins.int
+    REQUEST_CAPACITY_FIELD_NUMBER: _builtins.int
+    CURRENT_REQUESTS_FIELD_NUMBER: _builtins.int
+    SERVER_UTILIZATION_FIELD_NUMBER: _builtins.int
+    SERVER_MEMORY_USAGE_PERCENT_FIELD_NUMBER: _builtins.int
+    request_capacity: _builtins.int
     """Requests that the server can work on at the same time; 0 means that it takes none."""
-    current_requests: builtins.int
+    current_requests: _builtins.int
     """Requests that it works on now."""
-    server_utilization: builtins.float
+    server_utilization: _builtins.float
     """Processor utilisation of the machine, 0 to 1."""
-    server_memory_usage_percent: builtins.float
+    server_memory_usage_percent: _builtins.float
     """Memory utilisation of the machine, 0 to 100; -1 means unknown."""
     def __init__(
         self,
         *,
-        request_capacity: builtins.int = ...,
-        current_requests: builtins.int = ...,
-        server_utilization: builtins.float = ...,
-        server_memory_usage_percent: builtins.float = ...,
+        request_capacity: _builtins.int = ...,
+        current_requests: _builtins.int = ...,
+        server_utilization: _builtins.float = ...,
+        server_memory_usage_percent: _builtins.float = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["current_requests", b"current_requests", "request_capacity", b"request_capacity", "server_memory_usage_percent", b"server_memory_usage_percent", "server_utilization", b"server_utilization"]) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["current_requests", b"current_requests", "request_capacity", b"request_capacity", "server_memory_usage_percent", b"server_memory_usage_percent", "server_utilization", b"server_utilization"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___ServerStats: typing_extensions.TypeAlias = ServerStats
+Global___ServerStats: _TypeAlias = ServerStats  # noqa: Y015

@@ -5,7 +5,7 @@ import warnings
 
 from quaestor_actors.rpc import load_reporting_pb2 as quaestor__actors_dot_rpc_dot_load__reporting__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class LoadReportingGrpcStub(object):
+class LoadReportingGrpcStub:
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -46,7 +46,7 @@ class LoadReportingGrpcStub(object):
                 _registered_method=True)
 
 
-class LoadReportingGrpcServicer(object):
+class LoadReportingGrpcServicer:
     """Missing associated documentation comment in .proto file."""
 
     def ReportLoad(self, request, context):
@@ -87,7 +87,7 @@ def add_LoadReportingGrpcServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class LoadReportingGrpc(object):
+class LoadReportingGrpc:
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

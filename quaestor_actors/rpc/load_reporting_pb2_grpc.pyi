@@ -3,125 +3,74 @@
 isort:skip_file
 How a server tells the balancer how busy it is."""
 
-import abc
-import collections.abc
-import grpc
-import grpc.aio
-import quaestor_actors.rpc.load_reporting_pb2
+from collections import abc as _abc
+from grpc import aio as _aio
+from quaestor_actors.rpc import load_reporting_pb2 as _load_reporting_pb2
+import abc as _abc_1
+import grpc as _grpc
 import sys
-import typing
+import typing as _typing
 
-if sys.version_info >= (3, 13):
-    import typing as typing_extensions
+if sys.version_info >= (3, 11):
+    from typing import Self as _Self
 else:
-    import typing_extensions
+    from typing_extensions import Self as _Self
 
-_T = typing.TypeVar("_T")
+_T = _typing.TypeVar("_T")
 
-class _MaybeAsyncIterator(collections.abc.AsyncIterator[_T], collections.abc.Iterator[_T], metaclass=abc.ABCMeta): ...
+class _MaybeAsyncIterator(_abc.AsyncIterator[_T], _abc.Iterator[_T], metaclass=_abc_1.ABCMeta): ...
 
-class _ServicerContext(grpc.ServicerContext, grpc.aio.ServicerContext):  # type: ignore[misc, type-arg]
+class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ignore[misc, type-arg]
     ...
 
 GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
-_LoadReportingGrpcReportLoadType = typing_extensions.TypeVar(
-    '_LoadReportingGrpcReportLoadType',
-    grpc.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.load_reporting_pb2.LoadReportRequest,
-        quaestor_actors.rpc.load_reporting_pb2.LoadReportResponse,
-    ],
-    grpc.aio.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.load_reporting_pb2.LoadReportRequest,
-        quaestor_actors.rpc.load_reporting_pb2.LoadReportResponse,
-    ],
-    default=grpc.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.load_reporting_pb2.LoadReportRequest,
-        quaestor_actors.rpc.load_reporting_pb2.LoadReportResponse,
-    ],
-)
 
-_LoadReportingGrpcWatchLoadType = typing_extensions.TypeVar(
-    '_LoadReportingGrpcWatchLoadType',
-    grpc.UnaryStreamMultiCallable[
-        quaestor_actors.rpc.load_reporting_pb2.LoadReportRequest,
-        quaestor_actors.rpc.load_reporting_pb2.LoadReportResponse,
-    ],
-    grpc.aio.UnaryStreamMultiCallable[
-        quaestor_actors.rpc.load_reporting_pb2.LoadReportRequest,
-        quaestor_actors.rpc.load_reporting_pb2.LoadReportResponse,
-    ],
-    default=grpc.UnaryStreamMultiCallable[
-        quaestor_actors.rpc.load_reporting_pb2.LoadReportRequest,
-        quaestor_actors.rpc.load_reporting_pb2.LoadReportResponse,
-    ],
-)
-
-class LoadReportingGrpcStub(typing.Generic[_LoadReportingGrpcReportLoadType, _LoadReportingGrpcWatchLoadType]):
-    @typing.overload
-    def __init__(self: LoadReportingGrpcStub[
-        grpc.UnaryUnaryMultiCallable[
-            quaestor_actors.rpc.load_reporting_pb2.LoadReportRequest,
-            quaestor_actors.rpc.load_reporting_pb2.LoadReportResponse,
-        ],
-        grpc.UnaryStreamMultiCallable[
-            quaestor_actors.rpc.load_reporting_pb2.LoadReportRequest,
-            quaestor_actors.rpc.load_reporting_pb2.LoadReportResponse,
-        ],
-    ], channel: grpc.Channel) -> None: ...
-
-    @typing.overload
-    def __init__(self: LoadReportingGrpcStub[
-        grpc.aio.UnaryUnaryMultiCallable[
-            quaestor_actors.rpc.load_reporting_pb2.LoadReportRequest,
-            quaestor_actors.rpc.load_reporting_pb2.LoadReportResponse,
-        ],
-        grpc.aio.UnaryStreamMultiCallable[
-            quaestor_actors.rpc.load_reporting_pb2.LoadReportRequest,
-            quaestor_actors.rpc.load_reporting_pb2.LoadReportResponse,
-        ],
-    ], channel: grpc.aio.Channel) -> None: ...
-
-    ReportLoad: _LoadReportingGrpcReportLoadType
+class LoadReportingGrpcStub:
+    @_typing.overload
+    def __new__(cls, channel: _grpc.Channel) -> _Self: ...
+    @_typing.overload
+    def __new__(cls, channel: _aio.Channel) -> LoadReportingGrpcAsyncStub: ...
+    ReportLoad: _grpc.UnaryUnaryMultiCallable[_load_reporting_pb2.LoadReportRequest, _load_reporting_pb2.LoadReportResponse]
     """The present load of a service; OUT_OF_RANGE if this server does not report on it."""
-
-    WatchLoad: _LoadReportingGrpcWatchLoadType
+    WatchLoad: _grpc.UnaryStreamMultiCallable[_load_reporting_pb2.LoadReportRequest, _load_reporting_pb2.LoadReportResponse]
     """The present load at once, then again at each change, of several within a few milliseconds only the latest. The last
     report is repeated every 30 seconds while nothing changes, so that a reader can tell an idle server from a silent
     one. OUT_OF_RANGE as above; RESOURCE_EXHAUSTED if too many watch already; UNIMPLEMENTED by servers that only know
     ReportLoad. In the last two cases: ask ReportLoad.
     """
 
-LoadReportingGrpcAsyncStub: typing_extensions.TypeAlias = LoadReportingGrpcStub[
-    grpc.aio.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.load_reporting_pb2.LoadReportRequest,
-        quaestor_actors.rpc.load_reporting_pb2.LoadReportResponse,
-    ],
-    grpc.aio.UnaryStreamMultiCallable[
-        quaestor_actors.rpc.load_reporting_pb2.LoadReportRequest,
-        quaestor_actors.rpc.load_reporting_pb2.LoadReportResponse,
-    ],
-]
+@_typing.type_check_only
+class LoadReportingGrpcAsyncStub(LoadReportingGrpcStub):
+    def __init__(self, channel: _aio.Channel) -> None: ...
+    ReportLoad: _aio.UnaryUnaryMultiCallable[_load_reporting_pb2.LoadReportRequest, _load_reporting_pb2.LoadReportResponse]  # type: ignore[assignment]
+    """The present load of a service; OUT_OF_RANGE if this server does not report on it."""
+    WatchLoad: _aio.UnaryStreamMultiCallable[_load_reporting_pb2.LoadReportRequest, _load_reporting_pb2.LoadReportResponse]  # type: ignore[assignment]
+    """The present load at once, then again at each change, of several within a few milliseconds only the latest. The last
+    report is repeated every 30 seconds while nothing changes, so that a reader can tell an idle server from a silent
+    one. OUT_OF_RANGE as above; RESOURCE_EXHAUSTED if too many watch already; UNIMPLEMENTED by servers that only know
+    ReportLoad. In the last two cases: ask ReportLoad.
+    """
 
-class LoadReportingGrpcServicer(metaclass=abc.ABCMeta):
-    @abc.abstractmethod
+class LoadReportingGrpcServicer(metaclass=_abc_1.ABCMeta):
+    @_abc_1.abstractmethod
     def ReportLoad(
         self,
-        request: quaestor_actors.rpc.load_reporting_pb2.LoadReportRequest,
+        request: _load_reporting_pb2.LoadReportRequest,
         context: _ServicerContext,
-    ) -> typing.Union[quaestor_actors.rpc.load_reporting_pb2.LoadReportResponse, collections.abc.Awaitable[quaestor_actors.rpc.load_reporting_pb2.LoadReportResponse]]:
+    ) -> _typing.Union[_load_reporting_pb2.LoadReportResponse, _abc.Awaitable[_load_reporting_pb2.LoadReportResponse]]:
         """The present load of a service; OUT_OF_RANGE if this server does not report on it."""
 
-    @abc.abstractmethod
+    @_abc_1.abstractmethod
     def WatchLoad(
         self,
-        request: quaestor_actors.rpc.load_reporting_pb2.LoadReportRequest,
+        request: _load_reporting_pb2.LoadReportRequest,
         context: _ServicerContext,
-    ) -> typing.Union[collections.abc.Iterator[quaestor_actors.rpc.load_reporting_pb2.LoadReportResponse], collections.abc.AsyncIterator[quaestor_actors.rpc.load_reporting_pb2.LoadReportResponse]]:
+    ) -> _typing.Union[_abc.Iterator[_load_reporting_pb2.LoadReportResponse], _abc.AsyncIterator[_load_reporting_pb2.LoadReportResponse]]:
         """The present load at once, then again at each change, of several within a few milliseconds only the latest. The last
         report is repeated every 30 seconds while nothing changes, so that a reader can tell an idle server from a silent
         one. OUT_OF_RANGE as above; RESOURCE_EXHAUSTED if too many watch already; UNIMPLEMENTED by servers that only know
         ReportLoad. In the last two cases: ask ReportLoad.
         """
 
-def add_LoadReportingGrpcServicer_to_server(servicer: LoadReportingGrpcServicer, server: typing.Union[grpc.Server, grpc.aio.Server]) -> None: ...
+def add_LoadReportingGrpcServicer_to_server(servicer: LoadReportingGrpcServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

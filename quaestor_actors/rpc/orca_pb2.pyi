@@ -8,61 +8,68 @@ the official ones. gRPC sends no names of messages, so both kinds understand eac
 here: https://github.com/cncf/xds/tree/main/xds/data/orca/v3
 """
 
-import builtins
-import google.protobuf.descriptor
-import google.protobuf.duration_pb2
-import google.protobuf.message
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import duration_pb2 as _duration_pb2
+from google.protobuf import message as _message
+import builtins as _builtins
 import sys
-import typing
+import typing as _typing
 
-if sys.version_info >= (3, 10):
-    import typing as typing_extensions
+if sys.version_info >= (3, 11):
+    from typing import TypeAlias as _TypeAlias, Never as _Never
 else:
-    import typing_extensions
+    from typing_extensions import TypeAlias as _TypeAlias, Never as _Never
 
-DESCRIPTOR: google.protobuf.descriptor.FileDescriptor
+DESCRIPTOR: _descriptor.FileDescriptor
 
-@typing.final
-class OrcaLoadReport(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class OrcaLoadReport(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    CPU_UTILIZATION_FIELD_NUMBER: builtins.int
-    RPS_FRACTIONAL_FIELD_NUMBER: builtins.int
-    EPS_FIELD_NUMBER: builtins.int
-    APPLICATION_UTILIZATION_FIELD_NUMBER: builtins.int
-    cpu_utilization: builtins.float
+    CPU_UTILIZATION_FIELD_NUMBER: _builtins.int
+    RPS_FRACTIONAL_FIELD_NUMBER: _builtins.int
+    EPS_FIELD_NUMBER: _builtins.int
+    APPLICATION_UTILIZATION_FIELD_NUMBER: _builtins.int
+    cpu_utilization: _builtins.float
     """The share of the processors that is in use. It counts if there is no application_utilization."""
-    rps_fractional: builtins.float
+    rps_fractional: _builtins.float
     """Ended requests per second."""
-    eps: builtins.float
+    eps: _builtins.float
     """Failed ones of them per second."""
-    application_utilization: builtins.float
+    application_utilization: _builtins.float
     """The share of the capacity that is in use; a little above 1 while requests wait."""
     def __init__(
         self,
         *,
-        cpu_utilization: builtins.float = ...,
-        rps_fractional: builtins.float = ...,
-        eps: builtins.float = ...,
-        application_utilization: builtins.float = ...,
+        cpu_utilization: _builtins.float = ...,
+        rps_fractional: _builtins.float = ...,
+        eps: _builtins.float = ...,
+        application_utilization: _builtins.float = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["application_utilization", b"application_utilization", "cpu_utilization", b"cpu_utilization", "eps", b"eps", "rps_fractional", b"rps_fractional"]) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["application_utilization", b"application_utilization", "cpu_utilization", b"cpu_utilization", "eps", b"eps", "rps_fractional", b"rps_fractional"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___OrcaLoadReport: typing_extensions.TypeAlias = OrcaLoadReport
+Global___OrcaLoadReport: _TypeAlias = OrcaLoadReport  # noqa: Y015
 
-@typing.final
-class OrcaLoadReportRequest(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class OrcaLoadReportRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    REPORT_INTERVAL_FIELD_NUMBER: builtins.int
-    @property
-    def report_interval(self) -> google.protobuf.duration_pb2.Duration: ...
+    REPORT_INTERVAL_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def report_interval(self) -> _duration_pb2.Duration: ...
     def __init__(
         self,
         *,
-        report_interval: google.protobuf.duration_pb2.Duration | None = ...,
+        report_interval: _duration_pb2.Duration | None = ...,
     ) -> None: ...
-    def HasField(self, field_name: typing.Literal["report_interval", b"report_interval"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["report_interval", b"report_interval"]) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["report_interval", b"report_interval"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["report_interval", b"report_interval"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___OrcaLoadReportRequest: typing_extensions.TypeAlias = OrcaLoadReportRequest
+Global___OrcaLoadReportRequest: _TypeAlias = OrcaLoadReportRequest  # noqa: Y015

@@ -3,55 +3,63 @@
 isort:skip_file
 How running requests of a server are cancelled by an administrator."""
 
-import builtins
-import google.protobuf.descriptor
-import google.protobuf.message
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+import builtins as _builtins
 import sys
-import typing
+import typing as _typing
 
-if sys.version_info >= (3, 10):
-    import typing as typing_extensions
+if sys.version_info >= (3, 11):
+    from typing import TypeAlias as _TypeAlias, Never as _Never
 else:
-    import typing_extensions
+    from typing_extensions import TypeAlias as _TypeAlias, Never as _Never
 
-DESCRIPTOR: google.protobuf.descriptor.FileDescriptor
+DESCRIPTOR: _descriptor.FileDescriptor
 
-@typing.final
-class CancelRequest(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class CancelRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    ENVIRONMENT_FIELD_NUMBER: builtins.int
-    SERVICE_NAME_FIELD_NUMBER: builtins.int
-    USER_NAME_FIELD_NUMBER: builtins.int
-    PASSWORD_FIELD_NUMBER: builtins.int
-    environment: builtins.str
-    service_name: builtins.str
-    user_name: builtins.str
-    password: builtins.str
+    ENVIRONMENT_FIELD_NUMBER: _builtins.int
+    SERVICE_NAME_FIELD_NUMBER: _builtins.int
+    USER_NAME_FIELD_NUMBER: _builtins.int
+    PASSWORD_FIELD_NUMBER: _builtins.int
+    environment: _builtins.str
+    service_name: _builtins.str
+    user_name: _builtins.str
+    password: _builtins.str
     def __init__(
         self,
         *,
-        environment: builtins.str = ...,
-        service_name: builtins.str = ...,
-        user_name: builtins.str = ...,
-        password: builtins.str = ...,
+        environment: _builtins.str = ...,
+        service_name: _builtins.str = ...,
+        user_name: _builtins.str = ...,
+        password: _builtins.str = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["environment", b"environment", "password", b"password", "service_name", b"service_name", "user_name", b"user_name"]) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["environment", b"environment", "password", b"password", "service_name", b"service_name", "user_name", b"user_name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___CancelRequest: typing_extensions.TypeAlias = CancelRequest
+Global___CancelRequest: _TypeAlias = CancelRequest  # noqa: Y015
 
-@typing.final
-class CancelResponse(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class CancelResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    SUCCESS_FIELD_NUMBER: builtins.int
-    success: builtins.bool
+    SUCCESS_FIELD_NUMBER: _builtins.int
+    success: _builtins.bool
     """False if no request matched."""
     def __init__(
         self,
         *,
-        success: builtins.bool = ...,
+        success: _builtins.bool = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["success", b"success"]) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["success", b"success"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___CancelResponse: typing_extensions.TypeAlias = CancelResponse
+Global___CancelResponse: _TypeAlias = CancelResponse  # noqa: Y015

@@ -5,7 +5,7 @@ import warnings
 
 from quaestor_actors.rpc import process_admin_pb2 as quaestor__actors_dot_rpc_dot_process__admin__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class ProcessAdministrationGrpcStub(object):
+class ProcessAdministrationGrpcStub:
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -41,7 +41,7 @@ class ProcessAdministrationGrpcStub(object):
                 _registered_method=True)
 
 
-class ProcessAdministrationGrpcServicer(object):
+class ProcessAdministrationGrpcServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Cancel(self, request, context):
@@ -67,7 +67,7 @@ def add_ProcessAdministrationGrpcServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class ProcessAdministrationGrpc(object):
+class ProcessAdministrationGrpc:
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

@@ -3,78 +3,50 @@
 isort:skip_file
 How running requests of a server are cancelled by an administrator."""
 
-import abc
-import collections.abc
-import grpc
-import grpc.aio
-import quaestor_actors.rpc.process_admin_pb2
+from collections import abc as _abc
+from grpc import aio as _aio
+from quaestor_actors.rpc import process_admin_pb2 as _process_admin_pb2
+import abc as _abc_1
+import grpc as _grpc
 import sys
-import typing
+import typing as _typing
 
-if sys.version_info >= (3, 13):
-    import typing as typing_extensions
+if sys.version_info >= (3, 11):
+    from typing import Self as _Self
 else:
-    import typing_extensions
+    from typing_extensions import Self as _Self
 
-_T = typing.TypeVar("_T")
+_T = _typing.TypeVar("_T")
 
-class _MaybeAsyncIterator(collections.abc.AsyncIterator[_T], collections.abc.Iterator[_T], metaclass=abc.ABCMeta): ...
+class _MaybeAsyncIterator(_abc.AsyncIterator[_T], _abc.Iterator[_T], metaclass=_abc_1.ABCMeta): ...
 
-class _ServicerContext(grpc.ServicerContext, grpc.aio.ServicerContext):  # type: ignore[misc, type-arg]
+class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ignore[misc, type-arg]
     ...
 
 GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
-_ProcessAdministrationGrpcCancelType = typing_extensions.TypeVar(
-    '_ProcessAdministrationGrpcCancelType',
-    grpc.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.process_admin_pb2.CancelRequest,
-        quaestor_actors.rpc.process_admin_pb2.CancelResponse,
-    ],
-    grpc.aio.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.process_admin_pb2.CancelRequest,
-        quaestor_actors.rpc.process_admin_pb2.CancelResponse,
-    ],
-    default=grpc.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.process_admin_pb2.CancelRequest,
-        quaestor_actors.rpc.process_admin_pb2.CancelResponse,
-    ],
-)
 
-class ProcessAdministrationGrpcStub(typing.Generic[_ProcessAdministrationGrpcCancelType]):
-    @typing.overload
-    def __init__(self: ProcessAdministrationGrpcStub[
-        grpc.UnaryUnaryMultiCallable[
-            quaestor_actors.rpc.process_admin_pb2.CancelRequest,
-            quaestor_actors.rpc.process_admin_pb2.CancelResponse,
-        ],
-    ], channel: grpc.Channel) -> None: ...
-
-    @typing.overload
-    def __init__(self: ProcessAdministrationGrpcStub[
-        grpc.aio.UnaryUnaryMultiCallable[
-            quaestor_actors.rpc.process_admin_pb2.CancelRequest,
-            quaestor_actors.rpc.process_admin_pb2.CancelResponse,
-        ],
-    ], channel: grpc.aio.Channel) -> None: ...
-
-    Cancel: _ProcessAdministrationGrpcCancelType
+class ProcessAdministrationGrpcStub:
+    @_typing.overload
+    def __new__(cls, channel: _grpc.Channel) -> _Self: ...
+    @_typing.overload
+    def __new__(cls, channel: _aio.Channel) -> ProcessAdministrationGrpcAsyncStub: ...
+    Cancel: _grpc.UnaryUnaryMultiCallable[_process_admin_pb2.CancelRequest, _process_admin_pb2.CancelResponse]
     """Cancels every registered running request of the user in the environment."""
 
-ProcessAdministrationGrpcAsyncStub: typing_extensions.TypeAlias = ProcessAdministrationGrpcStub[
-    grpc.aio.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.process_admin_pb2.CancelRequest,
-        quaestor_actors.rpc.process_admin_pb2.CancelResponse,
-    ],
-]
+@_typing.type_check_only
+class ProcessAdministrationGrpcAsyncStub(ProcessAdministrationGrpcStub):
+    def __init__(self, channel: _aio.Channel) -> None: ...
+    Cancel: _aio.UnaryUnaryMultiCallable[_process_admin_pb2.CancelRequest, _process_admin_pb2.CancelResponse]  # type: ignore[assignment]
+    """Cancels every registered running request of the user in the environment."""
 
-class ProcessAdministrationGrpcServicer(metaclass=abc.ABCMeta):
-    @abc.abstractmethod
+class ProcessAdministrationGrpcServicer(metaclass=_abc_1.ABCMeta):
+    @_abc_1.abstractmethod
     def Cancel(
         self,
-        request: quaestor_actors.rpc.process_admin_pb2.CancelRequest,
+        request: _process_admin_pb2.CancelRequest,
         context: _ServicerContext,
-    ) -> typing.Union[quaestor_actors.rpc.process_admin_pb2.CancelResponse, collections.abc.Awaitable[quaestor_actors.rpc.process_admin_pb2.CancelResponse]]:
+    ) -> _typing.Union[_process_admin_pb2.CancelResponse, _abc.Awaitable[_process_admin_pb2.CancelResponse]]:
         """Cancels every registered running request of the user in the environment."""
 
-def add_ProcessAdministrationGrpcServicer_to_server(servicer: ProcessAdministrationGrpcServicer, server: typing.Union[grpc.Server, grpc.aio.Server]) -> None: ...
+def add_ProcessAdministrationGrpcServicer_to_server(servicer: ProcessAdministrationGrpcServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

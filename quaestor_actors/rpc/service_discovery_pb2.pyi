@@ -3,303 +3,343 @@
 isort:skip_file
 Look-aside load balancing: which healthy server should a client talk to?"""
 
-import builtins
-import collections.abc
-import google.protobuf.descriptor
-import google.protobuf.internal.containers
-import google.protobuf.internal.enum_type_wrapper
-import google.protobuf.message
+from collections import abc as _abc
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+import builtins as _builtins
 import sys
-import typing
+import typing as _typing
 
-if sys.version_info >= (3, 10):
-    import typing as typing_extensions
+if sys.version_info >= (3, 11):
+    from typing import TypeAlias as _TypeAlias, Never as _Never
 else:
-    import typing_extensions
+    from typing_extensions import TypeAlias as _TypeAlias, Never as _Never
 
-DESCRIPTOR: google.protobuf.descriptor.FileDescriptor
+DESCRIPTOR: _descriptor.FileDescriptor
 
-@typing.final
-class DiscoverServicesRequest(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class DiscoverServicesRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    SCOPE_FIELD_NUMBER: builtins.int
-    SERVICE_NAME_FIELD_NUMBER: builtins.int
-    MAX_COUNT_FIELD_NUMBER: builtins.int
-    scope: builtins.str
+    SCOPE_FIELD_NUMBER: _builtins.int
+    SERVICE_NAME_FIELD_NUMBER: _builtins.int
+    MAX_COUNT_FIELD_NUMBER: _builtins.int
+    scope: _builtins.str
     """Partition of the registry; compared exactly, usually empty."""
-    service_name: builtins.str
+    service_name: _builtins.str
     """Compared exactly."""
-    max_count: builtins.int
+    max_count: _builtins.int
     """At most this many locations; 0 means all."""
     def __init__(
         self,
         *,
-        scope: builtins.str = ...,
-        service_name: builtins.str = ...,
-        max_count: builtins.int = ...,
+        scope: _builtins.str = ...,
+        service_name: _builtins.str = ...,
+        max_count: _builtins.int = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["max_count", b"max_count", "scope", b"scope", "service_name", b"service_name"]) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["max_count", b"max_count", "scope", b"scope", "service_name", b"service_name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___DiscoverServicesRequest: typing_extensions.TypeAlias = DiscoverServicesRequest
+Global___DiscoverServicesRequest: _TypeAlias = DiscoverServicesRequest  # noqa: Y015
 
-@typing.final
-class DiscoverServicesResponse(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class DiscoverServicesResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    SERVICE_LOCATIONS_FIELD_NUMBER: builtins.int
-    @property
-    def service_locations(self) -> google.protobuf.internal.containers.RepeatedCompositeFieldContainer[Global___ServiceLocationMsg]:
+    SERVICE_LOCATIONS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def service_locations(self) -> _containers.RepeatedCompositeFieldContainer[Global___ServiceLocationMsg]:
         """Empty if nobody healthy offers the service."""
 
     def __init__(
         self,
         *,
-        service_locations: collections.abc.Iterable[Global___ServiceLocationMsg] | None = ...,
+        service_locations: _abc.Iterable[Global___ServiceLocationMsg] | None = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["service_locations", b"service_locations"]) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["service_locations", b"service_locations"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___DiscoverServicesResponse: typing_extensions.TypeAlias = DiscoverServicesResponse
+Global___DiscoverServicesResponse: _TypeAlias = DiscoverServicesResponse  # noqa: Y015
 
-@typing.final
-class ServiceLocationMsg(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class ServiceLocationMsg(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    SCOPE_FIELD_NUMBER: builtins.int
-    SERVICE_NAME_FIELD_NUMBER: builtins.int
-    HOST_NAME_FIELD_NUMBER: builtins.int
-    PORT_FIELD_NUMBER: builtins.int
-    scope: builtins.str
-    service_name: builtins.str
-    host_name: builtins.str
-    port: builtins.int
+    SCOPE_FIELD_NUMBER: _builtins.int
+    SERVICE_NAME_FIELD_NUMBER: _builtins.int
+    HOST_NAME_FIELD_NUMBER: _builtins.int
+    PORT_FIELD_NUMBER: _builtins.int
+    scope: _builtins.str
+    service_name: _builtins.str
+    host_name: _builtins.str
+    port: _builtins.int
     def __init__(
         self,
         *,
-        scope: builtins.str = ...,
-        service_name: builtins.str = ...,
-        host_name: builtins.str = ...,
-        port: builtins.int = ...,
+        scope: _builtins.str = ...,
+        service_name: _builtins.str = ...,
+        host_name: _builtins.str = ...,
+        port: _builtins.int = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["host_name", b"host_name", "port", b"port", "scope", b"scope", "service_name", b"service_name"]) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["host_name", b"host_name", "port", b"port", "scope", b"scope", "service_name", b"service_name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___ServiceLocationMsg: typing_extensions.TypeAlias = ServiceLocationMsg
+Global___ServiceLocationMsg: _TypeAlias = ServiceLocationMsg  # noqa: Y015
 
-@typing.final
-class FindXdsRequest(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class FindXdsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    SCOPE_FIELD_NUMBER: builtins.int
-    SERVICE_NAME_FIELD_NUMBER: builtins.int
-    scope: builtins.str
-    service_name: builtins.str
+    SCOPE_FIELD_NUMBER: _builtins.int
+    SERVICE_NAME_FIELD_NUMBER: _builtins.int
+    scope: _builtins.str
+    service_name: _builtins.str
     def __init__(
         self,
         *,
-        scope: builtins.str = ...,
-        service_name: builtins.str = ...,
+        scope: _builtins.str = ...,
+        service_name: _builtins.str = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["scope", b"scope", "service_name", b"service_name"]) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["scope", b"scope", "service_name", b"service_name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___FindXdsRequest: typing_extensions.TypeAlias = FindXdsRequest
+Global___FindXdsRequest: _TypeAlias = FindXdsRequest  # noqa: Y015
 
-@typing.final
-class FindXdsResponse(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class FindXdsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    PORT_FIELD_NUMBER: builtins.int
-    NAME_FIELD_NUMBER: builtins.int
-    port: builtins.int
+    PORT_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    port: _builtins.int
     """The port of the xDS server, at the balancer's address and with its certificate; 0: there is none."""
-    name: builtins.str
+    name: _builtins.str
     """The name of the service there, as in `xds:///name`."""
     def __init__(
         self,
         *,
-        port: builtins.int = ...,
-        name: builtins.str = ...,
+        port: _builtins.int = ...,
+        name: _builtins.str = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["name", b"name", "port", b"port"]) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "port", b"port"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___FindXdsResponse: typing_extensions.TypeAlias = FindXdsResponse
+Global___FindXdsResponse: _TypeAlias = FindXdsResponse  # noqa: Y015
 
-@typing.final
-class PollServiceRequest(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class PollServiceRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    SCOPE_FIELD_NUMBER: builtins.int
-    SERVICE_NAME_FIELD_NUMBER: builtins.int
-    VERSION_FIELD_NUMBER: builtins.int
-    CLIENT_ID_FIELD_NUMBER: builtins.int
-    CALLS_FIELD_NUMBER: builtins.int
-    MAX_WAIT_MS_FIELD_NUMBER: builtins.int
-    scope: builtins.str
-    service_name: builtins.str
-    version: builtins.str
+    SCOPE_FIELD_NUMBER: _builtins.int
+    SERVICE_NAME_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
+    CLIENT_ID_FIELD_NUMBER: _builtins.int
+    CALLS_FIELD_NUMBER: _builtins.int
+    MAX_WAIT_MS_FIELD_NUMBER: _builtins.int
+    scope: _builtins.str
+    service_name: _builtins.str
+    version: _builtins.str
     """That of the last response. Empty: answer at once."""
-    client_id: builtins.str
+    client_id: _builtins.str
     """The same in all requests of one client, and different for each client."""
-    max_wait_ms: builtins.int
+    max_wait_ms: _builtins.int
     """For a service with a queue, whose clients need no loads: the answer may take so long instead, up to a minute."""
-    @property
-    def calls(self) -> google.protobuf.internal.containers.RepeatedCompositeFieldContainer[Global___CallCountsMsg]:
+    @_builtins.property
+    def calls(self) -> _containers.RepeatedCompositeFieldContainer[Global___CallCountsMsg]:
         """Only locations with calls."""
 
     def __init__(
         self,
         *,
-        scope: builtins.str = ...,
-        service_name: builtins.str = ...,
-        version: builtins.str = ...,
-        client_id: builtins.str = ...,
-        calls: collections.abc.Iterable[Global___CallCountsMsg] | None = ...,
-        max_wait_ms: builtins.int = ...,
+        scope: _builtins.str = ...,
+        service_name: _builtins.str = ...,
+        version: _builtins.str = ...,
+        client_id: _builtins.str = ...,
+        calls: _abc.Iterable[Global___CallCountsMsg] | None = ...,
+        max_wait_ms: _builtins.int = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["calls", b"calls", "client_id", b"client_id", "max_wait_ms", b"max_wait_ms", "scope", b"scope", "service_name", b"service_name", "version", b"version"]) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["calls", b"calls", "client_id", b"client_id", "max_wait_ms", b"max_wait_ms", "scope", b"scope", "service_name", b"service_name", "version", b"version"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___PollServiceRequest: typing_extensions.TypeAlias = PollServiceRequest
+Global___PollServiceRequest: _TypeAlias = PollServiceRequest  # noqa: Y015
 
-@typing.final
-class CallCountsMsg(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class CallCountsMsg(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    HOST_NAME_FIELD_NUMBER: builtins.int
-    PORT_FIELD_NUMBER: builtins.int
-    ENDED_FIELD_NUMBER: builtins.int
-    FAILED_FIELD_NUMBER: builtins.int
-    RUNNING_FIELD_NUMBER: builtins.int
-    host_name: builtins.str
-    port: builtins.int
-    ended: builtins.int
+    HOST_NAME_FIELD_NUMBER: _builtins.int
+    PORT_FIELD_NUMBER: _builtins.int
+    ENDED_FIELD_NUMBER: _builtins.int
+    FAILED_FIELD_NUMBER: _builtins.int
+    RUNNING_FIELD_NUMBER: _builtins.int
+    host_name: _builtins.str
+    port: _builtins.int
+    ended: _builtins.int
     """Calls that have ended since the previous request."""
-    failed: builtins.int
+    failed: _builtins.int
     """Those of them that failed, and not because of their caller."""
-    running: builtins.int
+    running: _builtins.int
     """Calls that run now."""
     def __init__(
         self,
         *,
-        host_name: builtins.str = ...,
-        port: builtins.int = ...,
-        ended: builtins.int = ...,
-        failed: builtins.int = ...,
-        running: builtins.int = ...,
+        host_name: _builtins.str = ...,
+        port: _builtins.int = ...,
+        ended: _builtins.int = ...,
+        failed: _builtins.int = ...,
+        running: _builtins.int = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["ended", b"ended", "failed", b"failed", "host_name", b"host_name", "port", b"port", "running", b"running"]) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ended", b"ended", "failed", b"failed", "host_name", b"host_name", "port", b"port", "running", b"running"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___CallCountsMsg: typing_extensions.TypeAlias = CallCountsMsg
+Global___CallCountsMsg: _TypeAlias = CallCountsMsg  # noqa: Y015
 
-@typing.final
-class PollServiceResponse(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class PollServiceResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    VERSION_FIELD_NUMBER: builtins.int
-    MEMBERS_FIELD_NUMBER: builtins.int
-    AFFINITY_KEY_FIELD_NUMBER: builtins.int
-    SAME_HOST_FIRST_FIELD_NUMBER: builtins.int
-    HAS_OWN_RANKING_FIELD_NUMBER: builtins.int
-    HAS_QUEUE_FIELD_NUMBER: builtins.int
-    QUEUE_BALANCERS_FIELD_NUMBER: builtins.int
-    IS_CUT_OFF_FIELD_NUMBER: builtins.int
-    IS_RESTING_FIELD_NUMBER: builtins.int
-    version: builtins.str
+    VERSION_FIELD_NUMBER: _builtins.int
+    MEMBERS_FIELD_NUMBER: _builtins.int
+    AFFINITY_KEY_FIELD_NUMBER: _builtins.int
+    SAME_HOST_FIRST_FIELD_NUMBER: _builtins.int
+    HAS_OWN_RANKING_FIELD_NUMBER: _builtins.int
+    HAS_QUEUE_FIELD_NUMBER: _builtins.int
+    QUEUE_BALANCERS_FIELD_NUMBER: _builtins.int
+    IS_CUT_OFF_FIELD_NUMBER: _builtins.int
+    IS_RESTING_FIELD_NUMBER: _builtins.int
+    version: _builtins.str
     """Changes with the locations, their shares and capacities, and the settings, but not with the loads."""
-    affinity_key: builtins.str
+    affinity_key: _builtins.str
     """Calls with the same value of this metadata key should go to the same location. Empty: there is no such key."""
-    same_host_first: builtins.bool
+    same_host_first: _builtins.bool
     """Calls should go to locations on the client's host until those are full."""
-    has_own_ranking: builtins.bool
+    has_own_ranking: _builtins.bool
     """DiscoverTopServices has another ranking than the least load, so only the balancer knows the best location."""
-    has_queue: builtins.bool
+    has_queue: _builtins.bool
     """Each call should take a slot with TakeSlots."""
-    is_cut_off: builtins.bool
+    is_cut_off: _builtins.bool
     """The balancer fails to reach at least half of the service's locations, or has no list of them from etcd. Use
     another, if that offers more.
     """
-    is_resting: builtins.bool
+    is_resting: _builtins.bool
     """The service has no location, and one starts when a call waits."""
-    @property
-    def members(self) -> google.protobuf.internal.containers.RepeatedCompositeFieldContainer[Global___MemberMsg]: ...
-    @property
-    def queue_balancers(self) -> google.protobuf.internal.containers.RepeatedScalarFieldContainer[builtins.str]:
+    @_builtins.property
+    def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MemberMsg]: ...
+    @_builtins.property
+    def queue_balancers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The addresses of the cluster's balancers, in the order in which to try them for that. Empty: there is only this one."""
 
     def __init__(
         self,
         *,
-        version: builtins.str = ...,
-        members: collections.abc.Iterable[Global___MemberMsg] | None = ...,
-        affinity_key: builtins.str = ...,
-        same_host_first: builtins.bool = ...,
-        has_own_ranking: builtins.bool = ...,
-        has_queue: builtins.bool = ...,
-        queue_balancers: collections.abc.Iterable[builtins.str] | None = ...,
-        is_cut_off: builtins.bool = ...,
-        is_resting: builtins.bool = ...,
+        version: _builtins.str = ...,
+        members: _abc.Iterable[Global___MemberMsg] | None = ...,
+        affinity_key: _builtins.str = ...,
+        same_host_first: _builtins.bool = ...,
+        has_own_ranking: _builtins.bool = ...,
+        has_queue: _builtins.bool = ...,
+        queue_balancers: _abc.Iterable[_builtins.str] | None = ...,
+        is_cut_off: _builtins.bool = ...,
+        is_resting: _builtins.bool = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["affinity_key", b"affinity_key", "has_own_ranking", b"has_own_ranking", "has_queue", b"has_queue", "is_cut_off", b"is_cut_off", "is_resting", b"is_resting", "members", b"members", "queue_balancers", b"queue_balancers", "same_host_first", b"same_host_first", "version", b"version"]) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["affinity_key", b"affinity_key", "has_own_ranking", b"has_own_ranking", "has_queue", b"has_queue", "is_cut_off", b"is_cut_off", "is_resting", b"is_resting", "members", b"members", "queue_balancers", b"queue_balancers", "same_host_first", b"same_host_first", "version", b"version"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___PollServiceResponse: typing_extensions.TypeAlias = PollServiceResponse
+Global___PollServiceResponse: _TypeAlias = PollServiceResponse  # noqa: Y015
 
-@typing.final
-class MemberMsg(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class MemberMsg(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    HOST_NAME_FIELD_NUMBER: builtins.int
-    PORT_FIELD_NUMBER: builtins.int
-    SHARE_FIELD_NUMBER: builtins.int
-    CAPACITY_FIELD_NUMBER: builtins.int
-    REPORTS_LOAD_FIELD_NUMBER: builtins.int
-    LOAD_RATE_FIELD_NUMBER: builtins.int
-    RUNNING_FIELD_NUMBER: builtins.int
-    STARTED_FIELD_NUMBER: builtins.int
-    host_name: builtins.str
-    port: builtins.int
-    share: builtins.float
+    HOST_NAME_FIELD_NUMBER: _builtins.int
+    PORT_FIELD_NUMBER: _builtins.int
+    SHARE_FIELD_NUMBER: _builtins.int
+    CAPACITY_FIELD_NUMBER: _builtins.int
+    REPORTS_LOAD_FIELD_NUMBER: _builtins.int
+    LOAD_RATE_FIELD_NUMBER: _builtins.int
+    RUNNING_FIELD_NUMBER: _builtins.int
+    STARTED_FIELD_NUMBER: _builtins.int
+    host_name: _builtins.str
+    port: _builtins.int
+    share: _builtins.float
     """Its share of the calls, below 1, during a slow start or after failures; 0: none. Unset: the full share."""
-    capacity: builtins.int
+    capacity: _builtins.int
     """The number of calls with which it is full."""
-    reports_load: builtins.bool
+    reports_load: _builtins.bool
     """Whether it reports its load to the balancer. Only then are the last two fields set."""
-    load_rate: builtins.float
+    load_rate: _builtins.float
     """Its own measure of its load, from its load report or from ORCA: 0 is idle, 1 is full."""
-    running: builtins.int
+    running: _builtins.int
     """The requests of all clients that it works on now."""
-    started: builtins.int
+    started: _builtins.int
     """The requests that it has begun since its start."""
     def __init__(
         self,
         *,
-        host_name: builtins.str = ...,
-        port: builtins.int = ...,
-        share: builtins.float | None = ...,
-        capacity: builtins.int = ...,
-        reports_load: builtins.bool = ...,
-        load_rate: builtins.float | None = ...,
-        running: builtins.int = ...,
-        started: builtins.int | None = ...,
+        host_name: _builtins.str = ...,
+        port: _builtins.int = ...,
+        share: _builtins.float | None = ...,
+        capacity: _builtins.int = ...,
+        reports_load: _builtins.bool = ...,
+        load_rate: _builtins.float | None = ...,
+        running: _builtins.int = ...,
+        started: _builtins.int | None = ...,
     ) -> None: ...
-    def HasField(self, field_name: typing.Literal["_load_rate", b"_load_rate", "_share", b"_share", "_started", b"_started", "load_rate", b"load_rate", "share", b"share", "started", b"started"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["_load_rate", b"_load_rate", "_share", b"_share", "_started", b"_started", "capacity", b"capacity", "host_name", b"host_name", "load_rate", b"load_rate", "port", b"port", "reports_load", b"reports_load", "running", b"running", "share", b"share", "started", b"started"]) -> None: ...
-    @typing.overload
-    def WhichOneof(self, oneof_group: typing.Literal["_load_rate", b"_load_rate"]) -> typing.Literal["load_rate"] | None: ...
-    @typing.overload
-    def WhichOneof(self, oneof_group: typing.Literal["_share", b"_share"]) -> typing.Literal["share"] | None: ...
-    @typing.overload
-    def WhichOneof(self, oneof_group: typing.Literal["_started", b"_started"]) -> typing.Literal["started"] | None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_load_rate", b"_load_rate", "_share", b"_share", "_started", b"_started", "load_rate", b"load_rate", "share", b"share", "started", b"started"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_load_rate", b"_load_rate", "_share", b"_share", "_started", b"_started", "capacity", b"capacity", "host_name", b"host_name", "load_rate", b"load_rate", "port", b"port", "reports_load", b"reports_load", "running", b"running", "share", b"share", "started", b"started"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__load_rate: _TypeAlias = _typing.Literal["load_rate"]  # noqa: Y015
+    _WhichOneofArgType__load_rate: _TypeAlias = _typing.Literal["_load_rate", b"_load_rate"]  # noqa: Y015
+    _WhichOneofReturnType__share: _TypeAlias = _typing.Literal["share"]  # noqa: Y015
+    _WhichOneofArgType__share: _TypeAlias = _typing.Literal["_share", b"_share"]  # noqa: Y015
+    _WhichOneofReturnType__started: _TypeAlias = _typing.Literal["started"]  # noqa: Y015
+    _WhichOneofArgType__started: _TypeAlias = _typing.Literal["_started", b"_started"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__load_rate) -> _WhichOneofReturnType__load_rate | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__share) -> _WhichOneofReturnType__share | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__started) -> _WhichOneofReturnType__started | None: ...
 
-Global___MemberMsg: typing_extensions.TypeAlias = MemberMsg
+Global___MemberMsg: _TypeAlias = MemberMsg  # noqa: Y015
 
-@typing.final
-class SlotRequest(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class SlotRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
     class _End:
-        ValueType = typing.NewType("ValueType", builtins.int)
-        V: typing_extensions.TypeAlias = ValueType
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
 
-    class _EndEnumTypeWrapper(google.protobuf.internal.enum_type_wrapper._EnumTypeWrapper[SlotRequest._End.ValueType], builtins.type):
-        DESCRIPTOR: google.protobuf.descriptor.EnumDescriptor
+    class _EndEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[SlotRequest._End.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
         NONE: SlotRequest._End.ValueType  # 0
         """The call wants a slot."""
         ANSWERED: SlotRequest._End.ValueType  # 1
@@ -341,112 +381,112 @@ class SlotRequest(google.protobuf.message.Message):
     servers shows that. The text of a status may come from a call of the member's own.
     """
 
-    SCOPE_FIELD_NUMBER: builtins.int
-    SERVICE_NAME_FIELD_NUMBER: builtins.int
-    CALL_FIELD_NUMBER: builtins.int
-    END_FIELD_NUMBER: builtins.int
-    TIMEOUT_MS_FIELD_NUMBER: builtins.int
-    WAITED_MS_FIELD_NUMBER: builtins.int
-    AVOID_FIELD_NUMBER: builtins.int
-    RUNS_AT_FIELD_NUMBER: builtins.int
-    IS_RESUMED_FIELD_NUMBER: builtins.int
-    SENDS_RECEIPTS_FIELD_NUMBER: builtins.int
-    NEXT_CALL_FIELD_NUMBER: builtins.int
-    IS_BACKGROUND_FIELD_NUMBER: builtins.int
-    PLACE_FIELD_NUMBER: builtins.int
-    CALLER_FIELD_NUMBER: builtins.int
-    PATIENCE_MS_FIELD_NUMBER: builtins.int
-    LEFT_MS_FIELD_NUMBER: builtins.int
-    INPUT_FIELD_NUMBER: builtins.int
-    IS_CUT_FIELD_NUMBER: builtins.int
-    CLIENT_NAME_FIELD_NUMBER: builtins.int
-    METHOD_FIELD_NUMBER: builtins.int
-    REQUEST_ID_FIELD_NUMBER: builtins.int
-    SIZE_FIELD_NUMBER: builtins.int
-    TRIES_FIELD_NUMBER: builtins.int
-    RUNNING_MS_FIELD_NUMBER: builtins.int
-    WORKED_MS_FIELD_NUMBER: builtins.int
-    RESULT_FIELD_NUMBER: builtins.int
-    IS_REJECTED_FIELD_NUMBER: builtins.int
-    IS_MOVING_FIELD_NUMBER: builtins.int
-    scope: builtins.str
+    SCOPE_FIELD_NUMBER: _builtins.int
+    SERVICE_NAME_FIELD_NUMBER: _builtins.int
+    CALL_FIELD_NUMBER: _builtins.int
+    END_FIELD_NUMBER: _builtins.int
+    TIMEOUT_MS_FIELD_NUMBER: _builtins.int
+    WAITED_MS_FIELD_NUMBER: _builtins.int
+    AVOID_FIELD_NUMBER: _builtins.int
+    RUNS_AT_FIELD_NUMBER: _builtins.int
+    IS_RESUMED_FIELD_NUMBER: _builtins.int
+    SENDS_RECEIPTS_FIELD_NUMBER: _builtins.int
+    NEXT_CALL_FIELD_NUMBER: _builtins.int
+    IS_BACKGROUND_FIELD_NUMBER: _builtins.int
+    PLACE_FIELD_NUMBER: _builtins.int
+    CALLER_FIELD_NUMBER: _builtins.int
+    PATIENCE_MS_FIELD_NUMBER: _builtins.int
+    LEFT_MS_FIELD_NUMBER: _builtins.int
+    INPUT_FIELD_NUMBER: _builtins.int
+    IS_CUT_FIELD_NUMBER: _builtins.int
+    CLIENT_NAME_FIELD_NUMBER: _builtins.int
+    METHOD_FIELD_NUMBER: _builtins.int
+    REQUEST_ID_FIELD_NUMBER: _builtins.int
+    SIZE_FIELD_NUMBER: _builtins.int
+    TRIES_FIELD_NUMBER: _builtins.int
+    RUNNING_MS_FIELD_NUMBER: _builtins.int
+    WORKED_MS_FIELD_NUMBER: _builtins.int
+    RESULT_FIELD_NUMBER: _builtins.int
+    IS_REJECTED_FIELD_NUMBER: _builtins.int
+    IS_MOVING_FIELD_NUMBER: _builtins.int
+    scope: _builtins.str
     """Only those of a stream's first request count."""
-    service_name: builtins.str
-    call: builtins.int
+    service_name: _builtins.str
+    call: _builtins.int
     """The client's number for a call, from 1. 0, also in a first request: a ping, which is answered at once."""
     end: Global___SlotRequest.End.ValueType
-    timeout_ms: builtins.int
+    timeout_ms: _builtins.int
     """The call's whole timeout, after which it loses its place or its slot; 0: none."""
-    waited_ms: builtins.int
+    waited_ms: _builtins.int
     """How much of that has passed. By this a call keeps its place at another balancer, or after a failed try."""
-    runs_at: builtins.str
+    runs_at: _builtins.str
     """The address at which the call runs already, or is about to. It then holds a slot there, and gets no response."""
-    is_resumed: builtins.bool
+    is_resumed: _builtins.bool
     """In a first request: the client comes with calls from another stream. If it is the first, the queue waits a moment
     for other such clients, whose calls may hold slots.
     """
-    sends_receipts: builtins.bool
+    sends_receipts: _builtins.bool
     """In a first request: the client follows `use_by_ms` and `wants_receipt`, and reports UNUSED. Otherwise a slot that
     it does not use stays idle until its stream ends, unless the member counts its calls.
     """
-    next_call: builtins.int
+    next_call: _builtins.int
     """With `end`, if `pass_on_ms` allows it: this waiting call takes over the slot at `runs_at`, and gets no response."""
-    is_background: builtins.bool
+    is_background: _builtins.bool
     """The call takes only a slot that no other call wants."""
-    place: builtins.float
+    place: _builtins.float
     """Orders the calls of this stream, such as the time of each by the client's clock. Give it for all, or for none.
     Of equal ones, the lower `call` is first. Without it, calls of one moment may change places: `waited_ms` lacks the
     time that a request is on its way.
     """
-    caller: builtins.str
+    caller: _builtins.str
     """For a client that calls on behalf of others, such as a gateway. Each of them then has the turns and the limit of
     waiting calls that a client has. Give it with each request for the call, except that with `end`.
     Such a client has no other work that could delay it, so it is asked for no receipt.
     """
-    patience_ms: builtins.int
+    patience_ms: _builtins.int
     """With `caller`: how long that has said that it waits for an answer. Unlike `timeout_ms`, it ends nothing, and only
     orders the calls of an overload.
     """
-    left_ms: builtins.int
+    left_ms: _builtins.int
     """With `end`: the caller has left at this age of the call, before any answer. The queue learns their patience so.
     With `runs_at`: it has left just now, and the member still works on the call.
     """
-    input: builtins.bytes
+    input: _builtins.bytes
     """A digest of the method and the whole request, of up to 32 bytes, the same in all clients of the service. By this
     the queue knows the repeats of a request that hangs or crashes its member. Leave it empty for a stream.
     """
-    is_cut: builtins.bool
+    is_cut: _builtins.bool
     """With FAILED: the connection has broken, so the member may have crashed."""
-    client_name: builtins.str
+    client_name: _builtins.str
     """The rest is only for the figures of the service, and for its log of calls.
     In a first request: the program, as `quaestor explain` shows it beside the client's address.
     """
-    method: builtins.str
-    request_id: builtins.str
+    method: _builtins.str
+    request_id: _builtins.str
     """The call's name in the log, the same for all its tries. Without it, the balancer makes one up."""
-    size: builtins.int
+    size: _builtins.int
     """The bytes of its request, if they are known."""
-    tries: builtins.int
+    tries: _builtins.int
     """How often it has been sent to a member before this try."""
-    running_ms: builtins.int
+    running_ms: _builtins.int
     """With `runs_at`: for how long it has been running there."""
-    worked_ms: builtins.int
+    worked_ms: _builtins.int
     """How much of `waited_ms` the call has spent at members: in earlier tries, or at `runs_at` so far."""
-    result: builtins.str
+    result: _builtins.str
     """With `end`: `repeated` if another try follows, so that the call counts once. Otherwise its result: `answered`,
     `failed`, `expired_waiting`, `expired_running`, `refused` or `cancelled`. Without it, `end` and the timeout decide,
     and a lost connection counts as cancelled.
     With `call` 0 and the two times: a call has ended between two tries, or while no balancer answered. The fields that
     describe the call may come with it, and `runs_at` is then the member of its last try.
     """
-    is_rejected: builtins.bool
+    is_rejected: _builtins.bool
     """With ANSWERED: the answer is an error of the caller. It then does not show that the method works.
     With the result `refused`: the call itself is the cause, and not a lack of slots.
     """
-    is_moving: builtins.bool
+    is_moving: _builtins.bool
     """With `call` 0: the client goes on with its calls on another stream, so they are not cancelled. This one then ends."""
-    @property
-    def avoid(self) -> google.protobuf.internal.containers.RepeatedScalarFieldContainer[builtins.str]:
+    @_builtins.property
+    def avoid(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The addresses of members that the call should not get for a second, unless there are no others. With `end`:
         those to which the client gets no connection. None of its calls then gets them for a second.
         """
@@ -454,120 +494,130 @@ class SlotRequest(google.protobuf.message.Message):
     def __init__(
         self,
         *,
-        scope: builtins.str = ...,
-        service_name: builtins.str = ...,
-        call: builtins.int = ...,
+        scope: _builtins.str = ...,
+        service_name: _builtins.str = ...,
+        call: _builtins.int = ...,
         end: Global___SlotRequest.End.ValueType = ...,
-        timeout_ms: builtins.int = ...,
-        waited_ms: builtins.int = ...,
-        avoid: collections.abc.Iterable[builtins.str] | None = ...,
-        runs_at: builtins.str = ...,
-        is_resumed: builtins.bool = ...,
-        sends_receipts: builtins.bool = ...,
-        next_call: builtins.int = ...,
-        is_background: builtins.bool = ...,
-        place: builtins.float | None = ...,
-        caller: builtins.str = ...,
-        patience_ms: builtins.int = ...,
-        left_ms: builtins.int = ...,
-        input: builtins.bytes = ...,
-        is_cut: builtins.bool = ...,
-        client_name: builtins.str = ...,
-        method: builtins.str = ...,
-        request_id: builtins.str = ...,
-        size: builtins.int | None = ...,
-        tries: builtins.int = ...,
-        running_ms: builtins.int = ...,
-        worked_ms: builtins.int = ...,
-        result: builtins.str = ...,
-        is_rejected: builtins.bool = ...,
-        is_moving: builtins.bool = ...,
+        timeout_ms: _builtins.int = ...,
+        waited_ms: _builtins.int = ...,
+        avoid: _abc.Iterable[_builtins.str] | None = ...,
+        runs_at: _builtins.str = ...,
+        is_resumed: _builtins.bool = ...,
+        sends_receipts: _builtins.bool = ...,
+        next_call: _builtins.int = ...,
+        is_background: _builtins.bool = ...,
+        place: _builtins.float | None = ...,
+        caller: _builtins.str = ...,
+        patience_ms: _builtins.int = ...,
+        left_ms: _builtins.int = ...,
+        input: _builtins.bytes = ...,
+        is_cut: _builtins.bool = ...,
+        client_name: _builtins.str = ...,
+        method: _builtins.str = ...,
+        request_id: _builtins.str = ...,
+        size: _builtins.int | None = ...,
+        tries: _builtins.int = ...,
+        running_ms: _builtins.int = ...,
+        worked_ms: _builtins.int = ...,
+        result: _builtins.str = ...,
+        is_rejected: _builtins.bool = ...,
+        is_moving: _builtins.bool = ...,
     ) -> None: ...
-    def HasField(self, field_name: typing.Literal["_place", b"_place", "_size", b"_size", "place", b"place", "size", b"size"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["_place", b"_place", "_size", b"_size", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "input", b"input", "is_background", b"is_background", "is_cut", b"is_cut", "is_moving", b"is_moving", "is_rejected", b"is_rejected", "is_resumed", b"is_resumed", "left_ms", b"left_ms", "method", b"method", "next_call", b"next_call", "patience_ms", b"patience_ms", "place", b"place", "request_id", b"request_id", "result", b"result", "running_ms", b"running_ms", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "size", b"size", "timeout_ms", b"timeout_ms", "tries", b"tries", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]) -> None: ...
-    @typing.overload
-    def WhichOneof(self, oneof_group: typing.Literal["_place", b"_place"]) -> typing.Literal["place"] | None: ...
-    @typing.overload
-    def WhichOneof(self, oneof_group: typing.Literal["_size", b"_size"]) -> typing.Literal["size"] | None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_place", b"_place", "_size", b"_size", "place", b"place", "size", b"size"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_place", b"_place", "_size", b"_size", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "input", b"input", "is_background", b"is_background", "is_cut", b"is_cut", "is_moving", b"is_moving", "is_rejected", b"is_rejected", "is_resumed", b"is_resumed", "left_ms", b"left_ms", "method", b"method", "next_call", b"next_call", "patience_ms", b"patience_ms", "place", b"place", "request_id", b"request_id", "result", b"result", "running_ms", b"running_ms", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "size", b"size", "timeout_ms", b"timeout_ms", "tries", b"tries", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__place: _TypeAlias = _typing.Literal["place"]  # noqa: Y015
+    _WhichOneofArgType__place: _TypeAlias = _typing.Literal["_place", b"_place"]  # noqa: Y015
+    _WhichOneofReturnType__size: _TypeAlias = _typing.Literal["size"]  # noqa: Y015
+    _WhichOneofArgType__size: _TypeAlias = _typing.Literal["_size", b"_size"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__place) -> _WhichOneofReturnType__place | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__size) -> _WhichOneofReturnType__size | None: ...
 
-Global___SlotRequest: typing_extensions.TypeAlias = SlotRequest
+Global___SlotRequest: _TypeAlias = SlotRequest  # noqa: Y015
 
-@typing.final
-class SlotResponse(google.protobuf.message.Message):
-    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+@_typing.final
+class SlotResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
 
-    CALL_FIELD_NUMBER: builtins.int
-    ADDRESS_FIELD_NUMBER: builtins.int
-    REFUSAL_FIELD_NUMBER: builtins.int
-    USE_BY_MS_FIELD_NUMBER: builtins.int
-    WANTS_RECEIPT_FIELD_NUMBER: builtins.int
-    WANTS_PING_FIELD_NUMBER: builtins.int
-    TAKES_RECEIPTS_FIELD_NUMBER: builtins.int
-    PASS_ON_MS_FIELD_NUMBER: builtins.int
-    ENDS_PASSING_ON_FIELD_NUMBER: builtins.int
-    IS_CUT_OFF_FIELD_NUMBER: builtins.int
-    OBSTACLE_FIELD_NUMBER: builtins.int
-    OVERRUN_FIELD_NUMBER: builtins.int
-    UNPROVEN_MS_FIELD_NUMBER: builtins.int
-    IS_BAD_INPUT_FIELD_NUMBER: builtins.int
-    call: builtins.int
-    address: builtins.str
+    CALL_FIELD_NUMBER: _builtins.int
+    ADDRESS_FIELD_NUMBER: _builtins.int
+    REFUSAL_FIELD_NUMBER: _builtins.int
+    USE_BY_MS_FIELD_NUMBER: _builtins.int
+    WANTS_RECEIPT_FIELD_NUMBER: _builtins.int
+    WANTS_PING_FIELD_NUMBER: _builtins.int
+    TAKES_RECEIPTS_FIELD_NUMBER: _builtins.int
+    PASS_ON_MS_FIELD_NUMBER: _builtins.int
+    ENDS_PASSING_ON_FIELD_NUMBER: _builtins.int
+    IS_CUT_OFF_FIELD_NUMBER: _builtins.int
+    OBSTACLE_FIELD_NUMBER: _builtins.int
+    OVERRUN_FIELD_NUMBER: _builtins.int
+    UNPROVEN_MS_FIELD_NUMBER: _builtins.int
+    IS_BAD_INPUT_FIELD_NUMBER: _builtins.int
+    call: _builtins.int
+    address: _builtins.str
     """The member at which the call has its slot, as `host:port`."""
-    refusal: builtins.str
+    refusal: _builtins.str
     """Instead of an address: why it gets none. The timeout has passed, the queue is full, or `obstacle` is final."""
-    use_by_ms: builtins.int
+    use_by_ms: _builtins.int
     """The slot lapses when the call is so old, counted like `waited_ms`. If the call has not been sent by then, the
     client must not use the address. It repeats its request instead, with the same number. 0: it never lapses.
     """
-    wants_receipt: builtins.bool
+    wants_receipt: _builtins.bool
     """When it has a connection and is about to send the call, the client must repeat its request with this address as
     `runs_at`. The slot then no longer lapses.
     """
-    wants_ping: builtins.bool
+    wants_ping: _builtins.bool
     """With `call` 0: this client has lost a slot, so it gets no further one until it has sent something."""
-    takes_receipts: builtins.bool
+    takes_receipts: _builtins.bool
     """In the answer to a ping: the balancer knows `sends_receipts`. One of version 0.4.0 does not."""
-    pass_on_ms: builtins.int
+    pass_on_ms: _builtins.int
     """Not 0: if the call is answered before `use_by_ms`, its slot may go to the client's oldest waiting call by
     `next_call`, and to a background call only if no other waits. That saves a round trip. The next call then has this
     time to be sent, and to pass the slot on in turn. After a receipt, each of them has 2 s for the latter.
     """
-    ends_passing_on: builtins.bool
+    ends_passing_on: _builtins.bool
     """With `call` 0: none of the client's present slots may be passed on any more."""
-    is_cut_off: builtins.bool
+    is_cut_off: _builtins.bool
     """With `takes_receipts`: as in `PollServiceResponse`. When it changes, such a response comes without a ping."""
-    obstacle: builtins.str
+    obstacle: _builtins.str
     """Likewise: why no member comes for the waiting calls, such as the error of one that cannot start."""
-    overrun: builtins.str
+    overrun: _builtins.str
     """For a call that runs: it has exceeded `maxCallSeconds`, so its member is about to be ended. If it then fails, give
     its caller this text, and do not repeat it.
     """
-    unproven_ms: builtins.int
+    unproven_ms: _builtins.int
     """With `address`, for a call with `caller`: the member has not yet answered a request that shows that it has loaded.
     It has been offered for so long.
     """
-    is_bad_input: builtins.bool
+    is_bad_input: _builtins.bool
     """With `refusal`: the call's `input` has cost processes. Give its caller this text, and do not repeat it."""
     def __init__(
         self,
         *,
-        call: builtins.int = ...,
-        address: builtins.str = ...,
-        refusal: builtins.str = ...,
-        use_by_ms: builtins.int = ...,
-        wants_receipt: builtins.bool = ...,
-        wants_ping: builtins.bool = ...,
-        takes_receipts: builtins.bool = ...,
-        pass_on_ms: builtins.int = ...,
-        ends_passing_on: builtins.bool = ...,
-        is_cut_off: builtins.bool = ...,
-        obstacle: builtins.str = ...,
-        overrun: builtins.str = ...,
-        unproven_ms: builtins.int | None = ...,
-        is_bad_input: builtins.bool = ...,
+        call: _builtins.int = ...,
+        address: _builtins.str = ...,
+        refusal: _builtins.str = ...,
+        use_by_ms: _builtins.int = ...,
+        wants_receipt: _builtins.bool = ...,
+        wants_ping: _builtins.bool = ...,
+        takes_receipts: _builtins.bool = ...,
+        pass_on_ms: _builtins.int = ...,
+        ends_passing_on: _builtins.bool = ...,
+        is_cut_off: _builtins.bool = ...,
+        obstacle: _builtins.str = ...,
+        overrun: _builtins.str = ...,
+        unproven_ms: _builtins.int | None = ...,
+        is_bad_input: _builtins.bool = ...,
     ) -> None: ...
-    def HasField(self, field_name: typing.Literal["_unproven_ms", b"_unproven_ms", "unproven_ms", b"unproven_ms"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["_unproven_ms", b"_unproven_ms", "address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "is_bad_input", b"is_bad_input", "is_cut_off", b"is_cut_off", "obstacle", b"obstacle", "overrun", b"overrun", "pass_on_ms", b"pass_on_ms", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "unproven_ms", b"unproven_ms", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]) -> None: ...
-    def WhichOneof(self, oneof_group: typing.Literal["_unproven_ms", b"_unproven_ms"]) -> typing.Literal["unproven_ms"] | None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_unproven_ms", b"_unproven_ms", "unproven_ms", b"unproven_ms"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unproven_ms", b"_unproven_ms", "address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "is_bad_input", b"is_bad_input", "is_cut_off", b"is_cut_off", "obstacle", b"obstacle", "overrun", b"overrun", "pass_on_ms", b"pass_on_ms", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "unproven_ms", b"unproven_ms", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__unproven_ms: _TypeAlias = _typing.Literal["unproven_ms"]  # noqa: Y015
+    _WhichOneofArgType__unproven_ms: _TypeAlias = _typing.Literal["_unproven_ms", b"_unproven_ms"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__unproven_ms) -> _WhichOneofReturnType__unproven_ms | None: ...
 
-Global___SlotResponse: typing_extensions.TypeAlias = SlotResponse
+Global___SlotResponse: _TypeAlias = SlotResponse  # noqa: Y015

@@ -5,7 +5,7 @@ import warnings
 
 from quaestor_actors.rpc import service_discovery_pb2 as quaestor__actors_dot_rpc_dot_service__discovery__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.84.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class ServiceDiscoveryGrpcStub(object):
+class ServiceDiscoveryGrpcStub:
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -61,7 +61,7 @@ class ServiceDiscoveryGrpcStub(object):
                 _registered_method=True)
 
 
-class ServiceDiscoveryGrpcServicer(object):
+class ServiceDiscoveryGrpcServicer:
     """Missing associated documentation comment in .proto file."""
 
     def DiscoverServices(self, request, context):
@@ -145,7 +145,7 @@ def add_ServiceDiscoveryGrpcServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class ServiceDiscoveryGrpc(object):
+class ServiceDiscoveryGrpc:
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

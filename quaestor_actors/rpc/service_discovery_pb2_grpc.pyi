@@ -3,172 +3,45 @@
 isort:skip_file
 Look-aside load balancing: which healthy server should a client talk to?"""
 
-import abc
-import collections.abc
-import grpc
-import grpc.aio
-import quaestor_actors.rpc.service_discovery_pb2
+from collections import abc as _abc
+from grpc import aio as _aio
+from quaestor_actors.rpc import service_discovery_pb2 as _service_discovery_pb2
+import abc as _abc_1
+import grpc as _grpc
 import sys
-import typing
+import typing as _typing
 
-if sys.version_info >= (3, 13):
-    import typing as typing_extensions
+if sys.version_info >= (3, 11):
+    from typing import Self as _Self
 else:
-    import typing_extensions
+    from typing_extensions import Self as _Self
 
-_T = typing.TypeVar("_T")
+_T = _typing.TypeVar("_T")
 
-class _MaybeAsyncIterator(collections.abc.AsyncIterator[_T], collections.abc.Iterator[_T], metaclass=abc.ABCMeta): ...
+class _MaybeAsyncIterator(_abc.AsyncIterator[_T], _abc.Iterator[_T], metaclass=_abc_1.ABCMeta): ...
 
-class _ServicerContext(grpc.ServicerContext, grpc.aio.ServicerContext):  # type: ignore[misc, type-arg]
+class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ignore[misc, type-arg]
     ...
 
 GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
-_ServiceDiscoveryGrpcDiscoverServicesType = typing_extensions.TypeVar(
-    '_ServiceDiscoveryGrpcDiscoverServicesType',
-    grpc.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesRequest,
-        quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesResponse,
-    ],
-    grpc.aio.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesRequest,
-        quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesResponse,
-    ],
-    default=grpc.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesRequest,
-        quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesResponse,
-    ],
-)
 
-_ServiceDiscoveryGrpcDiscoverTopServicesType = typing_extensions.TypeVar(
-    '_ServiceDiscoveryGrpcDiscoverTopServicesType',
-    grpc.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesRequest,
-        quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesResponse,
-    ],
-    grpc.aio.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesRequest,
-        quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesResponse,
-    ],
-    default=grpc.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesRequest,
-        quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesResponse,
-    ],
-)
-
-_ServiceDiscoveryGrpcFindXdsType = typing_extensions.TypeVar(
-    '_ServiceDiscoveryGrpcFindXdsType',
-    grpc.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.FindXdsRequest,
-        quaestor_actors.rpc.service_discovery_pb2.FindXdsResponse,
-    ],
-    grpc.aio.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.FindXdsRequest,
-        quaestor_actors.rpc.service_discovery_pb2.FindXdsResponse,
-    ],
-    default=grpc.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.FindXdsRequest,
-        quaestor_actors.rpc.service_discovery_pb2.FindXdsResponse,
-    ],
-)
-
-_ServiceDiscoveryGrpcPollServiceType = typing_extensions.TypeVar(
-    '_ServiceDiscoveryGrpcPollServiceType',
-    grpc.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
-        quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse,
-    ],
-    grpc.aio.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
-        quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse,
-    ],
-    default=grpc.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
-        quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse,
-    ],
-)
-
-_ServiceDiscoveryGrpcTakeSlotsType = typing_extensions.TypeVar(
-    '_ServiceDiscoveryGrpcTakeSlotsType',
-    grpc.StreamStreamMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.SlotRequest,
-        quaestor_actors.rpc.service_discovery_pb2.SlotResponse,
-    ],
-    grpc.aio.StreamStreamMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.SlotRequest,
-        quaestor_actors.rpc.service_discovery_pb2.SlotResponse,
-    ],
-    default=grpc.StreamStreamMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.SlotRequest,
-        quaestor_actors.rpc.service_discovery_pb2.SlotResponse,
-    ],
-)
-
-class ServiceDiscoveryGrpcStub(typing.Generic[_ServiceDiscoveryGrpcDiscoverServicesType, _ServiceDiscoveryGrpcDiscoverTopServicesType, _ServiceDiscoveryGrpcFindXdsType, _ServiceDiscoveryGrpcPollServiceType, _ServiceDiscoveryGrpcTakeSlotsType]):
-    @typing.overload
-    def __init__(self: ServiceDiscoveryGrpcStub[
-        grpc.UnaryUnaryMultiCallable[
-            quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesRequest,
-            quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesResponse,
-        ],
-        grpc.UnaryUnaryMultiCallable[
-            quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesRequest,
-            quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesResponse,
-        ],
-        grpc.UnaryUnaryMultiCallable[
-            quaestor_actors.rpc.service_discovery_pb2.FindXdsRequest,
-            quaestor_actors.rpc.service_discovery_pb2.FindXdsResponse,
-        ],
-        grpc.UnaryUnaryMultiCallable[
-            quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
-            quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse,
-        ],
-        grpc.StreamStreamMultiCallable[
-            quaestor_actors.rpc.service_discovery_pb2.SlotRequest,
-            quaestor_actors.rpc.service_discovery_pb2.SlotResponse,
-        ],
-    ], channel: grpc.Channel) -> None: ...
-
-    @typing.overload
-    def __init__(self: ServiceDiscoveryGrpcStub[
-        grpc.aio.UnaryUnaryMultiCallable[
-            quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesRequest,
-            quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesResponse,
-        ],
-        grpc.aio.UnaryUnaryMultiCallable[
-            quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesRequest,
-            quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesResponse,
-        ],
-        grpc.aio.UnaryUnaryMultiCallable[
-            quaestor_actors.rpc.service_discovery_pb2.FindXdsRequest,
-            quaestor_actors.rpc.service_discovery_pb2.FindXdsResponse,
-        ],
-        grpc.aio.UnaryUnaryMultiCallable[
-            quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
-            quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse,
-        ],
-        grpc.aio.StreamStreamMultiCallable[
-            quaestor_actors.rpc.service_discovery_pb2.SlotRequest,
-            quaestor_actors.rpc.service_discovery_pb2.SlotResponse,
-        ],
-    ], channel: grpc.aio.Channel) -> None: ...
-
-    DiscoverServices: _ServiceDiscoveryGrpcDiscoverServicesType
+class ServiceDiscoveryGrpcStub:
+    @_typing.overload
+    def __new__(cls, channel: _grpc.Channel) -> _Self: ...
+    @_typing.overload
+    def __new__(cls, channel: _aio.Channel) -> ServiceDiscoveryGrpcAsyncStub: ...
+    DiscoverServices: _grpc.UnaryUnaryMultiCallable[_service_discovery_pb2.DiscoverServicesRequest, _service_discovery_pb2.DiscoverServicesResponse]
     """All healthy locations of a service, in random order."""
-
-    DiscoverTopServices: _ServiceDiscoveryGrpcDiscoverTopServicesType
+    DiscoverTopServices: _grpc.UnaryUnaryMultiCallable[_service_discovery_pb2.DiscoverServicesRequest, _service_discovery_pb2.DiscoverServicesResponse]
     """The healthy locations of a service, the least loaded first."""
-
-    FindXds: _ServiceDiscoveryGrpcFindXdsType
+    FindXds: _grpc.UnaryUnaryMultiCallable[_service_discovery_pb2.FindXdsRequest, _service_discovery_pb2.FindXdsResponse]
     """How a client hears of the locations of a service without asking before each call."""
-
-    PollService: _ServiceDiscoveryGrpcPollServiceType
+    PollService: _grpc.UnaryUnaryMultiCallable[_service_discovery_pb2.PollServiceRequest, _service_discovery_pb2.PollServiceResponse]
     """For clients that choose a location by themselves: takes the results of their calls, and returns the locations of a
     service. The answer comes when they differ from the version in the request, or after 1 to 3 seconds.
     """
-
-    TakeSlots: _ServiceDiscoveryGrpcTakeSlotsType
+    TakeSlots: _grpc.StreamStreamMultiCallable[_service_discovery_pb2.SlotRequest, _service_discovery_pb2.SlotResponse]
     """The queue of a service with `queue: true`. A client asks for a slot before each call, and gets the address of a
     member as soon as one is free. It calls the member there, and then gives the slot back. One stream carries any
     number of calls of one service, and its end frees all their slots.
@@ -181,70 +54,73 @@ class ServiceDiscoveryGrpcStub(typing.Generic[_ServiceDiscoveryGrpcDiscoverServi
     pass over one that says `is_cut_off`, for as long as another offers more members by `PollService`.
     """
 
-ServiceDiscoveryGrpcAsyncStub: typing_extensions.TypeAlias = ServiceDiscoveryGrpcStub[
-    grpc.aio.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesRequest,
-        quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesResponse,
-    ],
-    grpc.aio.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesRequest,
-        quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesResponse,
-    ],
-    grpc.aio.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.FindXdsRequest,
-        quaestor_actors.rpc.service_discovery_pb2.FindXdsResponse,
-    ],
-    grpc.aio.UnaryUnaryMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
-        quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse,
-    ],
-    grpc.aio.StreamStreamMultiCallable[
-        quaestor_actors.rpc.service_discovery_pb2.SlotRequest,
-        quaestor_actors.rpc.service_discovery_pb2.SlotResponse,
-    ],
-]
+@_typing.type_check_only
+class ServiceDiscoveryGrpcAsyncStub(ServiceDiscoveryGrpcStub):
+    def __init__(self, channel: _aio.Channel) -> None: ...
+    DiscoverServices: _aio.UnaryUnaryMultiCallable[_service_discovery_pb2.DiscoverServicesRequest, _service_discovery_pb2.DiscoverServicesResponse]  # type: ignore[assignment]
+    """All healthy locations of a service, in random order."""
+    DiscoverTopServices: _aio.UnaryUnaryMultiCallable[_service_discovery_pb2.DiscoverServicesRequest, _service_discovery_pb2.DiscoverServicesResponse]  # type: ignore[assignment]
+    """The healthy locations of a service, the least loaded first."""
+    FindXds: _aio.UnaryUnaryMultiCallable[_service_discovery_pb2.FindXdsRequest, _service_discovery_pb2.FindXdsResponse]  # type: ignore[assignment]
+    """How a client hears of the locations of a service without asking before each call."""
+    PollService: _aio.UnaryUnaryMultiCallable[_service_discovery_pb2.PollServiceRequest, _service_discovery_pb2.PollServiceResponse]  # type: ignore[assignment]
+    """For clients that choose a location by themselves: takes the results of their calls, and returns the locations of a
+    service. The answer comes when they differ from the version in the request, or after 1 to 3 seconds.
+    """
+    TakeSlots: _aio.StreamStreamMultiCallable[_service_discovery_pb2.SlotRequest, _service_discovery_pb2.SlotResponse]  # type: ignore[assignment]
+    """The queue of a service with `queue: true`. A client asks for a slot before each call, and gets the address of a
+    member as soon as one is free. It calls the member there, and then gives the slot back. One stream carries any
+    number of calls of one service, and its end frees all their slots.
 
-class ServiceDiscoveryGrpcServicer(metaclass=abc.ABCMeta):
-    @abc.abstractmethod
+    A client that has calls must send something each second; if it has nothing else, a ping. After 3 silent seconds, or
+    60 without calls, the stream ends with UNAVAILABLE. If it sends receipts, and the balancer takes them, it loses only
+    its slots after 3 s, and needs no pings while all its calls wait. FAILED_PRECONDITION: the service has no queue.
+
+    All clients must use the same balancer: the first that answers, when their addresses are sorted as text. They
+    pass over one that says `is_cut_off`, for as long as another offers more members by `PollService`.
+    """
+
+class ServiceDiscoveryGrpcServicer(metaclass=_abc_1.ABCMeta):
+    @_abc_1.abstractmethod
     def DiscoverServices(
         self,
-        request: quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesRequest,
+        request: _service_discovery_pb2.DiscoverServicesRequest,
         context: _ServicerContext,
-    ) -> typing.Union[quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesResponse, collections.abc.Awaitable[quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesResponse]]:
+    ) -> _typing.Union[_service_discovery_pb2.DiscoverServicesResponse, _abc.Awaitable[_service_discovery_pb2.DiscoverServicesResponse]]:
         """All healthy locations of a service, in random order."""
 
-    @abc.abstractmethod
+    @_abc_1.abstractmethod
     def DiscoverTopServices(
         self,
-        request: quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesRequest,
+        request: _service_discovery_pb2.DiscoverServicesRequest,
         context: _ServicerContext,
-    ) -> typing.Union[quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesResponse, collections.abc.Awaitable[quaestor_actors.rpc.service_discovery_pb2.DiscoverServicesResponse]]:
+    ) -> _typing.Union[_service_discovery_pb2.DiscoverServicesResponse, _abc.Awaitable[_service_discovery_pb2.DiscoverServicesResponse]]:
         """The healthy locations of a service, the least loaded first."""
 
-    @abc.abstractmethod
+    @_abc_1.abstractmethod
     def FindXds(
         self,
-        request: quaestor_actors.rpc.service_discovery_pb2.FindXdsRequest,
+        request: _service_discovery_pb2.FindXdsRequest,
         context: _ServicerContext,
-    ) -> typing.Union[quaestor_actors.rpc.service_discovery_pb2.FindXdsResponse, collections.abc.Awaitable[quaestor_actors.rpc.service_discovery_pb2.FindXdsResponse]]:
+    ) -> _typing.Union[_service_discovery_pb2.FindXdsResponse, _abc.Awaitable[_service_discovery_pb2.FindXdsResponse]]:
         """How a client hears of the locations of a service without asking before each call."""
 
-    @abc.abstractmethod
+    @_abc_1.abstractmethod
     def PollService(
         self,
-        request: quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
+        request: _service_discovery_pb2.PollServiceRequest,
         context: _ServicerContext,
-    ) -> typing.Union[quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse, collections.abc.Awaitable[quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse]]:
+    ) -> _typing.Union[_service_discovery_pb2.PollServiceResponse, _abc.Awaitable[_service_discovery_pb2.PollServiceResponse]]:
         """For clients that choose a location by themselves: takes the results of their calls, and returns the locations of a
         service. The answer comes when they differ from the version in the request, or after 1 to 3 seconds.
         """
 
-    @abc.abstractmethod
+    @_abc_1.abstractmethod
     def TakeSlots(
         self,
-        request_iterator: _MaybeAsyncIterator[quaestor_actors.rpc.service_discovery_pb2.SlotRequest],
+        request_iterator: _MaybeAsyncIterator[_service_discovery_pb2.SlotRequest],
         context: _ServicerContext,
-    ) -> typing.Union[collections.abc.Iterator[quaestor_actors.rpc.service_discovery_pb2.SlotResponse], collections.abc.AsyncIterator[quaestor_actors.rpc.service_discovery_pb2.SlotResponse]]:
+    ) -> _typing.Union[_abc.Iterator[_service_discovery_pb2.SlotResponse], _abc.AsyncIterator[_service_discovery_pb2.SlotResponse]]:
         """The queue of a service with `queue: true`. A client asks for a slot before each call, and gets the address of a
         member as soon as one is free. It calls the member there, and then gives the slot back. One stream carries any
         number of calls of one service, and its end frees all their slots.
@@ -257,4 +133,4 @@ class ServiceDiscoveryGrpcServicer(metaclass=abc.ABCMeta):
         pass over one that says `is_cut_off`, for as long as another offers more members by `PollService`.
         """
 
-def add_ServiceDiscoveryGrpcServicer_to_server(servicer: ServiceDiscoveryGrpcServicer, server: typing.Union[grpc.Server, grpc.aio.Server]) -> None: ...
+def add_ServiceDiscoveryGrpcServicer_to_server(servicer: ServiceDiscoveryGrpcServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
