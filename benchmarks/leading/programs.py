@@ -100,7 +100,7 @@ def qcluster_python(cache: Path, *, install: bool) -> Path:
 def _succeeds(*command: str) -> bool:
     try:
         done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=_INSTALL_DEADLINE_S)
-    except (FileNotFoundError, subprocess.TimeoutExpired):
+    except FileNotFoundError, subprocess.TimeoutExpired:
         return False
     return done.returncode == 0
 

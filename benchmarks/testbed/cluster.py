@@ -275,7 +275,7 @@ def is_output_relay(process: psutil.Process) -> bool:
 def _environment(process: psutil.Process) -> dict[str, str]:
     try:
         return process.environ()
-    except (psutil.NoSuchProcess, psutil.AccessDenied):
+    except psutil.NoSuchProcess, psutil.AccessDenied:
         return {}
 
 

@@ -16,7 +16,7 @@ def read_samples(file: bytes) -> bytes:
     try:
         with wave.open(io.BytesIO(file)) as wav:
             samples = wav.readframes(-1) if wav.getparams()[:3] == (1, 2, 16000) else b""
-    except (wave.Error, EOFError, RuntimeError):
+    except wave.Error, EOFError, RuntimeError:
         samples = b""
     if not samples:
         raise ValueError("send a WAV file with 16 kHz, 16 bits, mono")

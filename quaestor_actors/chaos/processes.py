@@ -121,7 +121,7 @@ def _read_process(
         variables = [] if is_actor else _read_proc(pid, "environ").split(b"\0")
         if not is_actor and f"QUAESTOR_RUNTIME_DIR={runtime_root}".encode() not in variables:
             return None
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return None
     if (stat := read_stat(pid)) is None or not stat.is_alive:
         return None

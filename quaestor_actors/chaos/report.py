@@ -80,7 +80,7 @@ class ChaosRunReport:
 def align_columns(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
     lines = [header, *rows]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    return ["  ".join(map(str.ljust, line, widths)).rstrip() for line in lines]
+    return ["  ".join(map(str.ljust, line, widths, strict=True)).rstrip() for line in lines]
 
 
 def _fault_table(steps: Sequence[ChaosStepReport]) -> str:

@@ -100,7 +100,7 @@ def _kind_of(seen: ObservedProcess) -> str:
 def _measure(pid: int) -> UsageSample | None:
     try:
         descriptors = len(os.listdir(f"/proc/{pid}/fd"))  # noqa: PTH208 - names are enough
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return None
     memory = rss_bytes(pid)
     return None if memory is None else UsageSample(descriptors=descriptors, memory_mb=memory / _BYTES_PER_MB)

@@ -379,5 +379,5 @@ def _run_and_exit(arguments: Sequence[str]) -> NoReturn:
     except click.ClickException as error:
         error.show()
         sys.exit(ExitCode.USAGE)
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         sys.exit(ExitCode.INTERRUPTED)

@@ -102,14 +102,14 @@ def hand_over(arguments: list[str]) -> int | None:
 
         answer, _, pid = connection.recv(64).partition(b" ")
         _forward_signals(system_calls.pidfd_open(int(pid if answer == LAUNCHER_READY_MESSAGE else b"")))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         connection.close()
         return None
     connection.settimeout(None)
     try:
         _confirm(connection)
         exit_code = int(connection.recv(64))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         os.write(2, b"quaestor: the process that ran this command was killed, and its outcome is not known\n")
         return 1
     if exit_code < 0:

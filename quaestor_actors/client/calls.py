@@ -69,7 +69,7 @@ class CallRunner:
             call = self._await_call()
             try:
                 return next(call)
-            except (grpc.RpcError, StopIteration):
+            except grpc.RpcError, StopIteration:
                 if self._proves_final(call):
                     raise
 

@@ -155,6 +155,6 @@ def _is_local(location: ServiceLocation) -> bool:
 def _resolve(location: ServiceLocation) -> list[_Peer]:
     try:
         found = socket.getaddrinfo(location.host_name, location.port, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return []
     return [(str(address[0]), location.port) for *_, address in found]

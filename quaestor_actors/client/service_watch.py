@@ -374,7 +374,7 @@ def _is_this_host(host_name: str, _minute: int) -> bool:
                 # A host reaches its own addresses from themselves, or from the loopback interface.
                 if own in {address[0], "127.0.0.1", "::1"}:
                     return True
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         # The calls to this member will name the error.
         return False
     return False

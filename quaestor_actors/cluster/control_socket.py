@@ -150,7 +150,7 @@ def ask_daemon(directory: str, question: MessageToDaemon, *, timeout_s: float = 
     """
     try:
         connection = connect(directory)
-    except (FileNotFoundError, ConnectionRefusedError, NotADirectoryError):
+    except FileNotFoundError, ConnectionRefusedError, NotADirectoryError:
         return None
     try:
         connection.send(question)

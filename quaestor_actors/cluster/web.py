@@ -75,7 +75,7 @@ def _accepts(call: Callable[..., Any], count: int) -> bool:
     """Return whether a callable is known to accept `count` arguments. Compiled code may have no signature."""
     try:
         inspect.signature(call, follow_wrapped=False).bind(*range(count))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     return True
 

@@ -33,7 +33,7 @@ def build_spelling_patterns(file_name: str) -> tuple[str, ...]:
 def matches_glob(path: str, pattern: str) -> bool:
     """Return whether an absolute path matches an absolute glob(7) pattern."""
     names, parts = path.split("/"), pattern.split("/")
-    return len(names) == len(parts) and all(map(fnmatchcase, names, parts))
+    return len(names) == len(parts) and all(map(fnmatchcase, names, parts, strict=True))
 
 
 def join_release(name: str, digest: str) -> str:

@@ -38,7 +38,7 @@ def _count_shared_at_ends(first: Sequence[AgentSpec], second: Sequence[AgentSpec
 
 
 def _count_shared(first: Sequence[AgentSpec], second: Sequence[AgentSpec]) -> int:
-    return next(compress(count(), map(is_not, first, second)), min(len(first), len(second)))
+    return next(compress(count(), map(is_not, first, second, strict=False)), min(len(first), len(second)))
 
 
 def share_equal_agents(base: Sequence[AgentSpec], new: ClusterSpec) -> ClusterSpec:

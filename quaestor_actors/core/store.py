@@ -196,7 +196,7 @@ class Store(Protocol):
             LeaseNotFoundError: the lease of a put has ended; nothing was done.
         """
 
-    def watch(self, prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch, None]:
+    def watch(self, prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch]:
         """Yield all changes of the keys with a prefix, starting at `from_revision`, which may be in the past.
 
         A watch continues until an error ends it, and does not resume by itself. Close it (`aclose`) to end it earlier.

@@ -87,7 +87,7 @@ class Upload:
                 self._append(await (self._read_in_time(reading) if self._is_document else reading))
         except Refusal as refusal:
             self._fail(refusal)
-        except (OSError, web.RequestPayloadError):
+        except OSError, web.RequestPayloadError:
             self._fail(Refusal(HTTPStatus.BAD_REQUEST, "incomplete_body", "the body is incomplete"))
         else:
             self._end()

@@ -44,7 +44,7 @@ def _find_closest(name: str, wanted: int) -> int:
     # Only a try tells: root lacks the privilege in most containers.
     try:
         resource.setrlimit(number, (soft, wanted))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return hard
     resource.setrlimit(number, (soft, hard))
     return wanted

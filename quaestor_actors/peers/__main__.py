@@ -163,7 +163,7 @@ def _start_etcd() -> int | None:
     """Return its pid, or None if it cannot start. The daemon then tries again, and tells its members the reason."""
     try:
         program = select_program(Path(STANDALONE_ETCD_NAME), search_path=os.environ.get("PATH", os.defpath))
-    except (NoSuitableEtcdError, OSError):
+    except NoSuitableEtcdError, OSError:
         return None
     return fork_etcd(program.path)
 

@@ -104,6 +104,6 @@ def remove_control_socket() -> None:
 def _is_listening(path: Path) -> bool:
     try:
         connect(str(path)).close()
-    except (FileNotFoundError, ConnectionRefusedError):
+    except FileNotFoundError, ConnectionRefusedError:
         return False
     return True

@@ -163,7 +163,7 @@ def _load_leases() -> dict[str, int]:
     try:
         document = json.loads(Path(LEASES_FILE_NAME).read_text(encoding="utf-8"))
         return {str(key): int(lease) for key, lease in document.items()}
-    except (FileNotFoundError, ValueError, TypeError, AttributeError):
+    except FileNotFoundError, ValueError, TypeError, AttributeError:
         return {}
 
 
@@ -178,7 +178,7 @@ class _KeptEtcds:
         self._log = logging.getLogger("daemon")
         try:
             saved: list[JsonObject] = json.loads(Path(KEPT_FILE_NAME).read_text(encoding="utf-8"))
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             saved = []
         self._saved: Sequence[Mapping[str, object]] = saved
         self.inherited = tuple(self._parse(saved))

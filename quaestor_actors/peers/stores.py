@@ -184,7 +184,7 @@ def _resolve_local_only(host: str) -> str:
     """Return a host's IP address if it is of no use to other machines, and otherwise ""."""
     try:
         found = [str(each[4][0]) for each in socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)]
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return ""
     return found[0] if all(map(_is_local_only, found)) else ""
 
@@ -192,7 +192,7 @@ def _resolve_local_only(host: str) -> str:
 def _is_this_machine(host: str) -> bool:
     try:
         found = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return False
     for family, _, _, _, address in found:
         with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
@@ -312,7 +312,7 @@ def _find_source_address(host: str, port: int) -> str:
             # This sends nothing. It only has the kernel choose the route.
             probe.connect(address)
             return str(probe.getsockname()[0])
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         # There is no such name, or no route to it, or a part of it is longer than 63 characters.
         return ""
 

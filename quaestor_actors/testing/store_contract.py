@@ -48,7 +48,7 @@ EVENT_TIMEOUT_S = 20.0
 
 RETRY_DELAY_S = 0.02
 
-WatchStream = AsyncGenerator[WatchBatch, None]
+WatchStream = AsyncGenerator[WatchBatch]
 
 
 class StoreHarness(ABC):

@@ -63,7 +63,7 @@ def get_owner_name(path: Path) -> str:
 
     try:
         return pwd.getpwuid(path.stat().st_uid).pw_name
-    except (OSError, KeyError):
+    except OSError, KeyError:
         return "the user"
 
 

@@ -66,12 +66,6 @@ for a minute.
 
 _SEPARATOR = b" "
 
-_IP_BIND_ADDRESS_NO_PORT = 24
-"""A socket option of ip(7) that makes the kernel choose the port at `connect`, as for an unbound socket.
-
-Python names it from 3.12 on.
-"""
-
 log = logging.getLogger("transport")
 
 thespian_patches.apply_patches()
@@ -275,7 +269,8 @@ class SealedTCPTransport(RoutedTCPTransport):
         if make is socket.socket and self._allowed_networks:
             # If the machine has lost its address, the connection fails or is refused like any other.
             with suppress(OSError):
-                made.setsockopt(socket.IPPROTO_IP, _IP_BIND_ADDRESS_NO_PORT, 1)
+                # The kernel chooses the port at `connect`, as for an unbound socket.
+                made.setsockopt(socket.IPPROTO_IP, socket.IP_BIND_ADDRESS_NO_PORT, 1)
                 made.bind((self._address, 0))
         return made
 

@@ -24,6 +24,6 @@ def read_validity_period(chain: str, key: str) -> tuple[datetime, datetime] | No
         _last_read[chain] = own.not_valid_before_utc, own.not_valid_after_utc
     except UnresponsiveError:
         return _last_read.get(chain)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return _last_read[chain]

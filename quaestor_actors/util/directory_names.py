@@ -34,7 +34,7 @@ def find_current_directory() -> Path:
         return Path(named)
     try:
         return bounded.read_with_timeout(_CWD, Path.cwd)
-    except (FileNotFoundError, UnresponsiveError):
+    except FileNotFoundError, UnresponsiveError:
         return Path(named if is_plain else os.sep)
 
 

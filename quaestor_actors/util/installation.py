@@ -74,7 +74,7 @@ def _uv_tool_command(extra: str) -> list[str] | None:
         origin = json.loads(_read_metadata("direct_url.json"))
         own, *others = receipt["requirements"]
         url, source = urlsplit(origin["url"]), origin["url"]
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         return None
     if (
         own["name"] != _NAME

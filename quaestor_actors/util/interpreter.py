@@ -97,7 +97,7 @@ def loads_only_from_root_disk(program: str) -> bool:
             return False
         try:
             program = _read_interpreter(program)
-        except (OSError, ValueError, OverflowError, struct.error):
+        except OSError, ValueError, OverflowError, struct.error:
             return False
         if not program:
             return True

@@ -164,7 +164,7 @@ def _passes(path: str, places: frozenset[str]) -> bool:
             return True
         try:
             target = os.readlink(reached)  # noqa: PTH115 - a start follows a dozen paths
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         ahead += target.split("/")[::-1]
         reached, links = "" if target.startswith("/") else parent, links + 1

@@ -107,7 +107,7 @@ def parse_certificate_with_key(chain: bytes, key: bytes) -> CertificateWithKey:
         raise UnusablePemError(PemProblem.NO_CERTIFICATE)
     try:
         keys = [load_der_private_key(der, password=None) for der in _read_blocks(key, _KEY_LABELS)]
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         # The cause is dropped, because it may show a part of the key.
         keys = []
     own = next(((leaf, secret) for leaf in certificates for secret in keys if _matches_key(leaf, secret)), None)
@@ -129,7 +129,7 @@ def allows_digital_signature(leaf: x509.Certificate) -> bool:
     """Return whether a certificate's `keyUsage` allows digital signatures, which modern TLS handshakes need."""
     try:
         return leaf.extensions.get_extension_for_class(x509.KeyUsage).value.digital_signature
-    except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):
+    except x509.ExtensionNotFound, x509.DuplicateExtension, ValueError:
         return True
 
 
@@ -203,7 +203,7 @@ def _strip_trust(der: bytes) -> bytes:
 def _matches_key(certificate: x509.Certificate, key: PrivateKeyTypes) -> bool:
     try:
         return certificate.public_key() == key.public_key()
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return False
 
 
@@ -225,6 +225,6 @@ def _is_supported(leaf: x509.Certificate) -> bool:
         return False
     try:
         key = leaf.public_key()
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return False
     return isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, _SUPPORTED_CURVES)

@@ -50,5 +50,5 @@ def read_stat(process: int | str) -> ProcessStat | None:
             return ProcessStat(os.read(descriptor, 4096))
         finally:
             os.close(descriptor)
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return None

@@ -104,7 +104,7 @@ class _PackageCopy:
             for name in (f"{stem}/__init__.py", f"{stem}.py"):
                 if name in self.stamps:
                     loader = _Loader(module, name, self)
-                    return spec_from_file_location(module, loader.path, loader=loader)
+                    return spec_from_file_location(module, loader.path, loader=loader)  # type: ignore[arg-type] # the stubs still ask for `load_module`
         return None
 
 

@@ -148,6 +148,6 @@ def heard_at(port: int, request: bytes) -> bytes:
         try:
             while part := connection.recv(4096):
                 answer += part
-        except (TimeoutError, ConnectionResetError):
+        except TimeoutError, ConnectionResetError:
             return answer
         return answer

@@ -123,7 +123,7 @@ class MemoryStore:
         self._apply_operations(operations)
         return Outcome(succeeded=True, revision=self._revision)
 
-    async def watch(self, prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch, None]:
+    async def watch(self, prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch]:
         """Yield all changes of keys with the prefix, from a revision on, past changes first.
 
         Raises:

@@ -373,8 +373,8 @@ def _build_registry(tree: TreeView) -> Iterator[MetricFamily]:
         [((*store, ("state", state)), registry.state == state) for state in _REGISTRY_STATES],
     )
     if registry.size_bytes is not None:
-        for field, text in SPACE_METRIC_DESCRIPTIONS.items():
-            yield gauge(f"quaestor_etcd_{field}", text, [((), getattr(registry, field))])
+        for name, text in SPACE_METRIC_DESCRIPTIONS.items():
+            yield gauge(f"quaestor_etcd_{name}", text, [((), getattr(registry, name))])
         yield gauge(
             "quaestor_etcd_space_low",
             "Whether the database of etcd is full, or nearly: 1 or 0.",

@@ -84,7 +84,7 @@ class PeerServices:
 
         try:
             self._connection = self._actor.env.create_adapter(GroupServiceSubscription, self._directory, self._tls)
-        except (FileNotFoundError, ConnectionRefusedError):
+        except FileNotFoundError, ConnectionRefusedError:
             # The daemon has just ended.
             return
         except OSError as error:

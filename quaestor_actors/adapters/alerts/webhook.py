@@ -71,7 +71,7 @@ def post_to_webhook(webhook: WebhookSpec, message: AlertMessage, secrets: Mappin
         raise NotSentError(_describe_error(error, answer), refusal, wait_s=wait_s) from error
     except URLError as error:
         raise NotSentError(f"no connection: {error.reason}") from error
-    except (InvalidURL, ValueError):
+    except InvalidURL, ValueError:
         # Its text would quote a part of the proxy's address, or a header.
         raise NotSentError("the name of a header, or the proxy in https_proxy or http_proxy, is not valid") from None
     except (OSError, HTTPException) as error:

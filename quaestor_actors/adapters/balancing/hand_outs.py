@@ -145,7 +145,7 @@ class HandOutExchange:
             for other in self.others:
                 try:
                     self._socket.sendto(datagram, self._short_path(other))
-                except (FileNotFoundError, ConnectionRefusedError, BlockingIOError):
+                except FileNotFoundError, ConnectionRefusedError, BlockingIOError:
                     # The other frontend is restarting, or too busy to read.
                     continue
 

@@ -62,7 +62,7 @@ class MetricsServer:
             if self._connections <= MAX_CONNECTIONS:
                 async with asyncio.timeout(REQUEST_DEADLINE_S):
                     await self._serve(reader, writer)
-        except (TimeoutError, OSError):
+        except TimeoutError, OSError:
             # The client is too slow, or has gone.
             writer.transport.abort()
         finally:

@@ -288,8 +288,7 @@ def _build_client_context(files: _TlsFiles, _signature: tuple[FileSignature, ...
     try:
         roots = None if files.ca_file is None else _read_roots(files.ca_file).decode("ascii")
         context = ssl.create_default_context(cadata=roots)
-        # From Python 3.13 on, this flag refuses certificates of private CAs that gRPC, curl and browsers
-        # accept.
+        # This flag refuses certificates of private CAs that gRPC, curl and browsers accept.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if files.certificate is not None:
             _load_into(b"".join(_read_pair(files.certificate, files.key)), context)

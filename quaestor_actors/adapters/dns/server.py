@@ -27,8 +27,6 @@ IDLE_TIMEOUT_S = 10.0
 """After so long without a complete query, a TCP connection is closed."""
 
 _MAX_DATAGRAM_BYTES = 65_535
-_IP_PKTINFO = 8
-"""The socket option IP_PKTINFO, which the module `socket` names only from Python 3.12 on."""
 _IN_PKTINFO = struct.Struct("i4s4s")
 _IN6_PKTINFO = struct.Struct("16sI")
 _ANCILLARY_BYTES = socket.CMSG_SPACE(_IN6_PKTINFO.size)
@@ -80,7 +78,7 @@ class _UdpListener:
         self._unanswered = 0
         udp.settimeout(0)
         if udp.family == socket.AF_INET:
-            udp.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
+            udp.setsockopt(socket.IPPROTO_IP, socket.IP_PKTINFO, 1)
         else:
             udp.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
         asyncio.get_running_loop().add_reader(udp, self._receive)
@@ -141,7 +139,7 @@ class _TcpHandler:
                         break
                     writer.write(len(answer).to_bytes(2, "big") + answer)
                     await writer.drain()
-        except (asyncio.IncompleteReadError, OSError):
+        except asyncio.IncompleteReadError, OSError:
             # The client has gone, or is idle.
             pass
         finally:

@@ -59,7 +59,7 @@ def _read_buckets(file: Path, *names: bytes) -> list[dict[bytes, bytes]] | None:
     try:
         with file.open("rb") as stream, mmap.mmap(stream.fileno(), 0, access=mmap.ACCESS_READ) as content:
             return _parse_buckets(content, *names)
-    except (FileNotFoundError, ValueError, struct.error, OverflowError, RecursionError):
+    except FileNotFoundError, ValueError, struct.error, OverflowError, RecursionError:
         return None
 
 

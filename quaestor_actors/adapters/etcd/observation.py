@@ -121,7 +121,7 @@ async def _call_once(spec: StoreSpec, address: str, environ: Mapping[str, str], 
             return await connection.call_unary(find_rpc(connection), request)
         finally:
             await connection.close("it has answered")
-    except (TimeoutError, grpc.aio.AioRpcError, StoreError):
+    except TimeoutError, grpc.aio.AioRpcError, StoreError:
         return None
 
 

@@ -147,7 +147,7 @@ class EtcdStore:
                 return Listing(revision=revision, entries=tuple(sorted(entries, key=lambda entry: entry.key)))
             first = page.kvs[-1].key + b"\0"
 
-    async def iter_pages(self, prefix: str, *, page_bytes: int, revision: int = 0) -> AsyncGenerator[Listing, None]:
+    async def iter_pages(self, prefix: str, *, page_bytes: int, revision: int = 0) -> AsyncGenerator[Listing]:
         """Yield all keys that begin with the prefix, in pages of about `page_bytes` each.
 
         The keys are as of `revision`, or of the newest revision if that is 0.
@@ -183,7 +183,7 @@ class EtcdStore:
         answer = await self._write(lambda each: each.kv.Txn, _build_transaction(operations, conditions))
         return Outcome(succeeded=answer.succeeded, revision=answer.header.revision)
 
-    async def watch(self, prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch, None]:
+    async def watch(self, prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch]:
         """A batch's revision may be less than the store's current one, because a long past comes in several batches."""
         async with self._connected() as connection:
             # This read brings a lagging server up to date, whose low revision would look like lost data. It also renews
@@ -278,7 +278,7 @@ class EtcdStore:
         connection = self._connect(address)
         try:
             return await self._version(connection)
-        except (TimeoutError, grpc.aio.AioRpcError, StoreError):
+        except TimeoutError, grpc.aio.AioRpcError, StoreError:
             return ""
         finally:
             await connection.close("its version is known")

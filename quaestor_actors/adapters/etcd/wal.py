@@ -58,7 +58,7 @@ def read_data_owner(directory: Path) -> DataOwner | None:
     try:
         first = islice(_records(_read_head(max(directory.glob("*.wal")))), 2)
         return next(filter(None, map(_parse_owner, first)), None)
-    except (OSError, ValueError, struct.error, IndexError):
+    except OSError, ValueError, struct.error, IndexError:
         return None
 
 
@@ -71,7 +71,7 @@ def has_had_leader(directory: Path) -> bool:
         oldest = min(directory.glob("*.wal"))
         # The first file is called SEQUENCE-INDEX.wal, with zeros.
         return bool(oldest.stem.strip("0-")) or any(map(_is_after_election, _records(_read_head(oldest))))
-    except (OSError, ValueError, struct.error, IndexError):
+    except OSError, ValueError, struct.error, IndexError:
         return True
 
 
@@ -89,7 +89,7 @@ def is_log_blank(directory: Path) -> bool:
         records = list(_records(_read_head(files[0]) + bytes(8)))
         types = [_parse_fields(each).get(1) for each in records[1:]]
         return types == [_IDENTITY, _SNAPSHOT] and not _is_after_election(records[2])
-    except (ValueError, struct.error, IndexError):
+    except ValueError, struct.error, IndexError:
         return False
 
 

@@ -15,7 +15,6 @@ import asyncio
 import os
 import re
 import shlex
-import shutil
 import signal
 import ssl
 import subprocess
@@ -36,7 +35,6 @@ from quaestor_actors.adapters.connections.server_connection import to_printable_
 from quaestor_actors.adapters.connections.tcp import MAX_LINE_BYTES, describe_connection_error, open_tcp_connection
 from quaestor_actors.adapters.connections.tls import load_client_context
 from quaestor_actors.adapters.health.grpc_health import HealthReport, Key
-from quaestor_actors.adapters.machine import spawning
 from quaestor_actors.adapters.members.launching import drop_risky_pwd, drop_uninherited
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.member.state import Health
@@ -456,10 +454,10 @@ class CommandProbe:
             raise ValueError("it is empty")
         given = self._target.working_directory
         directory = None if given is None else follow_links(given, moved)
-        for path in filter(None, (directory, arguments[0])):
-            self._last_path = path
-            if spawning.POPEN_BLOCKS_THREADS or path is directory:
-                bounded.await_answer(shutil.which(path) or path)
+        if directory:
+            self._last_path = directory
+            bounded.await_answer(directory)
+        self._last_path = arguments[0]
         return subprocess.Popen(
             arguments,
             stdin=subprocess.DEVNULL,

@@ -203,6 +203,6 @@ class ClusterEtcdHostsClient:
 def _decode_urls(entry: KeyValue) -> dict[str, str]:
     try:
         return {str(address): str(url) for address, url in json.loads(entry.value).items()}
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         # Another program has written the key. Its keeper corrects that.
         return {}

@@ -135,7 +135,7 @@ def _get_json(
             return json.loads(answer.read(_MAX_RESPONSE_BYTES)), answer.headers["X-Etcd-Cluster-ID"] or ""
     except ssl.SSLCertVerificationError:
         return MissingReportReason.FOREIGN
-    except (OSError, HTTPException, ValueError):
+    except OSError, HTTPException, ValueError:
         return MissingReportReason.LOST
 
 

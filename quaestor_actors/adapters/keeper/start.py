@@ -162,7 +162,7 @@ def _read_last_output(log: Path) -> str:
         blocks: list[TimedLines] = bounded.read_with_timeout(
             log, list, read_lines_in_order(log, LogLineQuery(max_bytes=OUTPUT_TAIL_BYTES))
         )
-    except (OSError, OperationError):
+    except OSError, OperationError:
         return ""
     text = b"\n".join(line for _, lines in blocks for line in lines).decode(errors="replace")
     return text.rpartition(f"quaestor: {START_LINE}")[2]

@@ -52,7 +52,7 @@ def _find_own_mount() -> CgroupMount | None:
 def _read_proc_file(pid: int, name: str) -> str:
     try:
         return os.fsdecode(proc_stat.read_whole_file(f"/proc/{pid}/{name}"))
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return ""
 
 

@@ -82,7 +82,7 @@ def list_write_errors(directories: Iterable[Path]) -> list[str]:
     for each in directories:
         try:
             disks[paths.stat(each).st_dev] = each
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             continue
         except OSError:
             disks[each] = each

@@ -161,7 +161,7 @@ class _Relay:
                 self._take_keyboard()
             while (code := self._relay_once(is_interactive=is_interactive)) is None:
                 pass
-        except (EOFError, termios.error):
+        except EOFError, termios.error:
             # The window was closed. The relay's end closes the program's terminal in the same way.
             return -signal.SIGHUP
         finally:

@@ -18,7 +18,7 @@ def list_children(pid: int, thread_id: int | None = None) -> list[int]:
     """Return the children that a process's first thread, or another one, has started; none if it has ended."""
     try:
         return [int(each) for each in read_whole_file(f"/proc/{pid}/task/{thread_id or pid}/children").split()]
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return []
 
 
@@ -30,7 +30,7 @@ def read_cpu_wait_s(directory: str) -> float:
     """
     try:
         return int(read_small_file(f"{directory}/schedstat").split()[1]) / _NANOSECONDS_PER_S
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return 0.0
 
 

@@ -1,8 +1,8 @@
 """Starts programs so that an unresponsive file system blocks only the thread that starts them.
 
 Starting a program blocks until the new process has entered its working directory and opened its executable.
-`os.posix_spawn` holds the GIL during that wait, and so does `subprocess` before Python 3.11.5. So this module calls the
-C library's posix_spawn through ctypes, unless the program cannot block.
+`os.posix_spawn` holds the GIL during that wait. So this module calls the C library's posix_spawn through ctypes, unless
+the program cannot block.
 """
 
 from __future__ import annotations
@@ -10,15 +10,11 @@ from __future__ import annotations
 import ctypes
 import functools
 import os
-import sys
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.util.process_stat import read_stat
-
-POPEN_BLOCKS_THREADS: Final = sys.version_info < (3, 11, 5)
-"""Whether `subprocess.Popen` without a `preexec_fn` blocks all threads; see gh-104372 of CPython."""
 
 _POSIX_SPAWN_SETSIGDEF: Final = 0x04
 _POSIX_SPAWN_SETSID: Final = 0x80

@@ -27,6 +27,6 @@ def find_owner_name(file: str) -> str:
 def _look_up(uid: int) -> str:
     try:
         return bounded.read_with_timeout(f"the name service for uid {uid}", pwd.getpwuid, uid).pw_name
-    except (KeyError, UnresponsiveError):
+    except KeyError, UnresponsiveError:
         # A container may have no name for the user.
         return f"uid {uid}"

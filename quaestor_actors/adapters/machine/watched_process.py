@@ -39,7 +39,7 @@ def open_pidfd(process: ProcessId) -> WatchedProcess | None:
     """Open a pidfd for a process, or return None if it has ended or its pid has been reused."""
     try:
         pidfd = system_calls.pidfd_open(process.pid)
-    except (ProcessLookupError, OverflowError):
+    except ProcessLookupError, OverflowError:
         return None
     # The open descriptor pins the pid, so the comparison must come after it.
     if read_start_ticks(process.pid) != process.start_ticks:

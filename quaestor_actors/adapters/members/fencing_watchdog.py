@@ -65,7 +65,7 @@ def _find_watchdog(directory: Path) -> WatchedProcess | None:
                 return None
             pid, ticks = lock.read().split()
         return processes.watch(ProcessId(pid=int(pid), start_ticks=int(ticks)))
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return None
 
 

@@ -347,7 +347,7 @@ def _find_user(user: str) -> pwd.struct_passwd | None:
     try:
         return pwd.getpwuid(int(user))
     # A number beyond the type of user ids overflows.
-    except (KeyError, OverflowError):
+    except KeyError, OverflowError:
         return None
 
 
@@ -368,7 +368,7 @@ def _build_field_check(spec_class: type) -> Callable[[LaunchSpec], bool]:
     others = [each for each in fields(spec_class) if each.name not in _FIELDS_WITHOUT_FORK]
     get_values = operator.attrgetter(*(each.name for each in others))
     unset_values = [(None, (), each.default) for each in others]
-    return lambda spec: all(map(operator.contains, unset_values, get_values(spec)))
+    return lambda spec: all(map(operator.contains, unset_values, get_values(spec), strict=True))
 
 
 @functools.cache
@@ -417,8 +417,7 @@ def _fork(spec: LaunchSpec, account: Account | None, command: list[str], variabl
         user=switch.uid if switch else None,
         group=switch.gid if switch else None,
         extra_groups=switch.groups if switch else None,
-        # With a function it forks, and then waits without the interpreter's lock.
-        preexec_fn=prepare or (os.getpid if spawning.POPEN_BLOCKS_THREADS else None),  # noqa: PLW1509 - it takes no lock, and limits can be set in no other way
+        preexec_fn=prepare,  # noqa: PLW1509 - it takes no lock, and limits can be set in no other way
     )
     # `processes.reap` reaps it through its pidfd, so Popen must not wait for it.
     child.returncode = 0

@@ -149,7 +149,7 @@ def _is_unit_delegated(unit: EnclosingSystemdUnit) -> bool:
         answer = subprocess.run(
             command, stdin=subprocess.DEVNULL, capture_output=True, timeout=SYSTEMCTL_TIMEOUT_S, check=False
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         # Unless systemd confirms the delegation, the group stays systemd's, and the warning says so.
         return False
     return answer.stdout.strip() == b"Delegate=yes"

@@ -203,7 +203,7 @@ def _read_rlimit_tag_from_file(pid: int) -> int:
     try:
         os.kill(pid, 0)
         found = _RLIMIT_TAG_PATTERN.search(proc_stat.read_whole_file(f"/proc/{pid}/limits"))
-    except (FileNotFoundError, PermissionError, ProcessLookupError):
+    except FileNotFoundError, PermissionError, ProcessLookupError:
         return _NO_RLIMIT_TAG
     return int(found[1]) if found else _NO_RLIMIT_TAG
 
@@ -251,7 +251,7 @@ def read_environment_tag(pid: int, prefix: str) -> str | None:
     """
     try:
         variables = b"\0" + proc_stat.read_whole_file(f"/proc/{pid}/environ")
-    except (FileNotFoundError, PermissionError, ProcessLookupError):
+    except FileNotFoundError, PermissionError, ProcessLookupError:
         return None
     _, found, rest = variables.partition(os.fsencode(f"\0{MEMBER_TAG_VARIABLE}={prefix}"))
     return prefix + os.fsdecode(rest.partition(b"\0")[0]) if found else None
@@ -263,7 +263,7 @@ def read_session_leader(pid: int, tag: str) -> TaggedProcess | None:
         if os.getsid(pid) != pid or (ticks := proc_stat.read_start_ticks(pid)) is None:
             return None
         command = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
-    except (FileNotFoundError, PermissionError, ProcessLookupError):
+    except FileNotFoundError, PermissionError, ProcessLookupError:
         return None
     return TaggedProcess(
         process=ProcessId(pid=pid, start_ticks=ticks),

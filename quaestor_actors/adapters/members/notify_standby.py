@@ -151,7 +151,7 @@ def _may_speak_for_member(pid: int, uid: int, main_pid: int) -> bool:
     try:
         uids = re.search(rb"^Uid:(.*)", proc_stat.read_whole_file(f"/proc/{main_pid}/status"), re.MULTILINE)
         return (uids is not None and b"%d" % uid in uids[1].split()) or is_kin(pid, main_pid)
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return False
 
 

@@ -83,7 +83,7 @@ def _exec_program(
         own = {launching.get_rlimit_constant(name) for name, _ in spec.rlimits}
         apply_inherited_rlimits(each for each in rlimits if each[0] not in own)
         launching.confine(spec, account)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         _fail(command, launching.explain_preexec_error(spec))
     # Python ignores these for itself.
     for number in (signal.SIGPIPE, signal.SIGXFSZ):

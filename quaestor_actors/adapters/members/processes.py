@@ -132,7 +132,7 @@ def signal_group(watched: WatchedProcess, number: signal.Signals) -> None:
     try:
         try:
             os.killpg(watched.group, number)
-        except (PermissionError, ProcessLookupError):
+        except PermissionError, ProcessLookupError:
             # It belongs to another user, or still waits for its directory, and has no group yet.
             system_calls.pidfd_send_signal(watched.pidfd, number)
     except ProcessLookupError:
@@ -218,7 +218,7 @@ def rss_bytes(pid: int) -> int | None:
     """Return the resident memory, which the kernel counts only roughly. A zombie or a missing process has None."""
     try:
         resident = int(proc_stat.read_small_file(f"/proc/{pid}/statm").split()[1])
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     return resident * _PAGE_BYTES or None
 
@@ -227,7 +227,7 @@ def share_bytes(pid: int) -> int | None:
     """Like `rss_bytes`, but each page is divided among the processes that share it. This takes far longer."""
     try:
         return int(proc_stat.read_small_file(f"/proc/{pid}/smaps_rollup").split(b"\nPss:")[1].split()[0]) * _KILOBYTE
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return rss_bytes(pid)
 
 
@@ -274,6 +274,6 @@ def _iter_threads(main_pid: int) -> Iterator[str]:
     for pid in membership.find_processes([main_pid]).get(main_pid, ()):
         try:
             yield from (f"/proc/{pid}/task/{thread}" for thread in os.listdir(f"/proc/{pid}/task"))  # noqa: PTH208 - three times as fast
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             # It has just ended.
             continue

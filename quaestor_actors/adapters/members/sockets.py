@@ -51,7 +51,7 @@ def find_open_sockets(process: ProcessId, inodes: AbstractSet[int]) -> AbstractS
             found |= inodes & list_socket_inodes(pid)
         except PermissionError as error:
             denied = denied or error
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             # It has just ended.
             continue
         if found and pid == process.pid:

@@ -62,7 +62,7 @@ def _find_program_error(path: str) -> str:
     except PermissionError:
         # The member's user may have the permission.
         return ""
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return f"there is no program {path}"
     except OSError as error:
         return f"the program {path} cannot be used: {error.strerror}"
@@ -76,7 +76,7 @@ def _find_directory_error(path: str | None) -> str:
         raise
     except PermissionError:
         return ""
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         pass
     except OSError as error:
         return f"the directory {path} cannot be used: {error.strerror}"

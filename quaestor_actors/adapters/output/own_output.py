@@ -27,7 +27,7 @@ def make_stream_nonblocking(stream: TextIO, *, keep_file: Callable[[], None] = l
     """
     try:
         stream.fileno()
-    except (AttributeError, io.UnsupportedOperation):
+    except AttributeError, io.UnsupportedOperation:
         return stream
     return cast("TextIO", _NonBlockingStream(stream, keep_file))
 

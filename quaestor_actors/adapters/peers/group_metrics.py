@@ -47,7 +47,7 @@ class GroupMetricsClient:
         try:
             writer.write(b'{"show":{}}\n')
             answer: MessageFromDaemon = json.loads(await reader.readline())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             # The daemon has ended before it could answer.
             return ""
         finally:

@@ -27,9 +27,9 @@ def read_drain_file(directory: Path) -> DrainRecord | None:
     try:
         fields = json.loads(bounded.read_with_timeout(path, paths.read_regular_file, path))
         return DrainRecord(str(fields["reason"]), tuple(map(str, fields["floating_agents"])))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return DrainRecord(f"drained by the file {path}")
 
 

@@ -183,7 +183,7 @@ def list_event_log_names(directory: Path) -> list[str]:
     """Return the sorted file names of the event logs in a directory; none if it cannot be read."""
     try:
         return sorted(name for name in os.listdir(directory) if name.endswith(".events"))  # noqa: PTH208 - paths are slow
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         return []
 
 
@@ -217,7 +217,7 @@ class EventClock:
             try:
                 at, stamp_at = float(line[len(_TIME_PREFIX) : line.find(b",")]), line.rfind(_STAMP_PREFIX)
                 return at if stamp_at < 0 else at + _read_correction_s(line[stamp_at:], self._booted_at)
-            except (KeyError, TypeError, ValueError, OverflowError):
+            except KeyError, TypeError, ValueError, OverflowError:
                 pass
         event = self.parse_event(line) if line else None
         return -math.inf if event is None else event.at

@@ -35,7 +35,7 @@ class JobHistoryFile:
         path = self._fallback if self.is_unsaved else self.path
         try:
             return parse_job_record(bounded.read_with_timeout(path, paths.read_regular_file, path).decode())
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return JobHistory()
 
     def save(self, record: JobHistory) -> None:

@@ -97,7 +97,7 @@ class KeyringFile:
             return None
         except OSError as error:
             raise OperationError(describe_read_error(self.path, error)) from error
-        except (ValueError, LookupError, TypeError):
+        except ValueError, LookupError, TypeError:
             # Without the cause, whose text may show a cookie.
             raise OperationError(f"{self.path} is damaged: copy the keyring of another host, or remove it") from None
 

@@ -274,7 +274,7 @@ def read_admin(directory: Path) -> ProcessId | None:
     try:
         pid, ticks = (directory / ACTOR_SYSTEM_PID_FILE_NAME).read_text(encoding="ascii").split()
         return ProcessId(pid=int(pid), start_ticks=int(ticks))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 
@@ -296,7 +296,7 @@ def find_running_actor_system(directory: Path) -> ProcessId | None:
     # It is starting, or of an earlier version.
     try:
         return admin if proc_stat.read_small_file(f"/proc/{admin.pid}/cmdline").startswith(b"quaestor: ") else None
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
 
 

@@ -24,7 +24,7 @@ def load_silences(directory: Path) -> tuple[SilenceView, ...]:
     try:
         document = json.loads(bounded.read_with_timeout(path, paths.read_regular_file, path))
         return records.decode(tuple[SilenceView, ...], document["silences"])
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return ()
     except records.DAMAGED as error:
         raise ValueError(f"{path} is damaged ({error!r})") from error

@@ -65,5 +65,5 @@ def _read_sample(path: Path, line_prefix: bytes) -> tuple[float, UsageSample] | 
         start = content.index(line_prefix) + 1
         _, cpu_percent, memory_bytes, load = json.loads(content[start : content.index(b"\n", start)])
         return float(content[: content.index(b"\n")]), (cpu_percent, memory_bytes, load)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None

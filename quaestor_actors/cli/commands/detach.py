@@ -192,7 +192,7 @@ def _wait_with_progress(descriptors: list[int], cluster: str, timeout_s: float, 
                 blockers = find_wait_blockers([host], (), WantedState.SERVING, now=time.time()).blockers
                 if host.tree is not None and (registry := host.tree.registry) is not None and registry.reason:
                     store = f"; {registry.store} cannot be used yet"
-            except (NotRunningError, OperationError):
+            except NotRunningError, OperationError:
                 blockers = (
                     WaitBlocker(name="the cluster", state=ActorState.STARTING.value, reason="it does not answer yet"),
                 )

@@ -146,7 +146,7 @@ def _report_others(rollout: HostRollout, pending: list[str], options: ChangeOpti
     """
     try:
         yield
-    except (click.exceptions.Exit, click.Abort, KeyboardInterrupt):
+    except click.exceptions.Exit, click.Abort, KeyboardInterrupt:
         if pending:
             click.echo(f"quaestor: {_describe_others(rollout, pending[0])}", err=True)
         raise

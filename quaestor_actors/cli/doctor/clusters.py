@@ -384,7 +384,7 @@ def _check_replaced_cookie(directory: Path, file: Path) -> Iterator[Finding]:
 def _has_other_cookie(file: Path, digits: str) -> bool:
     try:
         return load_secret(file, ALLOW_ALL_FLAWS_RULES) != bytes.fromhex(digits)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return True
 
 

@@ -192,7 +192,7 @@ def _fetch_probes(directory: Path) -> tuple[dict[str, tuple[PortProbe, ...]], se
         if not cluster.own_host:
             return {}, set()
         hosts, answers = cluster.ask_hosts(PortProbesRequest(request_id=""), timeout_s=PROBES_TIMEOUT_S)
-    except (NotRunningError, OperationError):
+    except NotRunningError, OperationError:
         # The cluster need not run, and another check reports one that does not answer.
         return {}, set()
     probes = {name: answer.probes for name, answer in answers.items() if isinstance(answer, PortProbesReply)}

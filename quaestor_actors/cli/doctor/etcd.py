@@ -117,7 +117,7 @@ def _fetch_version(connection: http.client.HTTPConnection) -> tuple[float | None
         at = None
     try:
         return at, str(json.loads(body)["etcdserver"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         # The server may be a proxy, or no etcd.
         return at, ""
 
@@ -129,7 +129,7 @@ def _list_voters(connection: http.client.HTTPConnection) -> list[_Voter]:
         body = connection.getresponse().read(MAX_ANSWER_BYTES)
         voters = (each for each in json.loads(body)["members"] if not each.get("isLearner"))
         return [_Voter(int(each["ID"]), ", ".join(each["peerURLs"]), bool(each.get("name"))) for each in voters]
-    except (OSError, http.client.HTTPException, ValueError, KeyError, TypeError, AttributeError):
+    except OSError, http.client.HTTPException, ValueError, KeyError, TypeError, AttributeError:
         return []
 
 

@@ -298,7 +298,7 @@ def _look_up_uid(user: str) -> int | None:
     try:
         return pwd.getpwuid(int(user)).pw_uid
     # A number that is too large for a user id overflows.
-    except (KeyError, OverflowError):
+    except KeyError, OverflowError:
         return None
 
 

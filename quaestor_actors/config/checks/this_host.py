@@ -42,7 +42,7 @@ def resolve_addresses(host: str) -> tuple[str, ...]:
     try:
         found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     # UnicodeError: the name breaks the rules of DNS, e.g. with a label of 64 characters.
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return ()
     return tuple(dict.fromkeys(str(address[0]) for *_, address in found))
 

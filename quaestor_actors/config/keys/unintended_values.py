@@ -102,7 +102,9 @@ def _iter_scalars(entry: KeyEntry) -> Iterator[tuple[PlaceInFile, yaml.ScalarNod
 def _read_following(node: yaml.ScalarNode) -> str:
     """Return the characters that follow an unquoted value in the file."""
     end = node.end_mark
-    return "" if node.tag != UNQUOTED_SCALAR_TAG or end.buffer is None else end.buffer[end.pointer : end.pointer + 60]
+    if node.tag != UNQUOTED_SCALAR_TAG or end.buffer is None or end.pointer is None:
+        return ""
+    return end.buffer[end.pointer : end.pointer + 60]
 
 
 def _check_characters(node: yaml.ScalarNode, place: PlaceInFile, report: ConfigReport) -> None:

@@ -265,7 +265,7 @@ def _check_schedule(text: str) -> str:
         has_weekday_range = field == "day of week" and "-" in fields[-1]
         hint = ", and a range ends on Sunday at the latest: fri-sun,mon" if has_weekday_range else ""
         raise _error(f"the {field} of '{excerpt(text)}' is not valid; crontab(5) lists the values{hint}") from None
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         # cronsim stumbles over endless numbers, and over steps of `#` and `L`.
         raise _error(f"'{excerpt(text)}' is no cron expression; crontab(5) lists the values") from None
     if first is None:

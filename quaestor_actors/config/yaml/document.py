@@ -57,7 +57,7 @@ def read_config_bytes(file: Path, report: ConfigReport) -> bytes | None:
         raw = bounded.read_with_timeout(file.absolute(), _read_regular, file)
     except UnresponsiveError:
         raise
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         report.add_error(PlaceInFile(), "there is no such file", may_be_temporary=True)
         return None
     except OSError as error:
@@ -94,7 +94,7 @@ def _compose(content: DecodedFile, report: ConfigReport, *, may_be_empty: bool) 
         report.add_error(place, f"not valid YAML: {cause}")
         content.report_invalid_byte(report)
         return None
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         # PyYAML passes escapes like "\UFFFFFFFF" and endless version numbers to chr() and int() unchecked.
         report.add_error(to_place(loader.get_mark()), "not valid YAML: a number or an escape is out of range")
         return None

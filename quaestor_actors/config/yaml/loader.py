@@ -40,7 +40,7 @@ class LimitedYamlLoader(yaml.SafeLoader):
         self._depth = 0
         self._node_count = 0
 
-    def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
+    def compose_node(self, parent: yaml.Node | None, index: yaml.Node | int | None) -> yaml.Node:
         self._node_count += 1
         if self._node_count > MAX_NODES:
             problem = f"more than {MAX_NODES} values, which is too much for a configuration"
@@ -53,7 +53,7 @@ class LimitedYamlLoader(yaml.SafeLoader):
         self._depth -= 1
         return node
 
-    def resolve(self, kind: type[yaml.Node], value: str | None, implicit: object) -> str:  # noqa: ARG002 - overrides
+    def resolve(self, kind: type[yaml.Node], value: object, implicit: object) -> str:  # noqa: ARG002 - overrides
         match implicit:
             case (True, _) if kind is yaml.ScalarNode:
                 return UNQUOTED_SCALAR_TAG

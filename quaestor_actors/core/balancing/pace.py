@@ -38,10 +38,10 @@ class Pace(NamedTuple):
         return math.exp(self.logarithms / self.calls)
 
     def add(self, other: Pace) -> Pace:
-        return Pace(*map(add, self, other))
+        return Pace(*map(add, self, other, strict=True))
 
     def subtract(self, other: Pace) -> Pace:
-        return Pace(*map(sub, self, other))
+        return Pace(*map(sub, self, other, strict=True))
 
     def limit(self, calls: int) -> Pace:
         """Return the same means with at most so many calls."""

@@ -401,7 +401,7 @@ class IncrementalRanking:
         return self.ranking.key(entry.candidate, host_load=host.load, now=now), location, name
 
 
-def _remove_sorted(items: list[Any], item: object) -> None:
+def _remove_sorted(items: list[Any], item: Any) -> None:
     index = bisect_left(items, item)
     if index == len(items) or items[index] != item:
         raise ValueError(f"the keys of the ranking do not compare consistently: {item} is not at its place")

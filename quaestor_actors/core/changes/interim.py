@@ -27,7 +27,10 @@ def merge(new: ClusterSpec, change: ConfigurationChange | None) -> ClusterSpec:
     removed = (agent for name, agent in before.items() if name not in after)
     # Most agents stay as they are, and a lookup by identity does not even touch them.
     changed = {id(agent): interim[name] for name, agent in after.items()}
-    agents = [*map(changed.get, map(id, new.agents), new.agents), *(interim[agent.agent_type] for agent in removed)]
+    agents = [
+        *map(changed.get, map(id, new.agents), new.agents, strict=True),
+        *(interim[agent.agent_type] for agent in removed),
+    ]
     actors = {actor.name: actor for actor in (*new.actors, *old.actors)}
     return replace(
         new,

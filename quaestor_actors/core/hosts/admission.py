@@ -42,7 +42,7 @@ class JoinToken:
         text = "".join(text.split()).lower()
         try:
             address, port, own, secret = _FIELDS.unpack_from(base64.b32decode(text.removeprefix(_PREFIX).upper()))
-        except (ValueError, struct.error):
+        except ValueError, struct.error:
             return None
         token = cls(admitting_host=(str(IPv4Address(address)), port), address=str(IPv4Address(own)), secret=secret)
         return token if token.format() == text else None

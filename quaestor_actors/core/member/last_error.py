@@ -223,7 +223,7 @@ def _parse_log_fields(line: str) -> JsonObject | None:
     if line.startswith("{"):
         try:
             document = json.loads(line)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return None
         return document if isinstance(document, dict) else None
     found = {name: value.strip('"') for name, value in _LOGFMT_FIELD.findall(line)}

@@ -180,7 +180,7 @@ def _decode_end_reason(text: str) -> dict[str, str]:
     try:
         document = json.loads(text)
         return {str(document["identifier"]): str(document["why"])}
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         return {}
 
 
@@ -190,5 +190,5 @@ def _decode_hand_over(text: str) -> HandOverRequest | None:
         return HandOverRequest(
             token=int(document["token"]), next_leader=str(document["to"] or ""), requester=str(document["by"])
         )
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         return None

@@ -96,7 +96,7 @@ def decode_peer(identifier: str, text: str) -> PeerRecord:
     """Fields that are missing or unusable get their defaults."""
     try:
         found = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         found = None
     document = found if isinstance(found, dict) else {}
 

@@ -60,7 +60,7 @@ def _parse_env(text: str) -> dict[str, str | None]:
 def _parse_command(text: str) -> list[str]:
     try:
         words = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         words = None
     is_list = isinstance(words, list) and all(isinstance(word, str) and word.isprintable() for word in words)
     return words if is_list else to_argv(text)

@@ -79,7 +79,7 @@ def read_javascript(source: SourceFile, current_directory: Path, *, is_expressio
     source.keep_comments(comments)
     try:
         return _Evaluator(source, current_directory).evaluate_module(root)
-    except (RecursionError, OverflowError):
+    except RecursionError, OverflowError:
         remedy = "write its result with `node -p 'JSON.stringify(require(\"./FILE\"), null, 2)'`, and import that"
         raise SourceLine(source.file).build_error(f"computes too much; {remedy}") from None
 

@@ -177,7 +177,7 @@ def _read_ecosystem(source: SourceFile, start: Path) -> _Ecosystem:
 def _is_json(text: str) -> bool:
     try:
         json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True
 

@@ -396,7 +396,7 @@ def _edit_host_list(read: Configuration, cluster: str, find_logs: Callable[[str]
 
     try:
         versions = load_host_versions(find_logs(cluster) / HOST_VERSIONS_FILE_NAME)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         # The launcher reports that, and takes the list from the other hosts.
         return None
     try:

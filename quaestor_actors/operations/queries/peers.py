@@ -103,7 +103,7 @@ def _ask_daemon(question: MessageToDaemon, timeout_s: float) -> MessageFromDaemo
         from quaestor_actors.cluster import control_socket
 
         answer = control_socket.ask_daemon(place, question, timeout_s=timeout_s)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except TimeoutError as error:
         raise NotRunningError(

@@ -91,7 +91,7 @@ def _list_clusters(base: Path) -> list[str]:
     remote_disks.require_responsive_disk(base)
     try:
         directories = [each for each in base.iterdir() if each.is_dir()]
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []
     except PermissionError as error:
         raise _refuse_logs(base) from error

@@ -56,7 +56,7 @@ def _get_call_log(request: ApiRequest) -> Mapping[str, object] | StreamResult:
     return StreamResult(_stream_calls(reader, cluster))
 
 
-async def _stream_calls(reader: AllHostsCallReader, cluster: str) -> AsyncGenerator[StreamChunk, None]:
+async def _stream_calls(reader: AllHostsCallReader, cluster: str) -> AsyncGenerator[StreamChunk]:
     sent_token = ""
     while True:
         lines = await run_in_threadpool(_encode_new_calls, reader, cluster)

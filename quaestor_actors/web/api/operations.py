@@ -133,7 +133,7 @@ StreamChunk = str | ResumePoint
 
 @dataclass(frozen=True, slots=True)
 class StreamResult:
-    chunks: AsyncGenerator[StreamChunk, None]
+    chunks: AsyncGenerator[StreamChunk]
 
 
 HandlerResult: TypeAlias = "Mapping[str, object] | Response | StreamResult"

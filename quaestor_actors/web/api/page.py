@@ -87,7 +87,7 @@ async def _get_overview(request: ApiRequest) -> OverviewDocument | StreamResult:
         return _build_whole(request, await feed.wait(None))
 
 
-async def _stream_overview(request: ApiRequest) -> AsyncGenerator[StreamChunk, None]:
+async def _stream_overview(request: ApiRequest) -> AsyncGenerator[StreamChunk]:
     feed = _get_feed(request.cluster, request.hosts)
     async with feed.subscribe():
         known = await feed.wait(None)

@@ -104,8 +104,8 @@ async def filter_response(request: ApiRequest, schema: str, answer: Response | S
 
 
 async def _filter_stream(
-    answer_filter: TokenResponseFilter, schema: str, chunks: AsyncGenerator[StreamChunk, None]
-) -> AsyncGenerator[StreamChunk, None]:
+    answer_filter: TokenResponseFilter, schema: str, chunks: AsyncGenerator[StreamChunk]
+) -> AsyncGenerator[StreamChunk]:
     def filter_lines(lines: str) -> str:
         permitted = answer_filter.apply(schema, map(json.loads, lines.splitlines()))
         return "".join([f"{json.dumps(each)}\n" for each in permitted])

@@ -117,7 +117,7 @@ async def _get_events(request: ApiRequest) -> Mapping[str, object] | StreamResul
 
 async def _stream_events(
     request: ApiRequest, period: Period, count: int, received: ReceivedEvents | None
-) -> AsyncGenerator[StreamChunk, None]:
+) -> AsyncGenerator[StreamChunk]:
     cluster = request.directory.name
     feed = _get_event_feed(request.cluster, request.hosts)
     async with feed.subscribe() as position:
@@ -198,8 +198,8 @@ def _parse_pattern(request: ApiRequest) -> LogPattern | None:
 
 
 async def _stream_search(
-    pattern: LogPattern, token_name: str, stream: Callable[[SearchProcess], AsyncGenerator[StreamChunk, None]]
-) -> AsyncGenerator[StreamChunk, None]:
+    pattern: LogPattern, token_name: str, stream: Callable[[SearchProcess], AsyncGenerator[StreamChunk]]
+) -> AsyncGenerator[StreamChunk]:
     """Yield the chunks of a stream that has a search process for as long as it lasts."""
     try:
         with SearchProcess(pattern, token_name=token_name) as process:
@@ -231,7 +231,7 @@ async def _stream_output(
     count: int | None,
     known: Mapping[str, OutputPosition] | None,
     process: SearchProcess | None,
-) -> AsyncGenerator[StreamChunk, None]:
+) -> AsyncGenerator[StreamChunk]:
     is_following, limit = request.values["follow"], request.values["limit"]
     masker = OutputMasker(request.directory, max_line_bytes=MAX_LINE_BYTES, is_following=is_following)
     encode = partial(_encode_chunks, style=request.values["style"])
@@ -405,7 +405,7 @@ async def send_stream(request: ApiRequest, stream: StreamResult) -> Response:
 
 
 async def _write_body(
-    request: ApiRequest, first: StreamChunk, chunks: AsyncGenerator[StreamChunk, None], *, is_for_browser: bool
+    request: ApiRequest, first: StreamChunk, chunks: AsyncGenerator[StreamChunk], *, is_for_browser: bool
 ) -> AsyncIterator[str]:
     if is_for_browser:
         yield f"retry: {_BROWSER_RETRY_MS}\n"

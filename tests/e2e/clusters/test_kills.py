@@ -44,7 +44,7 @@ def member_of(process: psutil.Process) -> str | None:
     try:
         tag = process.environ().get("QUAESTOR_MEMBER")
         alive = process.status() != psutil.STATUS_ZOMBIE and os.getsid(process.pid) == process.pid
-    except (psutil.NoSuchProcess, psutil.AccessDenied, ProcessLookupError):
+    except psutil.NoSuchProcess, psutil.AccessDenied, ProcessLookupError:
         return None
     return tag.rsplit(" ", 2)[0].rpartition("json ")[2] if tag and alive else None
 

@@ -94,7 +94,7 @@ def connect_to_etcd(stack: ExitStack, address: tuple[str, int], cookie: bytes) -
         try:
             connection.request("GET", "/version")
             return b"etcdserver" in connection.getresponse().read()
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             return False
 
     return answers
@@ -180,7 +180,7 @@ def test__three_hosts_with_etcd_and_groups__lose_nothing_and_refuse_the_old_cook
     assert not any(answers() for answers in (*opened, *connect(old)))
     assert all(answers() for answers in connect(NEW))
     wanted = [set(range(first, max(each) + 5)) for first, each in zip(firsts, list_numbers(), strict=True)]
-    wait_until(lambda: all(map(set.issubset, wanted, list_numbers())), what="every message")
+    wait_until(lambda: all(map(set.issubset, wanted, list_numbers(), strict=False)), what="every message")
     assert all(len(each) == len(set(each)) for each in list_numbers())
     assert (list_pids(), [each["terms"] for each in read_reports()]) == (pids, terms)
 

@@ -84,8 +84,10 @@ def interrupt(work, *, at):
     """Raise at one of the points in the SDK at which Python runs the handlers of signals. Return if it was reached."""
     points = count()
 
-    def on_event(frame, event, _):
-        is_point = event in {"call", "c_return"} and frame.f_code.co_filename.startswith(PACKAGE)
+    def on_event(frame, event, function):
+        # No handler runs between the `__enter__` of a lock and its block.
+        is_return = event == "c_return" and function.__name__ != "__enter__"
+        is_point = (event == "call" or is_return) and frame.f_code.co_filename.startswith(PACKAGE)
         # Python ignores the exceptions of a finalizer.
         if is_point and frame.f_code.co_name != "__del__" and next(points) == at:
             raise AlarmError

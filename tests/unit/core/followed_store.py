@@ -83,11 +83,11 @@ class FaultyStore:
     async def get(self, key: str) -> Listing:
         return await self.range(key + "\0")
 
-    async def iter_pages(self, prefix: str, *, page_bytes: int) -> AsyncGenerator[Listing, None]:
+    async def iter_pages(self, prefix: str, *, page_bytes: int) -> AsyncGenerator[Listing]:
         del page_bytes
         yield await self.range(prefix)
 
-    async def watch(self, prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch, None]:
+    async def watch(self, prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch]:
         self._call("watch")
         found: asyncio.Queue[WatchBatch | StoreError] = asyncio.Queue()
         task = asyncio.create_task(self._read(self.data.watch(prefix, from_revision=from_revision), found))
@@ -101,7 +101,7 @@ class FaultyStore:
             task.cancel()
             self._watches.discard(found)
 
-    async def _read(self, watch: AsyncGenerator[WatchBatch, None], found: asyncio.Queue[Any]) -> None:
+    async def _read(self, watch: AsyncGenerator[WatchBatch], found: asyncio.Queue[Any]) -> None:
         try:
             async with aclosing(watch) as batches:
                 async for batch in batches:

@@ -92,7 +92,7 @@ class World:
         await self._travel()
         return await self.store.range(key)
 
-    async def iter_pages(self, prefix: str, *, page_bytes: int) -> AsyncGenerator[Listing, None]:
+    async def iter_pages(self, prefix: str, *, page_bytes: int) -> AsyncGenerator[Listing]:
         del page_bytes
         listing = await self.store.range(prefix)
         for at in range(0, len(listing.entries), 2):
@@ -101,7 +101,7 @@ class World:
         if not listing.entries:
             yield listing
 
-    async def watch(self, prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch, None]:
+    async def watch(self, prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch]:
         async with aclosing(self.store.watch(prefix, from_revision=from_revision)) as batches:
             async for batch in batches:
                 await self._travel()
@@ -110,7 +110,7 @@ class World:
                     batch = await self._with_later_changes(batch, batches)  # noqa: PLW2901 - it is extended
                 yield batch
 
-    async def _with_later_changes(self, batch: WatchBatch, batches: AsyncGenerator[WatchBatch, None]) -> WatchBatch:
+    async def _with_later_changes(self, batch: WatchBatch, batches: AsyncGenerator[WatchBatch]) -> WatchBatch:
         if self.journal[-1][2] <= batch.revision:
             return batch
         later = await anext(batches)

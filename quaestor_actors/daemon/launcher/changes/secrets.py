@@ -33,7 +33,7 @@ class SavedSecrets:
         # The launcher reports a runtime directory that cannot be written.
         try:
             kept_secrets.restore_files(self._files)
-        except (OSError, OperationError):
+        except OSError, OperationError:
             return True
         return False
 

@@ -143,5 +143,5 @@ def _share_with_forks() -> None:
     """Keep forks from writing to the pages of objects that they do not use."""
     # The collector writes to each object that it checks.
     freeze_existing_objects()
-    # A lookup that displaces an entry of the type cache writes to that entry's name. Python 3.13 has a new function.
-    (getattr(sys, "_clear_internal_caches", None) or sys._clear_type_cache)()  # noqa: SLF001 - both are documented
+    # A lookup that displaces an entry of the type cache writes to that entry's name.
+    sys._clear_internal_caches()  # noqa: SLF001 - it is documented

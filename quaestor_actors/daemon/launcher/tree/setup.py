@@ -116,7 +116,7 @@ class Setup:
             self.endpoint = build_host_endpoint(deploys.running_spec)
             self._configure_transport(deploys.running_spec)
             self._take_over(deploys.running_spec, deploys.removed_agents)
-        except (ConflictError, OperationError):
+        except ConflictError, OperationError:
             deploys.trials.forget_launch()
             raise
         deploys.edit_specs(scale_file.take_scaling(self.directories.runtime))

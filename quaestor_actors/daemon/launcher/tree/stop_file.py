@@ -106,5 +106,5 @@ def read_stop_records(directory: Path) -> dict[str, StopRecord]:
     try:
         document = json.loads((directory / STOP_FILE_NAME).read_text(encoding="utf-8"))
         return {str(agent): StopRecord(**record) for agent, record in document.items()}
-    except (OSError, ValueError, TypeError, AttributeError):
+    except OSError, ValueError, TypeError, AttributeError:
         return {}

@@ -36,7 +36,8 @@ def count_calls(members: int, *, is_stopping: bool) -> int:
         start_slots.list_start_times(story.group)
         start_slots.is_waiting_for_slot(story.group)
         # The first queries visit all members.
-        profile.enable()
+        if step is steps[0]:
+            profile.enable()
     profile.disable()
     assert story.member(members).state is (MemberState.STOPPED if is_stopping else MemberState.PENDING)
     return sum(each.callcount for each in profile.getstats())

@@ -42,7 +42,7 @@ class ScriptedStore:
     async def range(self, prefix: str) -> Listing:
         return next(self.listings) if prefix == "services/" else Listing(revision=1, entries=())
 
-    async def watch(self, _prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch, None]:
+    async def watch(self, _prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch]:
         self.from_revisions.append(from_revision)
         for part in next(self.watches):
             if isinstance(part, StoreError):
