@@ -8,6 +8,7 @@ program.
 from __future__ import annotations
 
 import asyncio
+import glob  # noqa: F401 - pathlib imports it at its first use, when etcd's user may not be able to read it
 import logging
 import os
 from collections.abc import Mapping
