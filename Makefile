@@ -42,7 +42,7 @@ test: $(TEST_READY)  ## Test the main job
 LONG_MARKS := not before_release
 LIBRARY_MARKS := not long
 
-test-long: $(TEST_READY) $(GRPCURL) $(RELEASE_READY) $(PROGRAMS_READY) $(NEW_NGINX) $(CADDY) $(LLAMA_SERVER) $(CLIENTS_READY) $(NODE_READY)  ## Run the long tests, and those of other subjects
+test-long: $(TEST_READY) $(GRPCURL) $(RELEASE_READY) $(PROGRAMS_READY) $(EARLIER_READY) $(NEW_NGINX) $(CADDY) $(LLAMA_SERVER) $(CLIENTS_READY) $(NODE_READY)  ## Run the long tests, and those of other subjects
 	PATH="$$PATH:$(abspath $(BIN)):$(abspath $(NODE_BIN))" $(BIN)/python -m $(PYTEST_WITH_PROCESSES) --not-quick \
 	  -m "$(LONG_MARKS)" tests
 

@@ -18,6 +18,7 @@ GRPCURL := .venv/grpcurl/bin/grpcurl
 NEW_NGINX := .venv/nginx/sbin/nginx
 CADDY := .venv/caddy/bin/caddy
 LLAMA_SERVER := .venv/llama/bin/llama-server
+EARLIER_READY := .venv/earlier/.ready
 NODE_BIN := $(VENV)/node/node_modules/.bin
 
 # The versions that everything is set up with. What the package accepts is in pyproject.toml.
@@ -59,6 +60,13 @@ $(NODE_READY): requirements/package.json | $(RUN_READY)
 	cp requirements/package.json $(VENV)/node
 	npm install --prefix $(VENV)/node --silent --no-audit --no-fund --no-package-lock
 	touch $@
+
+# Tests run earlier releases on the Python of the distribution, as their users did. 0.1.0 refuses one after 3.13.
+$(EARLIER_READY): pyproject.toml $(VERSIONS) | $(TOOLS_READY)
+	@if /usr/bin/python3 -c 'import sys; sys.exit(not (3, 11) <= sys.version_info < (3, 14))'; then \
+	  $(BIN)/uv venv -q --clear --no-project --python /usr/bin/python3 $(@D) && \
+	  $(BIN)/uv pip install -q --python $(@D) --constraint $(VERSIONS) --requirement pyproject.toml --extra etcd && \
+	  touch $@; fi
 
 # Debian's kernel, unpacked and not installed. Elsewhere, name a directory with boot/ and lib/modules/: make limits KERNEL=/
 $(KERNEL): | $(RUN_READY)

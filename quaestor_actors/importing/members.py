@@ -6,12 +6,11 @@ Each process is translated by itself, with the number that the other tool gives 
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import cache
-from itertools import product
+from itertools import product, takewhile
 from typing import Final, TypeVar
 
 from quaestor_actors.core.spec import MAX_MEMBERS
@@ -172,10 +171,16 @@ def _merge_settings(processes: Sequence[ImportedAgent], write_series: Callable[[
 
 def _split_ends(series: _Series) -> tuple[str, _Series, str]:
     """Return the beginning that all texts share, the rest of each, and the end that they share."""
-    before = os.path.commonprefix(series)  # noqa: RUF071, RUF100 - of texts, not paths
+    before = _find_beginning(series)
     rests = [text.removeprefix(before) for text in series]
-    after = os.path.commonprefix([rest[::-1] for rest in rests])[::-1]  # noqa: RUF071, RUF100 - of texts, not paths
+    after = _find_beginning([rest[::-1] for rest in rests])[::-1]
     return before, tuple(rest.removesuffix(after) for rest in rests), after
+
+
+def _find_beginning(texts: Sequence[str]) -> str:
+    """Return the beginning that all texts share."""
+    shared = takewhile(lambda letters: len(set(letters)) == 1, zip(*texts, strict=False))
+    return "".join(letters[0] for letters in shared)
 
 
 def _list_columns(rows: Sequence[Sequence[str]]) -> list[_Series]:

@@ -18,7 +18,6 @@ from thespian.system import logdirector, multiprocCommon, systemBase, systemComm
 from thespian.system.messages.multiproc import EndpointConnected
 from thespian.system.transport import IPBase, ReceiveEnvelope, TCPTransport, TransmitIntent, asyncTransportBase
 
-from quaestor_actors.adapters.machine.call_stack import with_preallocated_call_stack
 from quaestor_actors.transport import poll_selector, settings
 from quaestor_actors.transport.frames import FrameBuffer
 
@@ -51,8 +50,6 @@ def apply_patches() -> None:
     ReceiveEnvelope.identify = TransmitIntent.identify = _identify_message
     # Users look in ps for the project's name, and for what a process does.
     multiprocCommon.setProcName = logdirector.setProcName = _set_title
-    # Everything that an actor does happens below this call.
-    multiprocCommon.MultiProcManager.run = with_preallocated_call_stack(multiprocCommon.MultiProcManager.run)
 
 
 def _patch_connections() -> None:

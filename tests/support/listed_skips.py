@@ -13,7 +13,6 @@ LISTED = {
     # Another stage of CI runs these.
     "it needs etcd 3.4: make test-debian-etcd",
     "it is about the bugs of etcd 3.5.1",
-    "gRPC before 1.84 leaves the stream open at the server",
     # CI runs as root.
     "root reads everything",
     # A part of a contract that only other classes have.

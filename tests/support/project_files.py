@@ -13,6 +13,7 @@ from testbed.cluster import ROOT
 
 _METADATA = "quaestor_actors.egg-info"
 _COMMIT_BY_VERSION = {"0.1.0": "0e56f8c", "0.2.0": "f1221e75", "0.3.0": "415b2a07", "0.4.0": "67456597"}
+_EARLIER_PYTHON = ROOT / ".venv" / "earlier" / "bin" / "python"
 
 
 def git(directory: Path, *arguments: str) -> str:
@@ -52,3 +53,10 @@ def unpack_release(version: str, directory: Path) -> Path:
     with tarfile.open(fileobj=io.BytesIO(released.stdout)) as archive:
         archive.extractall(directory, filter="data")
     return directory
+
+
+def build_release_prefix(package: Path) -> tuple[str, ...]:
+    """Return the words before a script that run it with an unpacked release, on a Python of that release's time."""
+    if not _EARLIER_PYTHON.exists():
+        pytest.skip("earlier releases need a /usr/bin/python3 of 3.11 to 3.13, and `make test-long`")
+    return "env", f"PYTHONPATH={package}", str(_EARLIER_PYTHON)

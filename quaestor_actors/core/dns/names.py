@@ -116,7 +116,9 @@ def name_address(address: IPv4Address | IPv6Address) -> str:
 
     Such a name always resolves, whether or not a location is registered at that address.
     """
-    return f"{re.sub('[.:]', '-', address.exploded)}.{_ADDRESS_LABEL}"
+    # `exploded` would end an IPv4-mapped address in decimal numbers.
+    digits = address.packed.hex("-", 2) if isinstance(address, IPv6Address) else str(address).replace(".", "-")
+    return f"{digits}.{_ADDRESS_LABEL}"
 
 
 def name_server(address: IPv4Address | IPv6Address, port: int) -> str:

@@ -6,6 +6,7 @@ import json
 import shutil
 import subprocess
 import time
+import urllib.error
 import urllib.parse
 import urllib.request
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -50,6 +51,9 @@ class Prometheus:
         """Return whether it answers, and has read all of its targets."""
         try:
             targets = self.ask("targets")["activeTargets"]
+        except urllib.error.HTTPError as error:
+            error.close()
+            return False
         except OSError:
             return False
         return bool(targets) and all(target["health"] == "up" for target in targets)

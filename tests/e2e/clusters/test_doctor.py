@@ -235,7 +235,7 @@ def test__http_server_under_a_grpc_probe__is_named_as_that(cluster: Cluster) -> 
     arguments = "-m http.server -b 127.0.0.1 {Port}"
     web = {"agentType": "Web", "executablePath": sys.executable, "commandLineArguments": arguments}
     cluster.write(f"- {json.dumps(web | {'startupWaitSeconds': 2})}")
-    cluster.launch(wait_for="the server does not answer in HTTP/2, which gRPC needs (connection to localhost:")
+    cluster.launch(wait_for="the server answers in HTTP/1, not in gRPC (connection to localhost:")
     wait_until(
         lambda: "set its `probe` to http" in " ".join(cluster.run("explain", "Web").stdout.split()), what="the remedy"
     )

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from support.directories import point_at
-from support.project_files import unpack_release
+from support.project_files import build_release_prefix, unpack_release
 from testbed.host_cluster import HostCluster, all_joined, make_hosts, start_hosts
 from testbed.waiting import wait_until
 
@@ -27,15 +26,10 @@ def two(tmp_path: Path) -> Iterator[list[HostCluster]]:
             host.clean_up()
 
 
-def run_by(host: HostCluster, folder: Path) -> None:
-    """Make a host run the package in a folder."""
-    host.prefix = ("env", f"PYTHONPATH={folder}{os.pathsep}{os.environ.get('PYTHONPATH', '')}")
-
-
 @pytest.mark.parametrize("version", ["0.3.0", "0.4.0"])
 def test__host_of_an_earlier_release__works_with_the_others(tmp_path, two, version):
     first, second = two
-    run_by(second, unpack_release(version, tmp_path / "released"))
+    second.prefix = build_release_prefix(unpack_release(version, tmp_path / "released"))
     start_hosts(two)
     for host, member in ((first, "Sleeper/1@a2"), (second, "Sleeper/1@a1")):
         answer = host.run("restart", member)
@@ -59,7 +53,7 @@ def test__host_of_0_3_0__gets_a_release_once_its_link_is_moved(tmp_path, request
     first, second = hosts = make_hosts(
         tmp_path, addresses=("127.0.0.1", "127.0.0.2"), agents=agents, cluster_extra="applyChanges: manual"
     )
-    run_by(second, unpack_release("0.3.0", tmp_path / "released"))
+    second.prefix = build_release_prefix(unpack_release("0.3.0", tmp_path / "released"))
     for host in hosts:
         request.addfinalizer(host.clean_up)
         for name in ("v1", "v2"):

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.project_files import unpack_release
+from support.project_files import build_release_prefix, unpack_release
 from testbed.cluster import Cluster
 from testbed.host_cluster import PATIENCE_S, HostCluster, make_hosts, start_hosts
 from testbed.waiting import wait_until
@@ -108,7 +108,7 @@ def test__several_hosts__an_older_one_obeys__silent_and_lost_ones_are_named(
     tmp_path: Path, hosts: list[HostCluster]
 ) -> None:
     first, second, old = hosts
-    old.prefix = ("env", f"PYTHONPATH={unpack_release('0.3.0', tmp_path / 'released')}")
+    old.prefix = build_release_prefix(unpack_release("0.3.0", tmp_path / "released"))
     start_hosts(hosts)
     wait_for_lines(first, "Web", "ready", 6)
     pid = first.members()["Web/2@a2"]["pid"]

@@ -92,7 +92,8 @@ def _name_control_groups():
 @contextmanager
 def boot(directory):
     """Yield a machine that has booted, and cut its power at the end of the block."""
-    groups, parents = _name_control_groups(), {*Path(sys.executable).resolve().parents, *ROOT.parents}
+    groups = _name_control_groups()
+    parents = {*Path(sys.executable).resolve().parents, *Path(sys.base_prefix).parents, *ROOT.parents}
     script = POWER.format(
         parents=shlex.join(map(str, parents)), groups=shlex.join(map(str, groups)), project=shlex.quote(str(ROOT))
     )

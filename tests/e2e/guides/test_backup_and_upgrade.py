@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import shutil
 import sys
 from collections.abc import Iterator
@@ -13,7 +14,7 @@ from typing import Any
 import pytest
 from support.followed_page import Shell, follow, read_sections, read_status, type_in
 from support.programs import one_daemon
-from support.project_files import unpack_release
+from support.project_files import build_release_prefix, unpack_release
 from testbed.cluster import ROOT
 from testbed.groups import Groups
 from testbed.waiting import wait_until
@@ -95,6 +96,10 @@ def await_leader(groups: Groups, version: str) -> int:
     return int(wait_until(lambda: groups.group("billing").get("leader"), what="the leader")["token"])
 
 
+def build_command(released: Path) -> str:
+    return shlex.join([*build_release_prefix(released), f"{sys.prefix}/bin/quaestor"])
+
+
 def build_given(folder: Path, old: str) -> dict[str, str]:
     # The environment of the tests is the new one. The test of the first service installs from git.
     return {
@@ -138,7 +143,7 @@ def test__upgrade_and_downgrade__keep_members_leader_and_data(
 ) -> None:
     released, sdk = unpack_release(version, tmp_path / "released"), tmp_path / "sdk"
     sdk.symlink_to(released)
-    old = f"PYTHONPATH={released} quaestor"
+    old = build_command(released)
     start_storing(reader, tmp_path, old, sdk=sdk)
     before, token, given = pids(reader), await_leader(groups, version), build_given(tmp_path, old)
     newer = ("signal CONT Lasting", "silence Lasting --for 1h", "exec Lasting -- true", "hosts rotate-cookie")
@@ -163,7 +168,7 @@ def test__upgrade_and_downgrade__keep_members_leader_and_data(
 
 
 def test__upgrade_from_0_1_0_and_downgrade__keep_the_members(reader: Shell, tmp_path: Path) -> None:
-    old = f"PYTHONPATH={unpack_release('0.1.0', tmp_path / 'released')} quaestor"
+    old = build_command(unpack_release("0.1.0", tmp_path / "released"))
     (tmp_path / "quaestor.cluster.config.yml").write_text(CONFIGURATION)
     assert reader.run(f"{old} down")[0] == 2, "the first release has no such command"
     type_in(reader, f"{old} cluster -c . --detach")

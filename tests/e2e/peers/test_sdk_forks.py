@@ -21,8 +21,10 @@ def groups(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Groups]:
 
 def test__no_child_of_a_leader_leads_and_the_leader_goes_on() -> None:
     text = """
-        import os
+        import os, warnings
         from quaestor_actors.cluster import Cluster, ClusterError, NotLeaderError
+
+        warnings.filterwarnings("ignore", "This process .* is multi-threaded")
 
         def look_around():
             assert not cluster.is_leader() and not term.holds() and not term.wait()

@@ -107,7 +107,7 @@ before = set(sys.modules)
 from quaestor_actors.cluster import Cluster, LeaderOnly, QCluster
 import quaestor_actors.cluster.aio
 found = {name.partition(".")[0] for name in set(sys.modules) - before}
-print(*found - set(sys.stdlib_module_names))
+print(*found - {*sys.stdlib_module_names, "_missing_stdlib_info"})
 """
     command = [sys.executable, "-S", "-c", program]
     found = subprocess.run(command, capture_output=True, text=True, check=True, cwd=Path(__file__).parents[3])

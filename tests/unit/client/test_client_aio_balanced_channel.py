@@ -19,7 +19,6 @@ from quaestor_actors.client import NoLocationError
 from quaestor_actors.client.aio import Balancers, balanced_channel
 
 DEADLINE_S = 10.0
-IS_OLD_GRPC = tuple(map(int, grpc.__version__.split(".")[:2])) < (1, 84)
 
 Story = Callable[[Callable[..., grpc.aio.Channel]], Awaitable[None]]
 
@@ -280,11 +279,7 @@ def test__only_worker_comes_back_on_its_port__the_next_call_reaches_it(make_fiel
         ("unary", "channel closed"),
         ("stream", "cancelled"),
         ("stream", "task cancelled"),
-        pytest.param(
-            "stream",
-            "channel closed",
-            marks=pytest.mark.skipif(IS_OLD_GRPC, reason="gRPC before 1.84 leaves the stream open at the server"),
-        ),
+        ("stream", "channel closed"),
     ],
 )
 def test__cancelled__ends_at_the_server_and_releases_the_connection(make_field: Any, how: str, kind: str) -> None:

@@ -30,6 +30,7 @@ pytestmark = needs_root
 
 COOKIE = b"c" * 32
 DAEMON = f"""
+import array  # `socket` needs it later, and the other user may not be able to read it.
 import json, os, sys
 from quaestor_actors.core.peers.join_request import JoinRequest, UnusableMessageError
 from quaestor_actors.peers import stores
