@@ -237,7 +237,7 @@ def test__http_server_under_a_grpc_probe__is_named_as_that(cluster: Cluster) -> 
     cluster.write(f"- {json.dumps(web | {'startupWaitSeconds': 2})}")
     cluster.launch(wait_for="the server answers in HTTP/1, not in gRPC (connection to localhost:")
     wait_until(
-        lambda: "set its `probe` to http" in " ".join(cluster.run("explain", "Web").stdout.split()), what="the remedy"
+        lambda: "set `probe: http` for Web" in " ".join(cluster.run("explain", "Web").stdout.split()), what="the remedy"
     )
 
 

@@ -50,6 +50,19 @@ with Cluster("billing", "service", lease_s=30) as cluster:
     print("stored", flush=True)
     time.sleep(1000)
 """
+SYSTEM_CALLS = """
+import ctypes, os
+
+def call(name, *arguments):
+    if (result := getattr(ctypes.CDLL(None, use_errno=True), name)(*arguments)) < 0:
+        raise OSError(ctypes.get_errno(), name)
+    return result
+
+vars(os).setdefault("MFD_CLOEXEC", 1)
+vars(os).setdefault("memfd_create", lambda name, flags=1: call("memfd_create", name.encode(), flags))
+vars(os).setdefault("pidfd_open", lambda pid, flags=0: call("syscall", 434, pid, flags))
+"""
+"""The service keeps its Python while its SDK changes. The peers daemon of 0.2.0 needs calls that some builds lack."""
 
 
 @pytest.fixture
@@ -143,6 +156,8 @@ def test__upgrade_and_downgrade__keep_members_leader_and_data(
 ) -> None:
     released, sdk = unpack_release(version, tmp_path / "released"), tmp_path / "sdk"
     sdk.symlink_to(released)
+    if version == "0.2.0":
+        (released / "sitecustomize.py").write_text(SYSTEM_CALLS)
     old = build_command(released)
     start_storing(reader, tmp_path, old, sdk=sdk)
     before, token, given = pids(reader), await_leader(groups, version), build_given(tmp_path, old)
