@@ -462,11 +462,8 @@ class HealthLink:
                     self._start_following(name)
                 session.create_task(self._send_heartbeats(self._stub))
                 session.create_task(self._follow_channel(channel))
-        except* _SessionEnded as ends:
-            # Python 3.11 keeps them alive in a reference cycle of the task group, and their tracebacks the calls, whose
-            # connections would stay open until the next garbage collection.
-            for end in ends.exceptions:
-                end.__traceback__ = end.__cause__ = end.__context__ = None
+        except* _SessionEnded:
+            pass
         finally:
             self._session = self._stub = None
             self._services = dict.fromkeys(self._services)
