@@ -48,12 +48,13 @@ def main() -> None:
     for load in loads.values():
         # As `CountRequests` does, so that the balancer learns of the answers.
         load.reports_orca = True
+    working = threading.Thread(target=work, args=(list(loads.values()), float(rate)), daemon=True)
     server = WorkerServer(port=int(port), host_name=os.environ["ADDRESS"], loads=loads)
     with ExitStack() as joined:
         for group in groups:
             joined.enter_context(Cluster(group, etcd=os.environ["SHOP_ETCD"]))
         server.start()
-        threading.Thread(target=work, args=(list(loads.values()), float(rate)), daemon=True).start()
+        working.start()
         server.wait()
 
 

@@ -112,7 +112,7 @@ def test__certificate_that_expires_soon(server: Webhook) -> None:
 
 @pytest.mark.before_release
 def test__etcd_without_an_answer(cluster: Cluster, server: Webhook, etcd: EtcdCluster) -> None:
-    wait_until(lambda: cluster.status()["registry"]["state"] == "following", PATIENCE_S, "etcd to be followed")
+    wait_until(lambda: (cluster.status()["registry"] or {}).get("state") == "following", PATIENCE_S, "the registry")
     (node,) = etcd.nodes
     node.kill()
     message = told(server, "etcd_away")
