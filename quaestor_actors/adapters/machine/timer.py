@@ -8,6 +8,7 @@ import time
 
 _NANOSECONDS_PER_S = 1_000_000_000
 _MAX_NANOSECONDS = 2**63 - 1
+"""Python refuses a longer time. These are 292 years."""
 
 
 class Timer:

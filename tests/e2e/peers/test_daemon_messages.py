@@ -20,7 +20,7 @@ LINES = {
     b'{"join":{"group":"g","metadata":{"a":NaN}}}': "NaN is no JSON",
     b'{"join":{"group":"g","metadata":{"a":1e999}}}': "too large",
     b'{"join":{"group":"g","metadata":' + b'{"a":' * 60 + b"1" + b"}" * 62: "nested",
-    b"[" * 100_000: "must be a JSON object",
+    b"[" * 100_000: "Stack overflow",
     b"x" * 4_500_000: "longer than 4,000,000 bytes",
     b'{"join":"g"}': "join must be an object",
     b'{"alive":{}}': "alive needs `join` before it",

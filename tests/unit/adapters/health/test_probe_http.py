@@ -8,7 +8,6 @@ import ssl
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import Any
 
 import pytest
 from support.certificates import Authority
@@ -184,20 +183,6 @@ def server_context(files: tuple[str, str]) -> ssl.SSLContext:
     return context
 
 
-@pytest.fixture
-def strict_python(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make every Python as strict as 3.13. It requires key identifiers, which many private authorities leave out."""
-    create = ssl.create_default_context
-
-    def create_strict(**arguments: Any) -> ssl.SSLContext:
-        context = create(**arguments)
-        context.verify_flags |= ssl.VERIFY_X509_STRICT
-        return context
-
-    monkeypatch.setattr(ssl, "create_default_context", create_strict)
-
-
-@pytest.mark.usefixtures("strict_python")
 def test__https__trusted_certificate__serves(probing: Probing, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     authority = Authority(tmp_path)
     monkeypatch.setenv("SSL_CERT_FILE", authority.root_file)

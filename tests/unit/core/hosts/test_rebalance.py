@@ -43,4 +43,4 @@ def test__any_placement__ends_balanced_and_no_host_both_loses_and_gets_a_member_
         after = rebalance(agents, before)
         assert (sorted(after[:4]), sorted(after[4:])) == ([*"aabc"], [*"bc"])
         for old, new in ((before[:4], after[:4]), (before[4:], after[4:])):
-            assert sum(map(str.__ne__, old, new, strict=False)) == (Counter(new) - Counter(old)).total()
+            assert sum(map(str.__ne__, old, new, strict=True)) == (Counter(new) - Counter(old)).total()
